@@ -1,4 +1,5 @@
 import { resolve } from 'node:path';
+import { isMainThread } from 'node:worker_threads';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
@@ -16,6 +17,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const settings = {
     ...DEFAULT_STORAGE_SETTINGS,
     engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
+    // An embedded store runs in a worker thread.
+    ownsProcess: isMainThread,
   };
   // Opens the storage while the rest of the program is loaded.
   const opening = openStorage(options.dataDir, settings, {

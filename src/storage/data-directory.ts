@@ -68,13 +68,13 @@ export class DataDirectory {
    * Opens or creates the directory and counts the opening durably, so that a restarted process
    * outranks its former instance. Throws StorageError, UnknownFormat or IncompatibleBuild.
    */
-  static async open(path: string): Promise<DataDirectory> {
+  static async open(path: string, ownsProcess = false): Promise<DataDirectory> {
     try {
       checkPlatform(process.platform);
       await mkdir(path, { recursive: true });
       await checkContents(path);
       await access(path, constants.R_OK | constants.W_OK | constants.X_OK);
-      const lock = await takeLock(join(path, LOCK), path);
+      const lock = await takeLock(join(path, LOCK), path, ownsProcess);
       try {
         await checkFiles(join(path, ENGINE));
         const directory = new DataDirectory(path, lock, ...(await read(path)));

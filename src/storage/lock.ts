@@ -1,5 +1,6 @@
 import { ClassicLevel } from 'classic-level';
 
+import { lowerCompactionPriority } from './compaction-thread.js';
 import { StorageError, systemCode, toError } from './storage-error.js';
 
 /** Held until it is closed, or until the process ends in any way. */
@@ -11,11 +12,17 @@ export interface DirectoryLock {
  * Takes a lock that one process has at a time. Node.js has no file locks, but LevelDB has, so an
  * empty database in `directory` serves as one. The system releases it when the process ends, so a
  * stale lock never blocks anything. `what`: the path that it protects. Throws StorageError IN_USE.
+ * `ownsProcess`: see `StorageSettings`.
  */
-export async function takeLock(directory: string, what: string): Promise<DirectoryLock> {
+export async function takeLock(
+  directory: string,
+  what: string,
+  ownsProcess = false,
+): Promise<DirectoryLock> {
   const lock = new ClassicLevel(directory);
   try {
     await lock.open();
+    if (ownsProcess) await lowerCompactionPriority(lock);
     return lock;
   } catch (error) {
     const { cause } = toError(error);

@@ -21,6 +21,8 @@ import { StorageError } from './storage-error.js';
 export interface StorageSettings {
   readonly log: LogSettings;
   readonly engine: EngineSettings;
+  /** True if no application shares the process, so compactions may get a lower priority. */
+  readonly ownsProcess?: boolean;
 }
 
 export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
@@ -73,7 +75,7 @@ export async function openStorage(
   };
   const opened: { close(): Promise<void> }[] = [];
   try {
-    const directory = await DataDirectory.open(path);
+    const directory = await DataDirectory.open(path, settings.ownsProcess);
     opened.push(directory);
     const mark = await BatchMark.open(join(path, ENGINE));
     opened.push(mark);

@@ -11,6 +11,7 @@ import {
   waitFor,
 } from '../../src/tools/harness/local-cluster.js';
 import { connect, type KvsClient } from '../../src/client/index.js';
+import { internals } from '../../src/client/internal.js';
 import { type Reachable, runClient } from '../support/command-line.js';
 
 /**
@@ -106,5 +107,14 @@ export async function says(daemon: Daemon | undefined, pattern: RegExp): Promise
     return pattern.test(last);
   }).catch((error: Error) => {
     throw new Error(`${error.message}; it says: ${last}\n${daemon?.logTail()}`);
+  });
+}
+
+/** Waits until the cluster has this number of logs, and none is being split or merged. */
+export async function untilLogs(cluster: LocalCluster, count: number): Promise<void> {
+  const client = await clientOf(cluster);
+  await waitFor(`${count} logs`, 20_000, async () => {
+    const logs = Array.from((await internals(client).view()).logs.values());
+    return logs.length === count && logs.every(({ ending }) => !ending);
   });
 }

@@ -22,6 +22,7 @@ import {
   newCluster,
   temporaryDirectory,
   THROUGH_FAULTS_MS,
+  untilLogs,
 } from '../support.js';
 
 jest.setTimeout(120_000);
@@ -92,7 +93,7 @@ test('damaged and lost rows are copied again from another replica; other differe
   // A copy of the log would replace a forged record, too. So it is forged after the repairs, when
   // the repaired buckets have joined the log of the others.
   await cluster.settled(3);
-  await cluster.waitForStatus('one log', 20_000, ({ reason }) => reason.endsWith('new logs'));
+  await untilLogs(cluster, 1);
   expect(await victim.stop()).toBe(0);
   await withRows(victim.directory, async (rows) => {
     const version = (await client.get(forged))?.version ?? 0;

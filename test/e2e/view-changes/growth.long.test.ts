@@ -2,21 +2,11 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Writers } from '../writers.js';
-import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
-import { internals } from '../../../src/client/internal.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS, untilLogs } from '../support.js';
 
 jest.setTimeout(120_000);
 
 const RECORDS = 3000;
-
-async function untilLogs(cluster: LocalCluster, count: number): Promise<void> {
-  const client = await clientOf(cluster);
-  await waitFor(`${count} logs`, 20_000, async () => {
-    const logs = Array.from((await internals(client).view()).logs.values());
-    return logs.length === count && logs.every(({ ending }) => !ending);
-  });
-}
 
 test('a fourth server joins under load, all are killed, and one is drained: nothing is lost', async () => {
   const cluster = newCluster(temporaryDirectory());
