@@ -403,9 +403,12 @@ export class NextView {
 
   private noteKeepers(row: LogRow): void {
     const isComplete = learnersOf(row).length === 0;
+    // Most buckets of a log share one list. Writes wait for this view, so each list is built once.
+    const lists = new Map<readonly Ordinal[], readonly Ordinal[]>();
     for (const bucket of row.buckets) {
-      const former = isComplete ? [] : (this.keepers[bucket] ?? []);
-      this.keepers[bucket] = Array.from(new Set([...row.replicas, ...former]));
+      const former = isComplete ? row.replicas : (this.keepers[bucket] ?? row.replicas);
+      if (!lists.has(former)) lists.set(former, Array.from(new Set([...row.replicas, ...former])));
+      this.keepers[bucket] = lists.get(former)!;
     }
   }
 }
