@@ -244,11 +244,11 @@ function stateOf(status: GetStatusResponse, daemon: Daemon): number | undefined 
   return status.members.find(({ member }) => member?.id === daemon.ports?.id)?.member?.state;
 }
 
-/** Counts the replicas that are new in the second view. */
+/** Counts the copies that are new in the second view. A slow server is no replica, but has one. */
 function newReplicas(before: View, after: View): number {
-  return after.rows.reduce((sum, { replicas }, bucket) => {
-    const old = before.rows[bucket]?.replicas ?? [];
-    return sum + replicas.filter((ordinal) => !old.includes(ordinal)).length;
+  return after.rows.reduce((sum, { target }, bucket) => {
+    const old = before.rows[bucket]?.target ?? [];
+    return sum + target.filter((ordinal) => !old.includes(ordinal)).length;
   }, 0);
 }
 
