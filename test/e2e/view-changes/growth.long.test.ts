@@ -2,7 +2,13 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Writers } from '../writers.js';
-import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS, untilLogs } from '../support.js';
+import {
+  clientOf,
+  newCluster,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+  untilLogs,
+} from '../support.js';
 
 jest.setTimeout(120_000);
 
