@@ -65,8 +65,7 @@ export function isHeldBack(view: Membership, row: LogRow, learner: Ordinal): boo
 
 /**
  * True if the copy to this learner is a move, which the throttle and a pause apply to, and no
- * repair. A replica that is slow or restarts still has its copy, and a faster move would delay its
- * return.
+ * repair. A replica that is only slow still has its copy, and a faster move would add to its load.
  */
 export function isMoveTo(view: Membership, row: LogRow, learner: Ordinal): boolean {
   if (onlyMoves(row)) return true;
@@ -75,10 +74,8 @@ export function isMoveTo(view: Membership, row: LogRow, learner: Ordinal): boole
     return false;
   }
   const returning = before.filter((one) => {
-    const member = view.members.get(one);
-    if (replicas.includes(one)) return false;
-    if (member?.state === MemberState.Down) return !member.drained;
-    return member?.state === MemberState.Up && (target.includes(one) || isSlow(view, one));
+    if (replicas.includes(one) || view.members.get(one)?.state !== MemberState.Up) return false;
+    return target.includes(one) || isSlow(view, one);
   });
   return returning.length > 0 && replicas.length + returning.length >= before.length;
 }

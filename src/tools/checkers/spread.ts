@@ -1,5 +1,4 @@
-import { isSlow } from '../../core/view/slow-members.js';
-import { candidates, learnersOf, type View } from '../../core/view/view.js';
+import { candidates, type View } from '../../core/view/view.js';
 import type { FailureDomains } from '../../core/view/failure-domains.js';
 import type { Violation } from './history.js';
 
@@ -38,11 +37,7 @@ export function bestSpread(
 export function checkSpread(view: View): Violation[] {
   if (view.parameters.policy === 'shards') return [];
   const servers = candidates(Array.from(view.members.values()));
-  return Array.from(view.logs.values()).flatMap((row): Violation[] => {
-    const { log, target, replicas, buckets } = row;
-    // A log with one replica is not split while a slow server has its only other copy (M2).
-    const waits = replicas.length === 1 && learnersOf(row).some((one) => isSlow(view, one));
-    if (waits && buckets.length > 1) return [];
+  return Array.from(view.logs.values()).flatMap(({ log, target }): Violation[] => {
     const set = target.flatMap((server) => view.members.get(server) ?? []);
     if (set.length > servers.length || bestSpread(servers, set.length)(set)) return [];
     const what = `log ${log} is on servers ${target.join(', ')}, but others are spread better`;

@@ -226,9 +226,7 @@ const slowness = { epoch: 2, reporter: 1, lagMs: 200, othersMs: 1, strikes: 1, e
 
 test.each([
   ['slow', 0, { slowness }],
-  ['down', 0, { state: MemberState.Down }],
-  ['down and drained', RECORDS, { state: MemberState.Down, drained: true }],
-  ['replaced', RECORDS, { state: MemberState.Replaced }],
+  ['down', RECORDS, { state: MemberState.Down }],
 ])('a paused move of a log with a replica that is %s copies %i records', (_, records, third) => {
   const move = new Move();
   move.adopt({ ...rowOf(2, [1, 2], TARGET), before: [1, 2, 3] }, third, true);
