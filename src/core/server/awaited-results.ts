@@ -5,7 +5,8 @@ import type { Completion } from '../protocol/outbox.js';
 export class AwaitedResults {
   private readonly completions = new Map<number, (completion: Completion) => void>();
   private readonly results = new Map<number, (result: Result) => void>();
-  private lastToken = 0;
+  /** Tokens rise, so work with a higher one has begun later. */
+  lastToken = 0;
   private lastRequest = 0;
 
   /** Returns a number that was not used before. */

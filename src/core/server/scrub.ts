@@ -53,6 +53,8 @@ const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
  */
 export class Scrub {
   private readonly damage = new Map<BucketId, string>();
+  /** The last token before the records of each bucket were deleted here. */
+  private readonly forgottenAt = new Map<BucketId, number>();
   private readonly rounds = new Map<BucketId, Round>();
   private readonly different = new Map<string, Difference>();
   /** When the last digest began, and the number of intervals until the next one. */
@@ -67,6 +69,7 @@ export class Scrub {
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
     private readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
+    private readonly awaited: { readonly lastToken: number },
   ) {
     this.lastMs = host.now;
   }
@@ -94,6 +97,11 @@ export class Scrub {
     return present.slice(0, REPORTED);
   }
 
+  /** True if the read with this token saw a copy of the bucket that was deleted since. */
+  isOutdated(bucket: BucketId, token: number): boolean {
+    return token <= (this.forgottenAt.get(bucket) ?? 0);
+  }
+
   /** Call when a record of the bucket failed its checksum. */
   onDamage(bucket: BucketId, why: string): void {
     if (this.damage.has(bucket)) return;
@@ -105,6 +113,7 @@ export class Scrub {
   /** Call when the records of the bucket are deleted here. It is fetched again. */
   onForgotten(bucket: BucketId): void {
     this.rounds.delete(bucket);
+    this.forgottenAt.set(bucket, this.awaited.lastToken);
     if (!this.damage.delete(bucket)) return;
     const detail = 'what was damaged is dropped, the bucket is copied again from another replica';
     const { self, outbox } = this.host;

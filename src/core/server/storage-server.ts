@@ -160,8 +160,11 @@ export class StorageServer implements ReplicationContext {
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
     this.views = new ViewExchange(this, recovered.view ?? this.view);
-    this.scrub = new Scrub(this, this.incarnation, (one) =>
-      this.primaryOf(logOf(one, this.running)),
+    this.scrub = new Scrub(
+      this,
+      this.incarnation,
+      (one) => this.primaryOf(logOf(one, this.running)),
+      this.awaited,
     );
     this.replicas = new Replicas(this, this.incarnation, recovered, this.scrub);
     this.backfill = new Backfill(this, this.replicas.learning, identity.secret);
@@ -252,7 +255,8 @@ export class StorageServer implements ReplicationContext {
 
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    if (completion.type === 'damaged') this.noteDamage(completion.error);
+    const error = completion.type === 'damaged' ? completion.error : null;
+    if (error && !this.scrub.isOutdated(error.bucket, completion.token)) this.noteDamage(error);
     // If a record is damaged, the client gets no answer and tries again.
     this.guarded(() => this.awaited.complete(completion));
     this.leave();
