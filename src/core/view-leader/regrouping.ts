@@ -82,8 +82,8 @@ export class Regrouping {
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
       if (row.ending !== null || !this.parts(row)) continue;
-      if (this.isMending(row)) this.addHealthyLearner(row);
-      else parting.push(row);
+      const waits = this.isMending(row) && (this.awaitHealthyLearner(row) || this.isDamaged(row));
+      if (!waits) parting.push(row);
     }
     // After a loss, one server ends all former logs of a group. Their best copies may be on
     // different servers, so logs whose primary is down are divided separately (D6).
@@ -118,7 +118,7 @@ export class Regrouping {
    */
   private isMending(row: LogRow): boolean {
     if (onlyMoves(row)) return false;
-    const isDamaged = row.buckets.some((bucket) => this.damaged.has(bucket));
+    const isDamaged = this.isDamaged(row);
     return learnersOf(row).some((learner) => {
       // A probation may last for ever, and a move may be meant to relieve the slow server.
       if (row.replicas.length > 1 && isHeldBack(this.draft.membership, row, learner)) return false;
@@ -127,22 +127,28 @@ export class Regrouping {
     });
   }
 
+  private isDamaged({ buckets }: LogRow): boolean {
+    return buckets.some((bucket) => this.damaged.has(bucket));
+  }
+
   /**
    * Adds a server of the plan to the target if the log waits only for learners on probation, which
-   * may last for ever. These keep their copies until that server is in sync.
+   * may last for ever. These keep their copies until that server is in sync. Returns false if the
+   * plan has no healthy server for the log, so that waiting might never end.
    */
-  private addHealthyLearner(row: LogRow): void {
+  private awaitHealthyLearner(row: LogRow): boolean {
     const { draft, table } = this;
     const { membership } = draft;
     const isAwaited = (one: Ordinal): boolean =>
       draft.isUp(one) && !isHeldBack(membership, row, one);
-    if (learnersOf(row).some(isAwaited)) return;
+    if (learnersOf(row).some(isAwaited)) return true;
     const added = row.buckets
       .flatMap((bucket) => table[bucket] ?? [])
       .find((one) => draft.isUp(one) && !isSlow(membership, one) && !row.replicas.includes(one));
-    if (added === undefined) return;
+    if (added === undefined) return false;
     const reason = `server ${added} copies a log that waits for a slow server`;
     draft.setRow(row, withTarget(row, [...row.target, added])!, reason);
+    return true;
   }
 
   /** Leaves all buckets where they are. */

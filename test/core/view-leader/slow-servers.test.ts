@@ -8,9 +8,9 @@ function pairs(): LeaderHarness {
   return founded(3, { replicaCount: 2, minInSync: 1, slowAfterMs: 40 });
 }
 
-function reportSlow(harness: LeaderHarness, reporter: number): void {
+function reportSlow(harness: LeaderHarness, reporter: number, server = 1): void {
   const evidence = { lagMs: 80, othersMs: 2, windows: 0, keptUpMs: 0 };
-  const report = { server: 1, epoch: harness.view.epoch, ...evidence };
+  const report = { server, epoch: harness.view.epoch, ...evidence };
   harness.leader.step(reporter, { type: 'paceReport', ...report }, harness.now, harness);
   harness.pass(100);
 }
@@ -54,6 +54,19 @@ test('a server that stays slow can be drained, and keeps its copies until others
   }
   const rows = harness.published.slice(since).flatMap((view) => view.rows);
   expect(rows.filter(({ ending, replicas }) => ending && replicas.length < 2)).toEqual([]);
+});
+
+test('a log is split although its plan names no healthy server beside the primary', () => {
+  const harness = founded(2, { replicaCount: 2, minInSync: 1, slowAfterMs: 40 });
+  reportSlow(harness, 2);
+  const before = harness.logs().map(({ log }) => log);
+  harness.register(3);
+  harness.pass(1000);
+  expect(harness.logs().map(({ log }) => log)).toEqual(before);
+  reportSlow(harness, 2, 3);
+  harness.pass(5000);
+  expect(harness.view.members.get(3)?.slowness?.endedAtMs).toBe(0);
+  expect(harness.logs().filter(({ log }) => before.includes(log))).toEqual([]);
 });
 
 test('a server that is found slow while it is drained stays on probation', () => {
