@@ -145,9 +145,12 @@ export class CausalOperations {
     }
     this.skipNumbers();
     const excess = this.clock.objectionTo(context);
-    if (excess !== null) host.refuse(request, bucket, Code.Invalid, excess);
-    else if (isWrite(operation)) this.writes.take(request, operation, this.buckets.bucket(bucket));
-    else this.reads.submit(request, operation, bucket);
+    // A signed clock is that of a stored write, which may never reach this server's buckets.
+    if (excess !== null && this.buckets.proofs.verified(context) === null) {
+      host.refuse(request, bucket, Code.Invalid, excess);
+    } else if (isWrite(operation)) {
+      this.writes.take(request, operation, this.buckets.bucket(bucket));
+    } else this.reads.submit(request, operation, bucket);
   }
 
   /** Call with each tick. Retries what waited, once the time of the servers is known. */

@@ -57,6 +57,21 @@ test('a replica that is cut off accepts the write of a session that has seen mor
   expect(ben.get(1, 'cause')).toBe('A');
 });
 
+test('a signed context is accepted although a wrong wall clock has put it two days ahead', () => {
+  const carts = new Carts([1, 2]);
+  const { cluster } = carts;
+  carts.cut(2);
+  cluster.wallErrorsMs.set(2, 48 * 3_600_000);
+  cluster.restart(2, 2);
+  cluster.pass(1100);
+  const anna = new Session(carts, 'anna');
+  expect(anna.send(2, stamped(anna.write('cause', 'A'), null))?.code).toBe(Code.Ok);
+  // Server 1 receives the signing key but not the write, like a server that holds other buckets.
+  cluster.lost = ({ from, to, message }) => from !== to && message.type !== 'causalMark';
+  carts.heal();
+  expect(anna.set(1, 'effect', 'B')?.code).toBe(Code.Ok);
+});
+
 test('a client cannot pull the clock of writes ahead, at once or in steps', () => {
   const carts = new Carts([1, 2]);
   const eve = new Session(carts, 'eve');
