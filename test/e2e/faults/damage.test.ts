@@ -137,14 +137,19 @@ test("a server does not start after a bit has flipped in its engine's write-ahea
       .filter((name) => name.endsWith('.log'))
       .map((name) => join(engine, name))
       .find((file) => readFileSync(file).includes(text));
+  // Other writes cause a checkpoint, after which a restart does not replay the earlier ones.
+  const untilCheckpoint = (isDone: () => boolean): Promise<void> =>
+    waitFor('a checkpoint', 60_000, async () => {
+      await client.set('other', Buffer.alloc(1_000_000));
+      return isDone();
+    });
   for (const age of ['old', 'new']) {
     await Promise.all(keys.map((key) => client.set(key, `${age} ${key}.`.padEnd(500))));
-    // Other writes cause a checkpoint, after which a restart does not replay these.
-    await waitFor('a checkpoint', 60_000, async () => {
-      await client.set('other', Buffer.alloc(1_000_000));
-      return fileWith(`${age} key 0.`) !== undefined;
-    });
+    await untilCheckpoint(() => fileWith(`${age} key 0.`) !== undefined);
   }
+  // The batch is in the file before its flush ends. Until the mark covers it, its loss is harmless.
+  const mark = readFileSync(`${engine}.mark`);
+  await untilCheckpoint(() => !mark.equals(readFileSync(`${engine}.mark`)));
   await victim.kill();
   const file = fileWith('new key 0.')!;
   const bytes = readFileSync(file);
