@@ -3,7 +3,7 @@ import { bucketInPool } from '../../core/common/hash.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { Operation, OperationKind } from '../../core/common/operation.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
-import { learnersOf } from '../../core/view/view.js';
+import { learnersOf, type LogRow } from '../../core/view/view.js';
 import { toBytes, toText, type Violation } from '../checkers/history.js';
 import type { Prng } from '../checkers/prng.js';
 import { checkReplicas } from '../checkers/replicas.js';
@@ -149,8 +149,19 @@ export class LongMove {
 
   /** Counts the cold records that a server stores, and judges each deletion of a bucket. */
   private observe({ disk }: Host): void {
-    const { store } = disk;
+    const { store, log } = disk;
     const [put, clear] = [store.put.bind(store), store.clear.bind(store)];
+    const append = log.append.bind(log);
+    const rowOf = (bucket: BucketId): LogRow | undefined =>
+      this.world.host(disk.ordinal)?.process?.machine.view.rows[bucket];
+    // A deletion waits for the disk, and cannot be revoked if a new plan arrives meanwhile.
+    const decidedUnder = new Map<BucketId, LogRow | undefined>();
+    log.append = (record) => {
+      if (record.type === 'dropped') {
+        for (const bucket of record.buckets) decidedUnder.set(bucket, rowOf(bucket));
+      }
+      append(record);
+    };
     disk.keptRecords = 100;
     this.disks.push(disk);
     store.put = (bucket, record) => {
@@ -161,14 +172,16 @@ export class LongMove {
     store.clear = (bucket) => {
       const keys = store.records(bucket).filter(({ key }) => this.cold.has(key));
       clear(bucket);
-      const row = this.world.host(disk.ordinal)?.process?.machine.view.rows[bucket];
+      const row = rowOf(bucket);
+      const { target = [] } = decidedUnder.get(bucket) ?? row ?? {};
+      decidedUnder.delete(bucket);
       // The operator may have replaced the disk of an in-sync replica a moment ago.
       const trusted = this.disks.filter(({ ordinal }) => row?.replicas.includes(ordinal));
       const all = new Set([...trusted, ...this.world.hosts.map((host) => host.disk)]);
       const left = Array.from(all).filter((one) => {
         return keys.every(({ key }) => one.store.get(bucket, key) !== undefined);
       });
-      if (row?.target.includes(disk.ordinal) && keys.length > 0)
+      if (target.includes(disk.ordinal) && keys.length > 0)
         this.report('M1', `server ${disk.ordinal} gave up its progress`);
       if (left.length >= REPLICAS) return;
       this.report('M2', `server ${disk.ordinal} left ${left.length} copies of bucket ${bucket}`);

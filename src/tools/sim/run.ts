@@ -37,7 +37,7 @@ import { RangeOwner } from './clients/range-owner.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Patience, type Script } from './clients/client.js';
 import { SimulatedUsers } from './clients/users.js';
-import { type Fault, FAULT_KINDS, Faults } from './faults/faults.js';
+import { type Fault, FAULT_KINDS, Faults, LYING_DISK_KINDS } from './faults/faults.js';
 import { writeToFullDisk } from './faults/full-disk.js';
 import { changeLoads } from './faults/loads.js';
 import { History, type Violation } from '../checkers/history.js';
@@ -242,7 +242,9 @@ class Run {
     const refusals = this.sabotage === HONEST ? coverage.problems : [];
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
-    coverage.expect(...FAULT_KINDS, 'fault long move');
+    const { ordered = 0, watchers = 0 } = this.limits;
+    const impossible = ordered + watchers > 0 ? LYING_DISK_KINDS : [];
+    coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)), 'fault long move');
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
   }

@@ -209,6 +209,10 @@ export class Host {
     }
     this.disk.ordinal = answer.ordinal;
     this.world.nodes.set(answer.ordinal, this.node);
+    // Clients use addresses. An earlier disk here may have been lost before it learned its ordinal.
+    for (const { ordinal, address } of answer.view.members.values()) {
+      if (address === `host${this.node}:7000`) this.world.nodes.set(ordinal, this.node);
+    }
     if (this.process === null) this.run();
     this.process?.registered(answer.view);
   }

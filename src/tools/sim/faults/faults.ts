@@ -361,6 +361,9 @@ export const FAULT_KINDS: readonly string[] = [
   ...[...LASTING_KINDS, 'leaderless', 'full disk'].map((kind) => `lasting ${kind}`),
 ].map((name) => `fault ${name}`);
 
+/** `whenOthersHoldAll` leaves these out once ordered clients or watchers have their namespaces. */
+export const LYING_DISK_KINDS = [...DISK_FAULTS, cutPower].map(({ name }) => `fault ${name}`);
+
 const RESTART_EVERY_MS = 400;
 
 function rots({ disk, weather }: Settings, random: Prng): boolean {
