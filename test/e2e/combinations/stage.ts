@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
 import { connect, type KvsClient } from '../../../src/client/index.js';
 import { internals } from '../../../src/client/internal.js';
+import { STEPS } from '../../../src/core/common/session-context.js';
 import { EtcdConnection } from '../../../src/tools/chaos/etcd/client.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { credentialsOf } from '../../../src/transport/security/credentials.js';
@@ -80,8 +81,12 @@ export class Stage {
   /** Writes records, and waits until every server answers with them. */
   async write(kind: Kind, records: readonly (readonly [string, string])[]): Promise<void> {
     const { space } = this.root[kind];
-    await Promise.all(records.map(([key, value]) => space.set(key, value)));
+    const written = await Promise.all(records.map(([key, value]) => space.set(key, value)));
     if (kind !== 'causal' || records.length === 0) return;
+    // After a replica has returned, clocks can be 5 s ahead. The writes of other sessions are
+    // concurrent with these, and are sure to win only with a later clock.
+    const latestMs = Math.max(...written.map(({ version }) => version)) / STEPS;
+    await waitFor('the clock of the writes', WAIT_MS, async () => Date.now() > latestMs);
     await this.atEveryServer(async (kvs) => {
       const causal = kvs.namespace(kind);
       return (await Promise.all(records.map(([key]) => causal.get(key)))).every(Boolean);
