@@ -11,15 +11,17 @@ export function runningIn({ members }: View): Set<Ordinal> {
 }
 
 /**
- * True if the log does not depend on the servers `stopped`: they have no in-sync replica of it, or
- * enough others are `running` for its writes (M3). Readiness and `server ok-to-stop` both use it.
+ * True if the log does not depend on the servers `stopped`: enough other replicas are `running` for
+ * its writes, or these servers are neither replicas nor learners that its writes wait for (M3).
+ * Readiness and `server ok-to-stop` both use it.
  */
 export function isOkToStop(
-  { replicas, floor }: LogRow,
+  { replicas, target, floor }: LogRow,
   running: ReadonlySet<Ordinal>,
   stopped: readonly Ordinal[],
 ): boolean {
-  const others = replicas.filter((server) => !stopped.includes(server));
-  if (others.length === replicas.length) return true;
-  return others.filter((server) => running.has(server)).length >= floor;
+  const left = replicas.filter((server) => running.has(server) && !stopped.includes(server));
+  const isNeeded = (server: Ordinal): boolean =>
+    replicas.includes(server) || (target.includes(server) && running.has(server));
+  return left.length >= floor || !stopped.some(isNeeded);
 }

@@ -16,6 +16,8 @@ const PREFIX = 'navaid/';
 const SERVERS = 3;
 const WAIT_MS = 60_000;
 const READS_WHILE_MOVING = 64;
+/** Most records that a join may copy, as a multiple of those that the new server needs. */
+const MOST_COPIED = 1.2;
 
 /** The effect of one view change. */
 interface Moved {
@@ -73,15 +75,19 @@ export class Demo {
   private async join(client: KvsClient): Promise<Moved> {
     title('A fourth server joins: buckets move to it while the cluster serves');
     const before = await this.newestView(client);
-    await this.cluster.addServer();
+    const joiner = await this.cluster.addServer();
     const moved = await this.follow(client, before, (status) => settled(status, SERVERS + 1));
     const least = (SERVERS * before.rows.length) / (SERVERS + 1);
     if (moved.replicas !== least || moved.least !== least) {
       throw new Error(`V4: the join had to move ${least} bucket copies`);
     }
-    await this.waitForCopies(SERVERS + 1);
+    const status = await this.waitForCopies(SERVERS + 1);
+    const { records: held } = status.members.find(({ member }) => member?.id === joiner.ports?.id)!;
+    if (moved.records > MOST_COPIED * held) {
+      throw new Error(`M1: the join copied ${moved.records} records, and needed ${held}`);
+    }
     await this.command(['members']);
-    say(spread(await this.cluster.status()));
+    say(spread(status));
     return moved;
   }
 
