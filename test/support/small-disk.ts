@@ -49,7 +49,7 @@ export class SmallDisk {
     rmSync(this.path, { recursive: true, force: true });
   }
 
-  private get freeBytes(): number {
+  get freeBytes(): number {
     const { bavail, bsize } = statfsSync(this.path);
     return bavail * bsize;
   }

@@ -28,8 +28,10 @@ export const LIMITS = {
   nestedTransactions: 256,
   /** Leases that one request renews. */
   renewedLeases: 1024,
-  /** All rows that a transaction writes, in one message between servers. */
+  /** Keys and values that a transaction changes, which its block of the history holds. */
   orderedBytes: 12 * 1024 * 1024,
+  /** One entry of a log. A message between servers has 16 MiB, and smaller entries beside it. */
+  entryBytes: 13.5 * 1024 * 1024,
   /** Keys, transactions or leases in one part of a backup. */
   restoredItems: 1024,
   /** Keys that one read of a snapshot names. */

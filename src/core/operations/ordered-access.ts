@@ -69,6 +69,10 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.ready && this.primary.writable;
   }
 
+  get isDiskFull(): boolean {
+    return this.primary.lackOfRoom !== '';
+  }
+
   get servedMs(): number {
     return this.primary.holdsLease ? this.host.now : this.primary.confirmedMs;
   }

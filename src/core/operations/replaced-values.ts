@@ -43,6 +43,10 @@ export class ReplacedValues {
     return isWrite && logsPrevious(key, this.host.view) ? this.copies([{ key }]) : NO_RECORDS;
   }
 
+  onLogged({ replaced }: Entry): void {
+    if (replaced.length > 0) this.uncommittedBytes += sizeOf(replaced);
+  }
+
   /** Returns true if writes that waited may go on. */
   onCommitted({ replaced }: Entry): boolean {
     if (replaced.length === 0) return false;
@@ -86,7 +90,6 @@ export class ReplacedValues {
       if (record === undefined) continue;
       records.push({ key, value: new Uint8Array(bare(record)), version: record.version });
     }
-    this.uncommittedBytes += sizeOf(records);
     return records;
   }
 }

@@ -5,6 +5,7 @@ import { Coordinator } from '../transactions/coordinator.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { RESOLVED } from '../protocol/request-results.js';
 import {
+  checkSize,
   Entry,
   entryBytes,
   EntryKind,
@@ -504,7 +505,10 @@ export class Serving {
     this.feed.end();
   }
 
-  /** Logs an entry under the next sequence. Throws DamagedBucket, and then logs nothing. */
+  /**
+   * Logs an entry under the next sequence. Every entry of a primary is made here. Throws
+   * DamagedBucket or EntryTooLarge, and then logs nothing.
+   */
   log(
     kind: EntryKind,
     version: Version,
@@ -527,6 +531,8 @@ export class Serving {
     entry.value = value;
     entry.transaction = transaction;
     entry.replaced = this.replaced.forEntry(kind, key, transaction);
+    checkSize(entry);
+    this.replaced.onLogged(entry);
     if (client !== '') this.newClients.onLogged(client);
     if (request instanceof Operation && keepsValue(request)) {
       const { keptValues } = this;

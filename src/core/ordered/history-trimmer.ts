@@ -15,6 +15,7 @@ import {
   readableFrom,
   revisionOfPart,
   Row,
+  type SpaceState,
   unpackFormer,
   unpackVersion,
   valueRow,
@@ -29,15 +30,24 @@ const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
 const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
+/** On a full disk, deletes may add this much to the history, and large deletes as much again. */
+const SPARE_BYTES = 8 * 1024 * 1024;
+/** A part counts as this size for each key that it may have, because its page is no larger. */
+const SWEPT_KEY_BYTES = 512;
 
 /**
  * Removes blocks of the history that no read needs any more, because all of their transactions are
  * older than the oldest revision that is kept. It runs beside all reads and writes and blocks none
  * of them. The row of the last removed block stays: see `SpaceState.kept`.
+ *
+ * Deletes copy values into the history. So that they cannot use up a disk that is nearly full, the
+ * history then grows only by `SPARE_BYTES`, and its oldest blocks give way.
  */
 export class HistoryTrimmer {
   /** When to look at each namespace again. */
   private readonly nextMs = new Map<Key, number>();
+  /** The state of each namespace when a disk became full; empty while none is. */
+  private readonly whenFull = new Map<Key, SpaceState>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -56,8 +66,14 @@ export class HistoryTrimmer {
 
   tick(spaces: readonly KeptSpace[]): void {
     const { now } = this.host;
+    const { isDiskFull } = this.log;
+    if (!isDiskFull) this.whenFull.clear();
     for (const space of spaces) {
-      if (now < (this.nextMs.get(space.prefix) ?? 0)) continue;
+      if (isDiskFull && !this.whenFull.has(space.prefix)) {
+        this.whenFull.set(space.prefix, this.spaces.rows.stateOf(space, false));
+      }
+      const isUrgent = isDiskFull && (this.isTooLarge(space) || this.delaysSweep(space));
+      if (!isUrgent && now < (this.nextMs.get(space.prefix) ?? 0)) continue;
       let hasMore = this.trim(space);
       for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
         hasMore = this.trim(space);
@@ -67,8 +83,23 @@ export class HistoryTrimmer {
     }
   }
 
-  private isTooLarge(space: KeptSpace): boolean {
-    return this.spaces.rows.stateOf(space, false).historyBytes > space.historyBytes;
+  /** True while the sweep of the namespace must wait for the removal of its parts. */
+  delaysSweep(space: Space): boolean {
+    const state = this.spaces.rows.stateOf(space, false);
+    return this.isSweepTooLarge(space, state) && state.parts > state.trimmedParts;
+  }
+
+  private isSweepTooLarge({ prefix }: Space, { sweep, parts }: SpaceState): boolean {
+    const added = parts - (this.whenFull.get(prefix)?.parts ?? parts);
+    const bytes = added * this.host.settings.deletedAtOnce * SWEPT_KEY_BYTES;
+    return sweep !== null && bytes > SPARE_BYTES;
+  }
+
+  private isTooLarge(space: KeptSpace, state = this.spaces.rows.stateOf(space, false)): boolean {
+    const whenFull = this.whenFull.get(space.prefix)?.historyBytes ?? Infinity;
+    if (state.historyBytes > Math.min(space.historyBytes, whenFull + SPARE_BYTES)) return true;
+    // Parts leave the history with the transaction that deleted their keys.
+    return this.isSweepTooLarge(space, state) && state.trimmed < state.sweep!.revision;
   }
 
   /** Removes the oldest blocks that are not kept. Returns true if there may be more. */
@@ -89,7 +120,7 @@ export class HistoryTrimmer {
       const { count, lastMs } = summaryOf(block);
       const last = first - 1 + count;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
-      if (last > next.compacted && !isOld && next.historyBytes <= space.historyBytes) break;
+      if (last > next.compacted && !isOld && !this.isTooLarge(space, next)) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);

@@ -21,6 +21,8 @@ export interface OrderedLog {
   readonly holdsLease: boolean;
   /** True while entries may be logged that no client asked for. */
   readonly mayAct: boolean;
+  /** True while the disk of a replica that commits wait for is nearly full. */
+  readonly isDiskFull: boolean;
   /** Renewals that arrived before this time wait for no beacon any more, monotonic ms. */
   readonly servedMs: number;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */

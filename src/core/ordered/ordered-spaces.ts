@@ -102,7 +102,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
-    this.sweeps = new Sweeps(this, log, host, this.reader);
+    this.sweeps = new Sweeps(this, log, host, this.reader, this.history);
     this.counts = new KeyCounts(this.rows, this.reader, host, (space) => {
       return this.restores.isUnderWay(space);
     });
@@ -363,7 +363,6 @@ export class OrderedSpaces implements SpaceWriter {
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision: before.state.revision + 1, versions, block };
     const replaced = former && former.created > 0 ? former.revision : 0;
-    if (written.length > 1) this.leases.onWritten(space, written);
     const whole = answerAt(change.revision, answer);
     return this.logStored(operation, space, written, whole, change, replaced);
   }
@@ -383,7 +382,6 @@ export class OrderedSpaces implements SpaceWriter {
     written.push({ key: prefix + Row.sweep, value: packSweep({ revision, ranges, counts, user }) });
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision, versions, block, deleted: ranges };
-    this.leases.onWritten(space, written);
     return this.logStored(operation, space, written, answerAt(revision, answer), change);
   }
 
@@ -397,7 +395,6 @@ export class OrderedSpaces implements SpaceWriter {
     });
     if (keys.length === 0) return null;
     const written = partRowsOf(keys, this.before(space), this.log.clockMs);
-    this.leases.onWritten(space, written);
     const entry = this.logStored(null, space, written, answerAt(revision), null);
     host.outbox.deleted({
       cause: 'DeleteRange',
@@ -448,6 +445,7 @@ export class OrderedSpaces implements SpaceWriter {
     const { prefix } = space;
     const entry = this.log.logRows(operation, prefix, stored, answer.revision);
     this.rows.onLogged(entry, space, stored);
+    if (stored.length > 1) this.leases.onWritten(space, stored);
     this.logged.set(entry.sequence, { prefix, answer, change, replaced });
     return entry;
   }

@@ -40,11 +40,6 @@ const OTHER_BACKUP =
 /** The rest of a part must wait for the end of a sweep. */
 const SWEEPING = Symbol('sweeping');
 
-/** Rows that may repeat a written key beyond `loggedBytes`: its value, and those of its leases. */
-const MORE_NAMES = 3;
-/** Most bytes of these names in a transaction of a client. */
-const MORE_NAMES_BYTES = MORE_NAMES * LIMITS.setrWrites * LIMITS.keyBytes;
-
 /**
  * Fills new ordered namespaces from backups, with their revisions. The primary builds all rows
  * itself, so no request can store a malformed one. Until the last part, the namespace is closed to
@@ -207,13 +202,8 @@ export class Restores {
   }
 }
 
-/** True if the rows of the versions may not fit into one message between servers. */
+/** True if the part has more keys and values than a transaction may change. */
 function isTooLarge(part: RestorePart): boolean {
-  const versions = versionsOf(part);
-  const bytes = loggedBytes(
-    versions,
-    part.changes.flatMap(({ deleted = [] }) => deleted),
-  );
-  const names = versions.reduce((sum, { key, value }) => sum + (value ? key.length : 0), 0);
-  return Math.max(bytes, bytes + MORE_NAMES * names - MORE_NAMES_BYTES) > LIMITS.orderedBytes;
+  const ranges = part.changes.flatMap(({ deleted = [] }) => deleted);
+  return loggedBytes(versionsOf(part), ranges) > LIMITS.orderedBytes;
 }

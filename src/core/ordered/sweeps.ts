@@ -1,6 +1,7 @@
 import type { Key, Sequence } from '../common/ids.js';
 import { answerAt, isInRange, type Revision, type Space } from '../common/ordered.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
 import { beforeNewest, keyOfNewest, packSweep, Row } from './rows.js';
@@ -32,6 +33,7 @@ export class Sweeps {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly reader: RangeReader,
+    private readonly history: HistoryTrimmer,
   ) {}
 
   tick(): void {
@@ -71,6 +73,7 @@ export class Sweeps {
       spaces.logRows(null, space, ended, answerAt(newest));
       return;
     }
+    if (this.history.delaysSweep(space)) return;
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       progress.isReading = false;
       // Otherwise the next tick reads the page again.

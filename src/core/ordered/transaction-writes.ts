@@ -44,6 +44,7 @@ interface MovedKey {
 }
 
 const packer = new TransactionPacker();
+const NO_ROW = new Uint8Array(0);
 
 /** Returns what a transaction logs. `atMs`: clock of the log. */
 export function rowsOf(
@@ -81,7 +82,13 @@ export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): 
   const versions = keys.map((key) => deletionOf(key, revision));
   const rows = [{ key: prefix + Row.state, value: packState({ ...state, parts }) }];
   packer.begin(-parts, atMs, keys.length);
-  packKeys(versions, { revision, block: -parts }, before, rows);
+  const isRead = revision > state.trimmed;
+  const formerOf = (name: string): Former | null => {
+    const former = before.formerOf(name);
+    // Without the history, a former row is needed only to find its large value.
+    return isRead || former === null || former.apartBytes > 0 ? former : { ...former, row: NO_ROW };
+  };
+  packKeys(versions, { revision, block: -parts }, { ...before, formerOf }, rows);
   return [{ key: prefix + newestRow(keys[0]!), value: packer.end() }, ...rows];
 }
 
@@ -220,10 +227,13 @@ export function keysShownBy({ keys, start, heldBytes }: LeaseRow): readonly Key[
 
 /** Counted for each changed key, besides its name and its value. Bounds the number of keys, too. */
 const ROW_BYTES = Math.floor(LIMITS.orderedBytes / LIMITS.orderedKeys);
-/** An entry has the name of a changed key at most this often, without the one of a large value. */
+/** The entry that ends a lease has the name of each key this often. */
 const NAMES = 2;
 
-/** Returns an upper bound of the bytes that an entry with these changes has. */
+/**
+ * Returns an upper bound of the bytes that these changes take in the history, and in the entry that
+ * ends a lease with these keys. Other entries may be larger: see `checkSize`.
+ */
 export function loggedBytes(
   changed: Iterable<Pick<KeyVersion, 'key' | 'value'>>,
   deleted = NO_RANGES,

@@ -1,5 +1,6 @@
 import type { Code } from '../common/codes.js';
 import type { Ballot, BucketId, ClientId, Key, Sequence, Version } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
 import { NO_RECORDS, sizeOf, type StoredRecord, type Draft } from '../common/operation.js';
 
 /** The numbers are those of `EntryKind` on the wire and on the disk. */
@@ -121,6 +122,25 @@ export function hasFound({ kind, previous }: Entry): boolean {
 export function entryBytes({ key, value, transaction, replaced }: Entry): number {
   const bytes = key.length + (value?.length ?? 0) + (replaced.length > 0 ? sizeOf(replaced) : 0);
   return transaction === null ? bytes : bytes + sizeOf(transaction.writes);
+}
+
+/** Most bytes that the encoding adds to the key and the value of a write or a replaced record. */
+const FRAMING_BYTES = 24;
+
+/** Thrown instead of logging an entry that no message could carry to the other replicas. */
+export class EntryTooLarge extends Error {
+  override readonly name = 'EntryTooLarge';
+}
+
+/** Throws EntryTooLarge, because an entry that cannot be replicated would stop its log (R1). */
+export function checkSize(entry: Entry): void {
+  const rows = (entry.transaction?.writes.length ?? 0) + entry.replaced.length;
+  const bytes = entryBytes(entry) + FRAMING_BYTES * rows;
+  if (bytes <= LIMITS.entryBytes) return;
+  throw new EntryTooLarge(
+    `the request needs ${bytes} bytes in the log, and an entry has at most ` +
+      `${LIMITS.entryBytes}; no key was changed; divide the request`,
+  );
 }
 
 /** Copies a commit without its writes, to be kept after these were applied. */

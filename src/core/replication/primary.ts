@@ -142,15 +142,18 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.replicas.length >= this.row.floor;
   }
 
-  /**
-   * Returns why a replica that commits wait for has no room for these writes, or ''. Deletes are
-   * accepted on a full disk, because they free space.
-   */
-  noRoomFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
+  /** Why a replica that commits wait for has no room for more data, or ''. */
+  get lackOfRoom(): string {
     const { room, self } = this.host;
-    if (!room.isAnyFull || writes.every(({ value }) => value === null)) return '';
+    if (!room.isAnyFull) return '';
     const counted = Array.from(this.followers.values()).filter((follower) => follower.counted);
     return room.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)]);
+  }
+
+  /** Like `lackOfRoom`, but deletes are accepted on a full disk, because they free space. */
+  noRoomFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
+    const lack = this.lackOfRoom;
+    return lack === '' || writes.every(({ value }) => value === null) ? '' : lack;
   }
 
   /** True when there are enough replicas and the log takes entries. */

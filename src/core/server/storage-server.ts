@@ -8,7 +8,7 @@ import { isCausalHalf } from '../protocol/causal-record.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
-import type { Entry } from '../protocol/entry.js';
+import { type Entry, EntryTooLarge } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { PlaceId, ServerSettings } from '../protocol/server-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
@@ -394,8 +394,13 @@ export class StorageServer implements ReplicationContext {
     try {
       this.router.route(request, operation);
     } catch (error) {
+      const log = logFor(operation.key, this.view);
+      if (error instanceof EntryTooLarge) {
+        this.refuse(request, log, Code.TooLarge, error.message);
+        return;
+      }
       this.noteDamage(error);
-      this.onDamaged(request, operation, logFor(operation.key, this.view));
+      this.onDamaged(request, operation, log);
     }
   }
 

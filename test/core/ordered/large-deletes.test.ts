@@ -4,9 +4,10 @@ import { afterEach, expect, jest, test } from '@jest/globals';
 import { deletedKeysOf } from '../../../src/client/ordered/deleted-keys.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
-import { type KeyRange, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
+import { type KeyRange, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
 import { Row } from '../../../src/core/ordered/rows.js';
 import { entryBytes } from '../../../src/core/protocol/entry.js';
+import { changesIn, isTransaction } from '../../../src/core/records/history-block.js';
 import { type Cluster, entriesIn, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 import {
@@ -176,6 +177,44 @@ test('a compaction leaves no row of the deleted keys, even if it comes before th
     0, 0, 0, 1,
   ]);
   expect(stateOf(cluster).sweep).toBeNull();
+});
+
+test('a large delete on a full disk gives up the history, and stops copying values', () => {
+  const cluster = filled(30_000);
+  cluster.node(3).machine.room.note(3, true);
+  cluster.pass(1200);
+  const logged = entriesIn(cluster.node(1).log).length;
+  const { revision } = settled(cluster, asked(transaction([removal()])))!.ordered!;
+  cluster.pass(2000);
+  expect(stateOf(cluster)).toMatchObject({ sweep: null, compacted: revision });
+  cluster.pass(1200);
+  expect([Row.deleted, Row.part, Row.value, 'k'].map((start) => rowsIn(cluster, start))).toEqual([
+    0, 0, 0, 0,
+  ]);
+  const copied = entriesIn(cluster.node(1).log)
+    .slice(logged)
+    .flatMap(({ transaction: body }) => body?.writes.filter(isTransaction) ?? [])
+    .flatMap(changesIn)
+    .filter(({ former }) => former.length > 0);
+  expect(copied.length).toBeLessThan(20_000);
+});
+
+test('deletes on a full disk keep the history while it grows little, and then displace it', () => {
+  const cluster = ordered();
+  const value = 'v'.repeat(1024 * 1024);
+  for (let at = 0; at < 12; at += 1) settled(cluster, asked(transaction([put(nameOf(at), value)])));
+  cluster.node(3).machine.room.note(3, true);
+  cluster.pass(1200);
+  const remove = (from: number, to: number): number => {
+    for (let at = from; at < to; at += 1) {
+      settled(cluster, asked(transaction([removal(only(nameOf(at)))])));
+      cluster.pass(100);
+    }
+    return stateOf(cluster).compacted;
+  };
+  expect(remove(0, 6)).toBe(0);
+  expect(remove(6, 12)).toBeGreaterThan(0);
+  expect(stateOf(cluster).historyBytes).toBeLessThan(9 * 1024 * 1024);
 });
 
 test('a delete that would return too many keys is refused, and changes nothing', () => {
