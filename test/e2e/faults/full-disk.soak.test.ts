@@ -38,13 +38,15 @@ test('a disk that an ordered namespace has filled takes writes again after one d
   };
   while (await isTaken());
 
-  await events.transact({ do: [{ deleteAll: { prefix: 'e/' }, previous: false }] });
   let leastBytes = Infinity;
-  await waitFor('the space to return', 400_000, async () => {
-    leastBytes = Math.min(leastBytes, disk.freeBytes);
-    return disk.freeBytes > 900 * MiB;
-  });
+  const watch = setInterval(() => (leastBytes = Math.min(leastBytes, disk.freeBytes)), 50);
+  afterTest(() => clearInterval(watch));
+  const removal = { deleteAll: { prefix: 'e/' }, previous: false } as const;
+  const { version } = await events.transact({ do: [removal] });
+  await waitFor('writes to be taken', 200_000, isTaken);
+  // If the disk had room again before the history had to give way, that still has the values.
+  await events.compact(version + 1);
+  await waitFor('the space to return', 200_000, async () => disk.freeBytes > 900 * MiB);
   expect(leastBytes).toBeGreaterThan(128 * MiB);
-  await waitFor('writes to be taken', 20_000, isTaken);
   expect(await events.count({ prefix: 'e/' })).toBe(KEYS_AT_ONCE);
 });

@@ -8,6 +8,7 @@ import {
   type KeyRange,
   type OrderedRequest,
 } from '../../../core/common/ordered.js';
+import { intentFor } from '../../../core/operations/entry-changes.js';
 import { bucketOf } from '../../../core/view/key-location.js';
 import { LogPositions, SnapshotFilter } from '../../../core/view/log-positions.js';
 import { NO_CONTEXT } from '../../../core/common/session-context.js';
@@ -137,7 +138,7 @@ export class KeyWatcher {
     this.ask(bucket, position, this.random.pick([20, 100, 500]), (result) => {
       if (this.turn !== turn || this.idle) return;
       this.open.delete(log);
-      if (result.code === Code.Compacted) this.onCompacted();
+      if (result.code === Code.Compacted) this.onCompacted(position.after);
       else this.onAnswer(position.after, result);
     });
   }
@@ -171,11 +172,11 @@ export class KeyWatcher {
     else this.positions = next;
   }
 
-  private onCompacted(): void {
+  private onCompacted(after: number): void {
     const { world, index, history } = this;
     this.stretch.to = copyOf(this.positions, this.buckets);
     // Since the last fault all servers keep everything.
-    const isKept = this.askedMs > world.settings.chaosMs;
+    const isKept = this.askedMs > world.settings.chaosMs && !isIntentDeleted(world, after);
     if (isKept && world.lost.size === 0 && world.suspect === null) {
       history.violated(`watcher ${index}: the history is gone, but no server deleted it`);
     }
@@ -269,4 +270,22 @@ export class KeyWatcher {
     };
     attempt();
   }
+}
+
+/**
+ * True if a `setr` was resolved after this position, and no server has its intent any more. The
+ * intent has the writes, and may be much older than the watch.
+ */
+function isIntentDeleted({ hosts }: World, after: number): boolean {
+  const logged = hosts
+    .flatMap(({ disk }) => disk.log.last(Infinity))
+    .flatMap((record) => {
+      if (record.type !== 'entries') return [];
+      return record.run.entries.map((entry) => ({ log: record.log, entry }));
+    });
+  const kept = new Set(logged.map(({ log, entry }) => `${log}/${entry.sequence}`));
+  return logged.some(({ log, entry }) => {
+    const intent = intentFor(entry);
+    return entry.sequence > after && intent !== 0 && !kept.has(`${log}/${intent}`);
+  });
 }
