@@ -23,6 +23,15 @@ groups:
           summary: '{{ $value }} buckets of {{ $labels.job }} take no writes, because too few replicas are in sync.'
           runbook_url: docs/operating.md#kvstoofewreplicas
 
+      - alert: KvsWritesStalled
+        # The metric is 0 between the attempts of a client.
+        expr: max_over_time(kvs_commit_stalled_seconds[1m]) > 60
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A log that {{ $labels.instance }} leads has committed no write for {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operating.md#kvswritesstalled
+
       - alert: KvsRequestsFailing
         expr: |
           sum by (job) (rate(kvs_request_failures_total[5m]))

@@ -69,6 +69,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     }).length,
     // A primary needs all of its replica set, and only the view leader can change that.
     unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
+    stalled: 0,
     viewChange: undefined,
     leaders: [],
     store: undefined,
@@ -102,7 +103,7 @@ export function isWell(findings: HealthFindings): boolean {
 /** True if all keys can be read and written. */
 export function servesAll(findings: HealthFindings): boolean {
   const { trial, up } = findings;
-  return up > 0 && trial !== null && withoutReads(findings) + withoutWrites(trial) === 0;
+  return up > 0 && trial !== null && withoutReads(findings) + withoutWrites(findings) === 0;
 }
 
 /** Counts buckets that cannot be read, by the view leader's report or by the trial. */
@@ -110,10 +111,15 @@ export function withoutReads({ answer, trial }: HealthFindings): number {
   return Math.max(answer.unavailable, trial === null ? 0 : trial.tried - trial.readable);
 }
 
-/** Counts buckets that take no writes. The view decides for those that are not tried. */
-function withoutWrites({ view, tried, writable }: Trial): number {
+/**
+ * Counts buckets that take no writes. The view decides for those that are not tried. The writes of
+ * the trial need no commit, so only the primaries can report a log that commits nothing.
+ */
+function withoutWrites({ answer, trial }: HealthFindings): number {
+  if (trial === null) return 0;
+  const { view, tried, writable } = trial;
   const closed = view.rows.filter(({ replicas, floor }) => replicas.length < floor);
-  return Math.max(tried - writable, closed.length);
+  return Math.max(tried - writable, closed.length, answer.stalled);
 }
 
 function hasAll(findings: HealthFindings): boolean {
@@ -126,13 +132,13 @@ export function healthOf(findings: HealthFindings): {
   readonly level: 'good' | 'warning' | 'critical';
   readonly text: string;
 } {
-  const { answer, trial, up } = findings;
+  const { answer, up } = findings;
   const level = 'critical';
   if (answer.members.length === 0) return { level, text: 'not founded: no server has registered' };
   if (up === 0) return { level, text: 'no server is up' };
   const closed = withoutReads(findings);
   if (closed > 0) return { level, text: `${plural(closed, 'bucket')} unavailable` };
-  const readOnly = trial === null ? 0 : withoutWrites(trial);
+  const readOnly = withoutWrites(findings);
   if (readOnly > 0) return { level, text: `${plural(readOnly, 'bucket')} without writes` };
   if (isWell(findings)) return { level: 'good', text: 'well' };
   const lack = hasAll(findings) ? 'warnings' : 'fewer servers or copies than wanted';

@@ -1,5 +1,6 @@
 import { exclusionOf, serviceOf, silenceOf, StartGate } from '../core/server/readiness.js';
 import type { BucketId } from '../core/common/ids.js';
+import { describeStall } from '../core/protocol/commit-stall.js';
 import type { Readiness } from '../transport/http-listener.js';
 import { type Logger, shownWith } from '../runtime/logger.js';
 import { ProblemList, type Symptom } from '../runtime/logged-problem.js';
@@ -35,6 +36,8 @@ export class ServerReadiness {
     const { driver } = this;
     const obstacles = this.obstacles();
     const limits = [...serviceOf(driver.machine, monotonicMs()).limits];
+    const { self, stalls } = driver.machine;
+    if (stalls.present !== null) limits.push(describeStall(self, stalls.present));
     const symptoms = limits.map((text): Symptom => ['error', text, GRACE_MS]);
     if (driver.isBehind) {
       limits.push(BEHIND);

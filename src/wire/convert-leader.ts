@@ -7,6 +7,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
   if (message.type === 'reconfigure') return { message: { $case: 'reconfigure', value: message } };
   const { ordinal, incarnation, epoch, records, bytes, primaryRecords, leaving } = message;
   const transfers = message.transfers.map((count) => ({ ...count }));
+  const { stall } = message;
   return {
     message: {
       $case: 'heartbeat',
@@ -33,6 +34,10 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         usages: message.usages.map((one) => ({ ...one })),
         lateMs: message.lateMs,
         disk: message.disk ?? undefined,
+        stall:
+          stall === null
+            ? undefined
+            : { buckets: [...stall.buckets], awaited: [...stall.awaited], ms: stall.ms },
       },
     },
   };
@@ -65,5 +70,6 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     usages: value.usages,
     lateMs: value.lateMs,
     disk: value.disk ?? null,
+    stall: value.stall ?? null,
   });
 }

@@ -396,6 +396,7 @@ const LEADER = {
     usages: many(MOST_USAGES),
     lateMs: whole(0, 2 ** 32 - 1),
   },
+  CommitStall: { buckets: many(MOST_BUCKETS, BUCKET), awaited: SERVERS, ms: NUMBER },
   DiskUse: { dataBytes: NUMBER, logBytes: NUMBER, freeBytes: NUMBER },
   Usage: { resource: size(0, 255), user: size(0, 255), percent: whole(0, 100) },
   HeldCopy: { log: LOG, ballot: NUMBER, last: NUMBER, commitPoint: NUMBER, records: SUM },

@@ -102,6 +102,7 @@ const status: GetStatusResponse = {
   records: 1500,
   underReplicated: 1,
   unavailable: 0,
+  stalled: 0,
   viewChange: {
     phase: 'moving',
     replicasPlanned: 4,
@@ -155,6 +156,8 @@ describe('status', () => {
     expect(denied.stdout).not.toContain('take reads and writes');
     const pooled = await kvsClient(['status'], { status: { ...status, poolReplicas: [1] } });
     expect(pooled.stdout).toContain('tried        2 buckets take reads and writes');
+    const stalled = await kvsClient(['status'], { status: { ...status, stalled: 1 } });
+    expect(stalled.stdout).toContain('tried        servers answer, but writes to 1 bucket wait');
   });
 
   test('has stable names for programs', async () => {
@@ -175,6 +178,7 @@ describe('status', () => {
     [{ underReplicated: 0, members: status.members.slice(0, 1), warnings: [] }, 'well'],
     [{ underReplicated: 0, members: status.members.slice(0, 1) }, 'serving, with warnings'],
     [{ unavailable: 1 }, '1 bucket unavailable'],
+    [{ stalled: 1 }, '1 bucket without writes'],
     [{ members: [] }, 'not founded: no server has registered'],
     [{ members: status.members.slice(1, 2) }, 'no server is up'],
   ])('%j', async (change, health) => {

@@ -11,6 +11,7 @@ import {
   type TransferCount,
   reconfigure,
 } from '../../src/core/protocol/messages.js';
+import type { CommitStall } from '../../src/core/protocol/commit-stall.js';
 import type { RegisterAnswer, Registrant } from '../../src/core/view-leader/registration.js';
 import type { OperatorCommands } from '../../src/core/view-leader/operator-commands.js';
 import {
@@ -66,6 +67,7 @@ export class LeaderHarness implements LeaderOutbox {
   readonly copies = new Map<number, HeldCopy[]>();
   readonly heard = new Map<number, number[]>();
   readonly full = new Set<number>();
+  readonly stalls = new Map<number, CommitStall>();
   /** Servers without processor time left. */
   readonly busy = new Set<number>();
   /** Buckets with damaged records on each server. */
@@ -153,6 +155,7 @@ export class LeaderHarness implements LeaderOutbox {
       heard: this.heard.get(server) ?? [],
       isFull: this.full.has(server),
       isBusy: this.busy.has(server),
+      stall: this.stalls.get(server) ?? null,
       lateMs: this.lateMs.get(server) ?? 0,
     });
     this.leader.step(server, beat, this.now, this);

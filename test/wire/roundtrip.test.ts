@@ -78,6 +78,7 @@ describe('to the view leader', () => {
           heard: some(small),
           isFull: fc.boolean(),
           disk: fc.option(fc.record({ dataBytes: whole, logBytes: whole, freeBytes: whole })),
+          stall: fc.option(fc.record({ buckets: some(small), awaited: some(small), ms: whole })),
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),
       fc

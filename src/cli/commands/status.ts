@@ -50,6 +50,7 @@ export async function showStatus(session: Session): Promise<void> {
       records: leaderProblem === '' ? answer.records : null,
       under_replicated: answer.underReplicated,
       unavailable: withoutReads(findings),
+      stalled: answer.stalled,
       readable: trial?.readable ?? 0,
       writable: trial?.writable ?? 0,
       view_change: change === undefined ? null : changeFields(change),
@@ -144,7 +145,7 @@ function screen(output: Output, findings: Observed, warnings: readonly string[])
       `${count(bucketCount)} of namespaces, ${plural(replicas, 'replica')} each`,
     ]),
     ['', `${count(underReplicated)} under-replicated, ${count(unavailable)} unavailable`],
-    ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets)]]),
+    ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets, answer.stalled)]]),
     ['records', isLastKnown ? 'not known' : count(answer.records)],
     ['last backup', answer.backupMs > 0 ? agoText(Date.now() - answer.backupMs) : 'none'],
     ['view change', change === undefined ? 'not known' : changeLine({ ...change, waitsFor })],
@@ -163,8 +164,10 @@ function leaderLines({ leaders, store }: GetStatusResponse): string[][] {
   return [...lines, ['view store', storeLine(store)]];
 }
 
-function triedLine({ tried, readable, writable, isDenied }: Trial, buckets: number): string {
+function triedLine(trial: Trial, buckets: number, stalled: number): string {
+  const { tried, readable, writable, isDenied } = trial;
   if (readable === tried && writable === tried) {
+    if (stalled > 0) return `servers answer, but writes to ${plural(stalled, 'bucket')} wait`;
     if (isDenied === true) return 'servers answer; this user may not read and write to try them';
     const isAll = tried >= buckets;
     return `${isAll ? 'all' : count(tried)} buckets take reads and writes`;

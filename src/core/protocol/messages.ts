@@ -1,5 +1,6 @@
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
+import type { CommitStall } from './commit-stall.js';
 import type { Entry } from './entry.js';
 import type { EntryRun } from './entry-run.js';
 import type {
@@ -506,6 +507,8 @@ export class Heartbeat {
   readonly isBusy: boolean = false;
   /** Shares of its resources that users have nearly used up. */
   readonly usages: readonly Usage[] = [];
+  /** Null unless logs that it leads make no progress. Only `status` uses it. */
+  readonly stall: CommitStall | null = null;
   /** Time by which its own CPU or disk delayed this heartbeat, ms. */
   readonly lateMs: number = 0;
   /** Null until it is measured. */

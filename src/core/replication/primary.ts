@@ -126,15 +126,15 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return oldest;
   }
 
-  /** A replica that the next commit waits for, maybe this one; null if all is committed. */
-  get awaitedReplica(): Ordinal | null {
+  /** The replicas that the next commit waits for, this one first; none if all is committed. */
+  get awaitedReplicas(): Ordinal[] {
     const { last, commitPoint } = this.state;
-    if (last === commitPoint) return null;
-    if (this.durable <= commitPoint) return this.host.self;
+    if (last === commitPoint) return [];
+    const awaited = this.durable <= commitPoint ? [this.host.self] : [];
     for (const { counted, match, ordinal } of this.followers.values()) {
-      if (counted && match <= commitPoint) return ordinal;
+      if (counted && match <= commitPoint) awaited.push(ordinal);
     }
-    return null;
+    return awaited;
   }
 
   /** True when there are enough in-sync replicas for a write (D2). */

@@ -34,7 +34,7 @@ export function awaitedBy(server: Diagnosed, operation: Operation): Awaited {
   const { kind, key } = operation;
   if (!isWrite(operation)) return kind === OperationKind.GetR ? 'otherLogs' : 'store';
   if (server.view.namespaces.get(namespaceOf(key))?.mode === Mode.Causal) return server.self;
-  const replica = primaryFor(server, operation)?.awaitedReplica ?? null;
+  const replica = primaryFor(server, operation)?.awaitedReplicas[0];
   return replica ?? (kind === OperationKind.SetR ? 'otherLogs' : 'store');
 }
 

@@ -1,4 +1,5 @@
 import { causalHalf } from '../protocol/causal-record.js';
+import type { CommitStall } from '../protocol/commit-stall.js';
 import { causalCounts } from '../replication/follower-progress.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
@@ -78,7 +79,7 @@ export class HeartbeatSender {
   }
 
   /** Sends the heartbeat. Call when everything logged before it is durable. */
-  onDurable(replicas: Replicas, disk: DiskUse | null): void {
+  onDurable(replicas: Replicas, disk: DiskUse | null, stall: CommitStall | null): void {
     const { host } = this;
     const { primaries } = replicas;
     this.waiting = false;
@@ -125,6 +126,7 @@ export class HeartbeatSender {
         isFull: host.room.isFull(self),
         isBusy: host.isBusy,
         disk,
+        stall,
         usages: this.nearlyFull(primaries),
         lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
       }),

@@ -1,6 +1,6 @@
 import type { PlaceId, ServerContext } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
-import type { Operation } from '../common/operation.js';
+import { isWrite, type Operation } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
 
 /** An operation that waits for a change, and the refusal that it gets if none comes. */
@@ -56,6 +56,18 @@ export class ParkedOperations {
   /** Returns when the request first waited on this server; the present time if it has not. */
   sinceMs(request: number): number {
     return this.since.get(request) ?? this.host.now;
+  }
+
+  /** Returns how long the oldest write has waited in a log, ms; 0 if none waits. */
+  oldestWriteMs(at: PlaceId): number {
+    let ms = 0;
+    for (const groups of this.byPlace.get(at)?.values() ?? []) {
+      for (const group of groups.values()) {
+        const write = group.find(({ operation }) => isWrite(operation));
+        if (write !== undefined) ms = Math.max(ms, this.host.now - this.sinceMs(write.request));
+      }
+    }
+    return ms;
   }
 
   /**

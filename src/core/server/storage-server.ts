@@ -58,6 +58,7 @@ import { Revocations } from './revocations.js';
 import { Quotas } from './quotas.js';
 import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import { Replicas } from './replicas.js';
+import { CommitStalls } from './commit-stalls.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
 import { Scrub } from './scrub.js';
 import { ViewExchange } from './view-exchange.js';
@@ -112,6 +113,7 @@ export class StorageServer implements ReplicationContext {
     (bucket) => this.scrub.isDamaged(bucket),
   );
   readonly parking: ParkedOperations;
+  readonly stalls: CommitStalls;
   private readonly open: OpenOperations;
   private readonly reporter: HeartbeatSender;
   private readonly multiReads: SnapshotReads;
@@ -156,6 +158,7 @@ export class StorageServer implements ReplicationContext {
     this.slices = new Slices(settings.sliceBytes, this);
     this.caches = new CacheBudget(settings.cacheBytes);
     this.parking = new ParkedOperations(this);
+    this.stalls = new CommitStalls(this, this.parking);
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
@@ -219,8 +222,9 @@ export class StorageServer implements ReplicationContext {
   durable(message: PeerMessage | SelfMessage, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     if (message.type === 'adopt') this.adopt(message.view);
-    else if (message.type === 'beat') this.reporter.onDurable(this.replicas, this.disk);
-    else if (message.type === 'causalDurable') this.causal.onDurable(message.number);
+    else if (message.type === 'beat') {
+      this.reporter.onDurable(this.replicas, this.disk, this.stalls.present);
+    } else if (message.type === 'causalDurable') this.causal.onDurable(message.number);
     else if (message.type === 'causalDropped') this.causal.onDropped(message.bucket);
     else if (message.type === 'gaveUp') this.replicas.onGaveUp(message.log);
     else if (message.type === 'installed') {
@@ -272,7 +276,9 @@ export class StorageServer implements ReplicationContext {
     if (tellCommit) this.replicas.sweep();
     this.replicas.tick(tellCommit, tellCommit || this.throttle.free);
     this.backfill.tick();
-    for (const { request, at, code, why } of this.parking.expired(now)) {
+    if (tellCommit) this.stalls.check(this.replicas);
+    for (const { request, operation, at, code, why } of this.parking.expired(now)) {
+      if (isWrite(operation)) this.stalls.onTimeout(at);
       this.refuse(request, at, code, why);
     }
     for (const request of this.open.abandoned(now)) {

@@ -3,6 +3,7 @@ import type { FailureDomains } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
+import { type CommitStall, describeStall } from '../protocol/commit-stall.js';
 import type { BucketCount, DiskUse, Heartbeat, TransferCount } from '../protocol/messages.js';
 import { sizeText } from '../common/size-text.js';
 import type { NamespaceSize } from '../protocol/namespace-sizes.js';
@@ -102,6 +103,8 @@ export interface LeaderStatus {
   readonly backupMs: number;
   readonly underReplicated: number;
   readonly unavailable: number;
+  /** Number of buckets whose logs commit nothing although writes wait. */
+  readonly stalled: number;
   readonly viewChange: ViewChangeStatus;
   readonly brake: string;
   readonly warnings: readonly string[];
@@ -157,6 +160,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     return !replicas.some((one) => isLive(one) && !reports.get(one)?.unverified.includes(log));
   });
   const { brake } = inputs;
+  const stalls = commitStalls(view, inputs);
   const warnings = [
     brake,
     inputs.lacks,
@@ -164,6 +168,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     dead.length > 0 ? withoutReplica(dead, view) : '',
     ...comparisons(view, inputs),
     ...floorWarnings(view),
+    ...stalls.map(([server, stall]) => describeStall(server, stall)),
     silentServers(view, inputs),
     short.length > 0 ? tooFewServers(short.length, view) : '',
     ...inputs.unreachable,
@@ -190,6 +195,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     backupMs: parameters.backupMs ?? 0,
     underReplicated: short.length,
     unavailable: closed.length,
+    stalled: stalls.reduce((sum, [, { buckets }]) => sum + buckets.length, 0),
     viewChange: viewChange(view, inputs),
     brake,
     warnings,
@@ -222,6 +228,15 @@ function floorWarnings({ rows, parameters, members }: View): string[] {
       : `${lowered.length} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +
         `${least} instead of ${minInSync}; losing a server may lose writes; ${missing(lowered)}`,
   ];
+}
+
+/** Returns the stalls that live servers report, for the buckets that they still lead (U4). */
+function commitStalls({ rows }: View, { reports, isLive }: StatusInputs): [Ordinal, CommitStall][] {
+  return Array.from(reports).flatMap(([server, { stall }]): [Ordinal, CommitStall][] => {
+    if (stall === null || !isLive(server)) return [];
+    const buckets = stall.buckets.filter((bucket) => rows[bucket]?.replicas[0] === server);
+    return buckets.length === 0 ? [] : [[server, { ...stall, buckets }]];
+  });
 }
 
 /** Names the absent servers that buckets wait for, and what to do. */

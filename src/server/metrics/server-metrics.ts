@@ -139,6 +139,11 @@ function addLags(page: MetricsPage, driver: Driver | null): void {
     replicas.map(([server, { ms }]) => [peer(server), ms / 1000]),
   );
   page.gauge(
+    'kvs_commit_stalled_seconds',
+    'Time for which writes have waited without a commit in a log of this primary; 0 below 10 s',
+    (driver?.machine.stalls.present?.ms ?? 0) / 1000,
+  );
+  page.gauge(
     'kvs_gossip_lag_seconds',
     'Least age of the oldest causal write of this server that the replica has not acknowledged',
     Array.from(driver?.machine.causal.lagsMs() ?? [], ([one, ms]) => [peer(one), ms / 1000]),

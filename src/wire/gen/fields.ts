@@ -973,6 +973,12 @@ export const FIELDS = {
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],
     sizes: [50, 'LogSize', 'repeated'],
+    stall: [32, 'CommitStall'],
+  },
+  CommitStall: {
+    buckets: [1, 'uint32', 'repeated'],
+    awaited: [2, 'uint32', 'repeated'],
+    ms: [3, 'uint64'],
   },
   DiskUse: {
     dataBytes: [1, 'uint64'],
@@ -1140,6 +1146,7 @@ export const FIELDS = {
     records: [7, 'uint64'],
     underReplicated: [8, 'uint32'],
     unavailable: [9, 'uint32'],
+    stalled: [14, 'uint32'],
     viewChange: [10, 'ViewChangeStatus'],
     brake: [11, 'string'],
     warnings: [12, 'string', 'repeated'],

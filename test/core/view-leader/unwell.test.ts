@@ -137,6 +137,28 @@ test.each(Object.entries(states))('%s', (_, [make, says, remedy]) => {
   expect(warning).toMatch(remedy);
 });
 
+test('a log without progress is named while its primary reports it, and changes no view', () => {
+  const harness = whole();
+  const { epoch, rows } = harness.view;
+  const [primary, ...awaited] = rows[0]!.replicas as [number, ...number[]];
+  const stall = { buckets: [7, 0, 1, 2], awaited, ms: 12_000 };
+  // The report of a former primary does not count.
+  for (const server of [1, 2, 3]) harness.stalls.set(server, stall);
+  harness.pass(60_000);
+  expect(harness.leader.status(harness.now)).toMatchObject({
+    epoch,
+    stalled: 4,
+    warnings: [
+      `4 buckets of the primary, server ${primary}, commit no writes: buckets 0-2, 7 have made ` +
+        `no progress for 12 s; it waits for server ${awaited.join(', ')}; ` +
+        'check their logs, disks and network',
+    ],
+  });
+  harness.stalls.delete(primary);
+  harness.pass(100);
+  expect(harness.leader.status(harness.now)).toMatchObject({ stalled: 0, warnings: [] });
+});
+
 test('a healthy cluster has no warnings', () => {
   const harness = whole();
   expect(harness.view.rows.every(({ replicas }) => replicas.length > 1)).toBe(true);

@@ -17,12 +17,14 @@ import { insecure } from '../../../src/tools/harness/grpc-js.js';
 import { LeaderServiceClient } from '../../../src/wire/gen/kvs/v1/leader.js';
 import {
   afterTest,
+  clientOf,
   newCluster,
   startCluster,
   temporaryDirectory,
   readyz,
   says,
 } from '../support.js';
+import { startWithFixedRoles, sumOf } from '../monitoring/support.js';
 
 jest.setTimeout(180_000);
 
@@ -222,6 +224,30 @@ test('a cluster that loses its view leader: any server stands in for it', async 
   expect(await status('--leader', known)).toMatch(
     /last known view[^]*2 up, 1 down[^]*a client was refused: UNAVAILABLE[^]*exit code 5/,
   );
+});
+
+test('a log that commits nothing, although the view leader misses no server', async () => {
+  const { cluster, servers } = await startWithFixedRoles();
+  const [primary, , stopped] = servers;
+  const client = await clientOf(cluster, 60_000);
+  await client.set('k', 'v');
+  stopped.signal('SIGSTOP');
+  // The entry stays in the log if the client gives up.
+  const write = client.set('k', 'w').catch(() => undefined);
+  const warning =
+    `${DEFAULT_BUCKETS} buckets of the primary, server \\d \\(${primary.listen}\\), commit no ` +
+    `writes: buckets 0-${DEFAULT_BUCKETS - 1} .* waits for server \\d \\(${stopped.listen}\\);`;
+  await cluster.waitForStatus('the stall', 120_000, ({ stalled }) => stalled === DEFAULT_BUCKETS);
+  expect(await status('--leader', cluster.leaderAddress)).toMatch(
+    new RegExp(`${warning}[^]*exit code 5`),
+  );
+  await says(primary, new RegExp(`^200 ready\n[^]*${warning}`));
+  expect(await sumOf([primary], 'kvs_commit_stalled_seconds')).toBeGreaterThanOrEqual(10);
+
+  stopped.signal('SIGCONT');
+  await write;
+  await cluster.waitForStatus('the end of the stall', 60_000, ({ stalled }) => stalled === 0);
+  expect(await sumOf([primary], 'kvs_commit_stalled_seconds')).toBe(0);
 });
 
 test('a view leader that lost its view waits for the servers', async () => {

@@ -31,6 +31,7 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   KvsNotReady: { kvs_ready: '0x60' },
   KvsSlowServer: { kvs_server_slow: '1x60' },
   KvsMoveStuck: { kvs_move_stalled_seconds: '0+60x60' },
+  KvsWritesStalled: { kvs_commit_stalled_seconds: '0+60x60' },
   KvsResourceNearLimit: { kvs_resource_usage_ratio: '0.9x60' },
   KvsFileDescriptorsLow: { process_open_fds: '900x60', process_max_fds: '1024x60' },
   KvsDataDamaged: { kvs_damages_total: '0x30 1x30' },

@@ -3,47 +3,18 @@ import { readFileSync } from 'node:fs';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { internals } from '../../../src/client/internal.js';
-import {
-  type Daemon,
-  type LocalCluster,
-  waitFor,
-} from '../../../src/tools/harness/local-cluster.js';
+import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { GetRequest, SetRequest } from '../../../src/wire/gen/kvs/v1/kv.js';
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
-import { callOn, pageOf, samplesIn, sumOf } from './support.js';
+import { clientOf } from '../support.js';
+import { callOn, pageOf, samplesIn, startWithFixedRoles, sumOf } from './support.js';
 
 jest.setTimeout(180_000);
 
 const key = Buffer.from('secret-key');
 const REQUESTS = 'kvs_requests_total';
 
-/**
- * Starts three servers, and returns them, the primary first. They keep their roles when they stall,
- * because the tests count requests by server, and make a write wait for a stopped one.
- */
-async function start(): Promise<{ cluster: LocalCluster; servers: [Daemon, Daemon, Daemon] }> {
-  const cluster = newCluster(temporaryDirectory(), [
-    '--slow-after',
-    'off',
-    '--down-after',
-    '10m',
-    '--degrade-after',
-    '1h',
-    '--replace-after',
-    '1h',
-  ]);
-  await cluster.start(3);
-  await cluster.settled(3);
-  const { rows, members } = await internals(await clientOf(cluster)).view();
-  const servers = rows[0]!.replicas.map((ordinal) => {
-    return cluster.servers.find(({ listen }) => listen === members.get(ordinal)?.address)!;
-  });
-  return { cluster, servers: servers as [Daemon, Daemon, Daemon] };
-}
-
 test('each request counts once, however it arrives, and docs/metrics.md lists all metrics', async () => {
-  const { cluster, servers } = await start();
+  const { cluster, servers } = await startWithFixedRoles();
   const [primary, secondary] = servers;
   const client = await clientOf(cluster);
   await client.admin.namespaces.create('config', { kind: 'ordered' });
@@ -114,7 +85,7 @@ test('each request counts once, however it arrives, and docs/metrics.md lists al
 });
 
 test('slow operations name their slowest step, and the log has no key', async () => {
-  const { cluster, servers } = await start();
+  const { cluster, servers } = await startWithFixedRoles();
   const [primary, secondary, stopped] = servers;
   const client = await clientOf(cluster, 60_000);
   await client.set('k', 'v');

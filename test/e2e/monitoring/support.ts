@@ -1,8 +1,37 @@
 import { Client } from '@grpc/grpc-js';
 
+import { internals } from '../../../src/client/internal.js';
 import { channelOptions, insecure } from '../../../src/tools/harness/grpc-js.js';
-import type { Daemon } from '../../../src/tools/harness/local-cluster.js';
+import type { Daemon, LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { KeyValueServiceService } from '../../../src/wire/gen/kvs/v1/kv.js';
+import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+
+/**
+ * Starts three servers, and returns them, the primary first. They keep their roles when they stall,
+ * because the tests count requests by server, and make a write wait for a stopped one.
+ */
+export async function startWithFixedRoles(): Promise<{
+  cluster: LocalCluster;
+  servers: [Daemon, Daemon, Daemon];
+}> {
+  const cluster = newCluster(temporaryDirectory(), [
+    '--slow-after',
+    'off',
+    '--down-after',
+    '10m',
+    '--degrade-after',
+    '1h',
+    '--replace-after',
+    '1h',
+  ]);
+  await cluster.start(3);
+  await cluster.settled(3);
+  const { rows, members } = await internals(await clientOf(cluster)).view();
+  const servers = rows[0]!.replicas.map((ordinal) => {
+    return cluster.servers.find(({ listen }) => listen === members.get(ordinal)?.address)!;
+  });
+  return { cluster, servers: servers as [Daemon, Daemon, Daemon] };
+}
 
 /** One line of a page of metrics. */
 export interface Sample {

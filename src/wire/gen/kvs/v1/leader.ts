@@ -486,6 +486,17 @@ export interface Heartbeat {
     | undefined;
   /** Sizes of the namespaces in the logs whose primary the server is; empty if already reported. */
   sizes: LogSize[];
+  /** Absent unless logs whose primary the server is make no progress. */
+  stall: CommitStall | undefined;
+}
+
+/** The logs of one primary in which entries or writes wait, and nothing is committed. */
+export interface CommitStall {
+  buckets: number[];
+  /** Replicas that have not made the next entry durable, maybe the primary itself. */
+  awaited: number[];
+  /** Longest wait of these logs, in milliseconds. */
+  ms: number;
 }
 
 /** The space of a server's data directory, measured every few seconds. */
@@ -762,6 +773,8 @@ export interface GetStatusResponse {
   underReplicated: number;
   /** Buckets with no live replica. */
   unavailable: number;
+  /** Buckets whose logs have committed nothing for 10 s although writes wait. */
+  stalled: number;
   viewChange:
     | ViewChangeStatus
     | undefined;
@@ -4987,6 +5000,7 @@ function createBaseHeartbeat(): Heartbeat {
     usages: [],
     disk: undefined,
     sizes: [],
+    stall: undefined,
   };
 }
 
@@ -5077,6 +5091,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     for (const v of message.sizes) {
       LogSize.encode(v!, writer.uint32(402).fork()).join();
+    }
+    if (message.stall !== undefined) {
+      CommitStall.encode(message.stall, writer.uint32(258).fork()).join();
     }
     return writer;
   },
@@ -5320,6 +5337,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.sizes.push(LogSize.decode(reader, reader.uint32()));
             continue;
           }
+          case 32: {
+            if (tag !== 258) {
+              break;
+            }
+
+            message.stall = CommitStall.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5359,6 +5384,116 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.sizes = object.sizes?.map((e) => LogSize.fromPartial(e)) || [];
+    message.stall = (object.stall !== undefined && object.stall !== null)
+      ? CommitStall.fromPartial(object.stall)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCommitStall(): CommitStall {
+  return { buckets: [], awaited: [], ms: 0 };
+}
+
+export const CommitStall: MessageFns<CommitStall> = {
+  encode(message: CommitStall, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.buckets.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.buckets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.awaited.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.awaited) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.ms !== 0) {
+      writer.uint32(24).uint64(message.ms);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CommitStall {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCommitStall();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.buckets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.buckets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.awaited.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.awaited.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.ms = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CommitStall>): CommitStall {
+    return CommitStall.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CommitStall>): CommitStall {
+    const message = createBaseCommitStall();
+    message.buckets = object.buckets?.map((e) => e) || [];
+    message.awaited = object.awaited?.map((e) => e) || [];
+    message.ms = object.ms ?? 0;
     return message;
   },
 };
@@ -7778,6 +7913,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     records: 0,
     underReplicated: 0,
     unavailable: 0,
+    stalled: 0,
     viewChange: undefined,
     brake: "",
     warnings: [],
@@ -7818,6 +7954,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.unavailable !== 0) {
       writer.uint32(72).uint32(message.unavailable);
+    }
+    if (message.stalled !== 0) {
+      writer.uint32(112).uint32(message.stalled);
     }
     if (message.viewChange !== undefined) {
       ViewChangeStatus.encode(message.viewChange, writer.uint32(82).fork()).join();
@@ -7938,6 +8077,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.unavailable = reader.uint32();
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.stalled = reader.uint32();
+            continue;
+          }
           case 10: {
             if (tag !== 82) {
               break;
@@ -8046,6 +8193,7 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.records = object.records ?? 0;
     message.underReplicated = object.underReplicated ?? 0;
     message.unavailable = object.unavailable ?? 0;
+    message.stalled = object.stalled ?? 0;
     message.viewChange = (object.viewChange !== undefined && object.viewChange !== null)
       ? ViewChangeStatus.fromPartial(object.viewChange)
       : undefined;

@@ -1,0 +1,166 @@
+// A primary reports the logs in which writes wait and nothing is committed (U4).
+import { describe, expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import type { CommitStall } from '../../../src/core/protocol/commit-stall.js';
+import { Cluster, threeServers } from '../cluster.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
+
+const ALL = [1, 2, 3];
+
+/** Returns what each heartbeat of server 1 has reported. */
+function reports(cluster: Cluster): (CommitStall | null)[] {
+  return cluster.node(1).toLeaderMessages.flatMap((one) => {
+    return one.type === 'heartbeat' ? [one.stall] : [];
+  });
+}
+
+function hasReported(cluster: Cluster): boolean {
+  return reports(cluster).some((stall) => stall !== null);
+}
+
+/** Loses the entries for these servers. Beacons still arrive, so the primary keeps its lease. */
+function loseEntries(cluster: Cluster, ...servers: number[]): void {
+  cluster.lost = ({ to, message }) => message.type === 'prepare' && servers.includes(to);
+}
+
+/** Returns three servers whose scrub logs no entries, so that only the test does. */
+function open(): Cluster {
+  const cluster = threeServers();
+  Object.assign(cluster.node(1).machine.settings, { digestEveryMs: Infinity });
+  return cluster;
+}
+
+/** Returns a cluster whose log parks all writes, because it has too few replicas. */
+function closed(): Cluster {
+  const cluster = new Cluster(ALL);
+  cluster.adopt(viewOf(1, rowOf(1, [1], [1], 2), ALL));
+  cluster.pass(1000);
+  return cluster;
+}
+
+describe('a stall is reported', () => {
+  test.each([[[3]], [[2, 3]]])('while entries do not reach servers %j', (awaited) => {
+    const cluster = open();
+    loseEntries(cluster, ...awaited);
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.pass(9000);
+    expect(hasReported(cluster)).toBe(false);
+    cluster.pass(3000);
+    expect(cluster.run(1, cluster.get('k'))?.code).toBe(Code.Ok);
+    expect(reports(cluster).at(-1)).toMatchObject({ buckets: [0], awaited });
+    expect(reports(cluster).at(-1)!.ms / 1000).toBeCloseTo(11.6, 0);
+    loseEntries(cluster);
+    cluster.pass(3000);
+    expect(reports(cluster).at(-1)).toBeNull();
+  });
+
+  test('across new epochs, and only for the buckets of that log', () => {
+    const cluster = new Cluster(ALL);
+    const other = withBuckets(rowOf(1, [1, 2]), [1]);
+    cluster.adopt(viewOf(1, [rowOf(1, ALL), other], ALL));
+    cluster.pass(1000);
+    loseEntries(cluster, 3);
+    cluster.run(1, cluster.set('a', 'v'));
+    for (let epoch = 2; epoch < 6; epoch += 1) {
+      cluster.adopt(viewOf(epoch, [rowOf(epoch, ALL), other], ALL));
+      cluster.pass(3000);
+    }
+    expect(reports(cluster).at(-1)).toMatchObject({ buckets: [0], awaited: [3] });
+  });
+
+  test('by a primary whose own disk is stuck, although it sends no heartbeats', () => {
+    const cluster = open();
+    cluster.node(1).stuck = true;
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.pass(12_000);
+    expect(cluster.node(1).machine.stalls.present).toMatchObject({ awaited: [1] });
+  });
+
+  test('while writes time out one after the other before they are logged', () => {
+    const cluster = closed();
+    for (let write = 0; write < 3; write += 1) {
+      // Each times out after 5 s, so none waits during a part of this time.
+      cluster.pass(4000);
+      expect(hasReported(cluster)).toBe(false);
+      cluster.run(1, cluster.set('k', 'v'));
+      cluster.pass(3000);
+    }
+    expect(reports(cluster).at(-1)).toMatchObject({ buckets: [0], awaited: [] });
+    cluster.pass(3000);
+    expect(reports(cluster).at(-1)).toBeNull();
+
+    // The next write that is logged does not continue the former wait.
+    cluster.adopt(viewOf(2, rowOf(2, [1], [1], 1), ALL));
+    cluster.node(1).stuck = true;
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.pass(1000);
+    expect(cluster.node(1).machine.stalls.present).toBeNull();
+  });
+});
+
+describe('no stall is reported', () => {
+  test('for an idle log, also if it could not commit and reads wait', () => {
+    const cluster = open();
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.lost = ({ to }) => to === 3;
+    cluster.pass(2000);
+    const read = cluster.submit(1, Operation.of({ ...cluster.get('k'), timeoutMs: 30_000 }));
+    cluster.pass(20_000);
+    expect(cluster.results.has(read)).toBe(false);
+    expect(hasReported(cluster)).toBe(false);
+  });
+
+  test('for a log that always has uncommitted entries, and advances', () => {
+    const cluster = open();
+    const { state } = Array.from(cluster.node(1).machine.primaries)[0]!;
+    // The acknowledgements of each write arrive only after the next one is logged.
+    let held: Cluster['packets'] = [];
+    cluster.lost = (packet) => {
+      const { message } = packet;
+      return message.type === 'prepareAck' && message.upTo >= state.last && held.push(packet) > 0;
+    };
+    for (let write = 0; write < 10; write += 1) {
+      cluster.submit(1, cluster.set('k', 'v'));
+      cluster.packets.push(...held);
+      held = [];
+      cluster.pass(3000);
+      expect(state.last - state.commitPoint).toBe(1);
+    }
+    expect(hasReported(cluster)).toBe(false);
+  });
+
+  test('for writes that always wait, and are answered in time without an entry', () => {
+    const cluster = open();
+    // Answers to beacons come too late for a lease, so each refusal waits for one of them.
+    const late: { atMs: number; packet: Cluster['packets'][number] }[] = [];
+    cluster.lost = (packet) => {
+      if (packet.message.type !== 'beaconAnswer' || packet === late[0]?.packet) return false;
+      return late.push({ atMs: cluster.now + 1000, packet }) > 0;
+    };
+    for (let step = 0; step < 150; step += 1) {
+      cluster.submit(1, cluster.setIf('k', 'v', 99));
+      cluster.pass(200);
+      while (late.length > 0 && late[0]!.atMs <= cluster.now) {
+        cluster.packets.push(late[0]!.packet);
+        cluster.settle();
+        late.shift();
+      }
+    }
+    const codes = Array.from(cluster.results.values(), ({ code }) => code);
+    expect(new Set(codes)).toEqual(new Set([Code.ConditionNotMet]));
+    expect(codes.length).toBeLessThan(150);
+    expect(hasReported(cluster)).toBe(false);
+  });
+
+  test('for the time in which the primary itself was paused', () => {
+    const cluster = open();
+    loseEntries(cluster, 3);
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.pass(1000);
+    cluster.now += 60_000;
+    cluster.pass(1000);
+    expect(hasReported(cluster)).toBe(false);
+  });
+});
