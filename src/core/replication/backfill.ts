@@ -104,8 +104,7 @@ export class Backfill {
     if (this.learning.size === 0 && this.passes.size === 0) return;
     const { now, settings } = this.host;
     for (const pass of this.passes) {
-      if (!this.isCurrent(pass)) this.end(pass);
-      if (pass.pending === null) continue;
+      if (!this.continues(pass) || pass.pending === null) continue;
       const { sentMs, donor } = pass.pending;
       const patienceMs = Math.min(MOST_PATIENCE_MS, Math.max(settings.resendMs, pass.patienceMs));
       if (now - sentMs < patienceMs && this.donorsOf(pass).includes(donor)) continue;
@@ -118,7 +117,7 @@ export class Backfill {
 
   onPage(from: Ordinal, page: CopyPage): void {
     const pass = Array.from(this.passes).find(({ pending }) => pending?.id === page.id);
-    if (pass?.pending?.donor !== from || !this.isCurrent(pass)) return;
+    if (pass?.pending?.donor !== from || !this.continues(pass)) return;
     const tookMs = this.host.now - pass.pending.sentMs;
     const growth = pass.growth * Math.min(2, GROWTH.withinMs / tookMs);
     pass.growth = Math.max(1, Math.min(GROWTH.most, growth));
@@ -154,12 +153,18 @@ export class Backfill {
     return `${state.pool}/${this.isMove(state)}/${row.replicas.toSorted((a, b) => a - b).join()}`;
   }
 
-  private isCurrent(pass: Pass): boolean {
+  /**
+   * Ends a pass that no longer fits its logs, and then returns false. The end is final, because the
+   * caller drops its step, and a later view may make the logs fit again.
+   */
+  private continues(pass: Pass): boolean {
     if (!this.passes.has(pass)) return false;
-    return pass.parts.every((part, at) => {
+    const fits = pass.parts.every((part, at) => {
       if (!this.learning.has(part) || part.state.life !== pass.lives[at]) return false;
       return at === 0 || this.sourceOf(part.state) === this.sourceOf(pass.first);
     });
+    if (!fits) this.end(pass);
+    return fits;
   }
 
   private advanceAll(): void {
@@ -169,7 +174,7 @@ export class Backfill {
     let running = this.passes.size - idle.length;
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
-      if (now < pass.retryMs || !this.isCurrent(pass)) continue;
+      if (now < pass.retryMs || !this.continues(pass)) continue;
       if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
@@ -306,7 +311,7 @@ export class Backfill {
     const { host } = this;
     pass.waitsForDisk = true;
     const token = host.expect(() => {
-      if (!this.isCurrent(pass)) return;
+      if (!this.continues(pass)) return;
       this.end(pass);
       for (const { state, learner } of pass.parts) {
         state.completeCopy();

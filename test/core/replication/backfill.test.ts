@@ -1,11 +1,11 @@
 // A copy keeps its progress (M1), and no copy is deleted before its successors are in sync (M2).
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import type { CopyPage } from '../../../src/core/protocol/messages.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
 import { type LogRow, type Member, MemberState } from '../../../src/core/view/view.js';
-import { type Cluster, Node, threeServers } from '../cluster.js';
-import { following, LOG, rowOf, viewOf } from '../views.js';
+import { Cluster, Node, threeServers } from '../cluster.js';
+import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
 
 /** Three pages. */
 const RECORDS = 5000;
@@ -135,6 +135,34 @@ describe('a copy that has begun', () => {
     const last = toLeaderMessages.findLast(({ type }) => type === 'heartbeat');
     expect(last).toMatchObject({ copies: [], records: 2048 });
   });
+});
+
+test('a shared pass ends although the replicas of its logs differ for a moment', () => {
+  const all = [1, 2, 3, 4];
+  const cluster = new Cluster(all);
+  const adopt = (epoch: number, target: number[], second = [1, 2, 3]): void => {
+    const rows = [rowOf(epoch, [1, 2, 3], target), withBuckets(rowOf(epoch, second, target), [1])];
+    cluster.adopt(viewOf(epoch, rows, all));
+  };
+  adopt(1, [1, 2, 3]);
+  cluster.pass(1000);
+  const learner = cluster.node(4);
+  for (const node of cluster.nodes.values()) node.forgets = true;
+  const writeBack = jest.spyOn(learner, 'writeBack').mockImplementation(() => undefined);
+  adopt(2, all);
+  cluster.pass(2000);
+  const tokens = writeBack.mock.calls.flat();
+  expect(tokens).toHaveLength(1);
+  writeBack.mockRestore();
+  for (const node of cluster.nodes.values()) node.forgets = false;
+  // No tick comes between the two views.
+  adopt(3, all, [1, 2]);
+  learner.writeBack(tokens[0]!);
+  cluster.settle();
+  adopt(4, all);
+  cluster.pass(3000);
+  const held = Array.from(learner.machine.held().values());
+  expect(held.map(({ state }) => state.isPartial)).toEqual([false, false]);
 });
 
 test('a server that was away for longer than the log reaches receives only what it missed', () => {
