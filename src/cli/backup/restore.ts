@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
 
 import { type KvsClient, KvsError } from '../../client/index.js';
-import { type Internals, internals } from '../../client/internal.js';
+import { type DetailedEntry, type Internals, internals } from '../../client/internal.js';
 import { int64Of } from '../../core/common/int64.js';
+import { LIMITS } from '../../core/common/limits.js';
 import type { KeyVersion, RestorePart } from '../../core/common/ordered.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
@@ -22,6 +23,7 @@ import { type Contents, recordsIn, type SavedRecord } from './contents.js';
 import {
   isOriginal,
   kindOf,
+  refuseLowRevision,
   refuseOlderCluster,
   refuseOtherKind,
   type RestoreOptions,
@@ -33,7 +35,17 @@ import {
 } from './restore-plan.js';
 import type { BackupSource } from './storage.js';
 
-/** Writes a backup into a cluster (B1). Every step can be repeated. */
+/**
+ * No write can omit the default time to live of its namespace. So a record that must not expire is
+ * written with the longest one, which a second request removes. A record of the backup that has
+ * more than this left was interrupted between the two.
+ */
+const UNFINISHED_TTL_MS = 0.9 * LIMITS.ttlMs;
+
+/**
+ * Writes a backup into a cluster (B1). It keeps no state of its own: each step completes what an
+ * earlier attempt has begun, and succeeds if that attempt has finished it or any later step.
+ */
 export class Restore {
   /** Number of records written. */
   records = 0;
@@ -84,10 +96,13 @@ export class Restore {
     let epoch = await inside.restoreView({ versionFloor, users: [], replace: false });
     this.hasBegun = true;
     await askEachLog(inside, SnapshotStep.Check, epoch);
+    // Only an existing namespace can be refused, so those come before the other changes.
+    const missing = targets.filter(({ name }) => namespaceNamed(view, name) === undefined);
+    for (const target of targets) if (!missing.includes(target)) await this.open(target, view);
     const isNew = use === '' && view.clusterId !== contents.view.clusterId;
     if (namespace === undefined && (isNew || existing === 'replace'))
       await this.changeSettings(view);
-    for (const target of targets) epoch = Math.max(epoch, await this.open(target, view));
+    for (const target of missing) epoch = Math.max(epoch, await this.open(target, view));
     await this.writeAll(source);
     // Applications get access last, and a namespace may have been above its quota.
     const now = await inside.wholeView(epoch);
@@ -101,10 +116,7 @@ export class Restore {
     for (const { name, history, firstRevision = 1 } of liveNamespaces(view)) {
       if (this.options.namespace !== undefined && !isTarget(name)) continue;
       const { keys } = await keysIn(this.client, name);
-      const records = await keys.count().catch((error: unknown) => {
-        if (error instanceof KvsError && error.code === 'DAMAGED') return null;
-        throw error;
-      });
+      const records = await keys.count().catch(nullIfDamaged);
       if (records === null) return `namespace ${name} has damaged records`;
       if (records > 0) return `namespace ${name} has ${plural(records, 'record')} already`;
       if (history === undefined || !isTarget(name) || this.options.existing !== undefined) continue;
@@ -142,9 +154,10 @@ export class Restore {
     }
     this.spaces.set(number, keys);
     if (history !== undefined) {
+      refuseLowRevision(this.contents, view, name, await keys.keys.revision(), Date.now());
       this.callbacks.note(
         `namespace ${name} has revisions already, so it gets only present keys without a lease, ` +
-          'as new writes; a new namespace would get the history, the leases and higher revisions',
+          'as new writes; it has the history and the leases only if an earlier restore wrote them',
       );
     }
     return epoch;
@@ -193,14 +206,7 @@ export class Restore {
     const name = `${namespace} ${key.toString('latin1')}`;
     await this.writes.add(name, key.length + value.length, async () => {
       try {
-        const isWritten = await this.write(
-          space,
-          record,
-          ttlMs > 0 ? { ttlMs: ttlMs - passedMs } : {},
-        );
-        // The write has given it the default of its namespace.
-        if (isWritten && ttlMs === 0 && space.space.ttlMs > 0) await space.keys.expire(key, null);
-        this.count(record, isWritten);
+        this.count(record, await this.write(space, record, ttlMs > 0 ? ttlMs - passedMs : 0));
       } catch (error) {
         this.failure ??= error;
       }
@@ -215,24 +221,40 @@ export class Restore {
     this.callbacks.onProgress();
   }
 
-  /** Writes a record. Returns false if an existing one was kept. */
-  private async write(
-    { keys, space }: Keys,
-    { key, value }: SavedRecord,
-    options: { readonly ttlMs?: number },
-  ): Promise<boolean> {
-    const replaces = this.options.existing === 'replace';
-    // Causal namespaces support no conditions.
-    if (replaces || space.mode === Mode.Causal) {
-      if (!replaces && (await keys.get(key)) !== null) return false;
-      await keys.set(key, value, options);
-      return true;
+  /** Writes a record. `ttlMs`: 0 if it does not expire. Returns false if the cluster had it. */
+  private async write(space: Keys, record: SavedRecord, ttlMs: number): Promise<boolean> {
+    if (ttlMs > 0 || space.space.ttlMs === 0) return this.set(space, record, ttlMs);
+    const { keys } = space;
+    if (!(await this.set(space, record, LIMITS.ttlMs))) {
+      const present = await keys.get(record.key);
+      if (!hasValueOf(present, record) || present.ttlMs < UNFINISHED_TTL_MS) return false;
     }
+    await keys.expire(record.key, null);
+    return true;
+  }
+
+  /** Like `write`, but 0 stands for the default of the namespace. */
+  private async set(space: Keys, record: SavedRecord, ttlMs: number): Promise<boolean> {
+    const { keys, isOrdered } = space;
+    const { key, value } = record;
+    const replaces = this.options.existing === 'replace';
+    const options = ttlMs > 0 ? { ttlMs } : {};
+    const isThere = async (): Promise<boolean> => {
+      const present = await keys.get(key).catch(nullIfDamaged);
+      if (!replaces) return present !== null;
+      const expires = record.ttlMs > 0;
+      return hasValueOf(present, record) && present.lease === 0 && present.ttlMs > 0 === expires;
+    };
+    // Causal namespaces support no conditions. In ordered ones, each attempt would add revisions.
+    const readsFirst = replaces ? isOrdered : space.space.mode === Mode.Causal;
+    if (readsFirst && (await isThere())) return false;
     try {
-      await keys.set(key, value, { ...options, ifAbsent: true });
+      await keys.set(key, value, replaces || readsFirst ? options : { ...options, ifAbsent: true });
     } catch (error) {
       const { code = '' } = error instanceof KvsError ? error : {};
       if (code === 'CONDITION_NOT_MET') return false;
+      // An earlier attempt may have filled the namespace, and set its quota.
+      if (code === 'QUOTA_EXCEEDED' && (await isThere())) return false;
       // The cluster has only a damaged record, which a write replaces (D7).
       if (code !== 'DAMAGED') throw error;
       await keys.set(key, value, options);
@@ -276,6 +298,15 @@ export function partOf(history: BackupHistory, backup: number): RestorePart {
 
 function versionOf({ version }: BackupVersion): KeyVersion {
   return versionFromWire(required(version, 'version'));
+}
+
+function hasValueOf(entry: DetailedEntry | null, { value }: SavedRecord): entry is DetailedEntry {
+  return entry?.value.equals(value) === true;
+}
+
+function nullIfDamaged(error: unknown): null {
+  if (error instanceof KvsError && error.code === 'DAMAGED') return null;
+  throw error;
 }
 
 function notEmpty(use: string): CommandError {

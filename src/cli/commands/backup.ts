@@ -245,7 +245,7 @@ async function restore(
       const again = `run it again with --existing ${options.existing ?? 'keep'} to resume`;
       if (session.surroundings.interrupted.aborted) session.output.note(again);
       const { code, message, hint } = failureOf(error);
-      const first = code === 'QUOTA_EXCEEDED' || code === 'DISK_FULL' ? `${hint}; ` : '';
+      const first = ['QUOTA_EXCEEDED', 'DISK_FULL', 'NAMESPACE'].includes(code) ? `${hint}; ` : '';
       const next = `what was restored until then stays; ${first}${again}`;
       throw new CommandError(code, message, next, Exit.Unknown);
     }
