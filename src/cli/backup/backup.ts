@@ -2,10 +2,15 @@ import { BUILD, checkNotNewer } from '../../core/common/build.js';
 import { type KvsClient, KvsError } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { FORMATS } from '../../core/common/formats.js';
+import type { Key } from '../../core/common/ids.js';
 import type { SnapshotPart } from '../../core/common/snapshot.js';
+import { keyOfNewest, leaseIn, Row, versionIn } from '../../core/ordered/rows.js';
 import { bare, expiryOf } from '../../core/records/stored-value.js';
 import {
+  DEFAULT_NAMESPACE,
   FIRST_ORDERED,
+  isOrdered,
+  isUserKey,
   keyIn,
   liveNamespaces,
   Mode,
@@ -19,6 +24,7 @@ import { asBuffer, fromBinary } from '../../wire/binary.js';
 import { viewToWire } from '../../wire/convert-view.js';
 import type { BackupBlock, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
+import { printable } from '../output.js';
 import { ClusterSnapshot, SnapshotGone } from './cluster-snapshot.js';
 import { recordsIn } from './contents.js';
 import { BrokenHistory, HistoryReader } from './history-reader.js';
@@ -108,11 +114,25 @@ export class Backup {
           this.callbacks.note(`namespace ${name} is left out, because it is being restored`);
         }
       }
-      this.damaged = snapshot.damaged + this.broken.size;
+      this.damaged = this.noteDamage(snapshot, view);
       await this.write({ end: { records: this.records, damaged: this.damaged, omitted } });
     } finally {
       await snapshot.release();
     }
+  }
+
+  /** Names what the backup lacks, and returns the number of these places. */
+  private noteDamage({ damaged }: ClusterSnapshot, view: View): number {
+    const places = new Set<string>();
+    const add = (what: string, number: number): void => {
+      // The damage may be in the number, so only a namespace that was deleted does not count.
+      const space = number === 0 ? DEFAULT_NAMESPACE : view.namespaces.get(number);
+      if (space?.deleted !== true) places.add(`${what} of namespace ${space?.name ?? number}`);
+    };
+    for (const number of this.broken) add('the history', number);
+    for (const stored of damaged) add(recordText(stored), namespaceOf(stored));
+    for (const place of places) this.callbacks.note(`left out because of damage: ${place}`);
+    return places.size;
   }
 
   private async writeHashed(
@@ -162,6 +182,19 @@ export class Backup {
     this.records += recordsIn(block).length;
     this.callbacks.onProgress();
   }
+}
+
+function keyText(key: Key): string {
+  return `key ${printable(fromBinary(key))}`;
+}
+
+/** Describes a stored key for users. */
+function recordText(stored: Key): string {
+  const row = plainKey(stored);
+  if (!isOrdered(stored)) return keyText(row);
+  if (isUserKey(stored)) return keyText(keyOfNewest(row));
+  if (row.startsWith(Row.value)) return `a value of ${keyText(versionIn(row).key)}`;
+  return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }
 
 /** True for a failure that another attempt may not meet. */

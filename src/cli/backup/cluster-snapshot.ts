@@ -12,6 +12,7 @@ import {
   snapshotRequest,
   SnapshotStep,
 } from '../../core/common/snapshot.js';
+import { namespaceOf } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 
@@ -19,6 +20,9 @@ import { KvsError } from '../../runtime/kvs-error.js';
 const TOUCH_MS = 60_000;
 /** Pause before a log is asked again whose primary has an older view, ms. */
 const AGAIN_MS = 20;
+
+/** Most damaged keys that are remembered. The backup lacks further ones, too. */
+const DAMAGED_KEYS = 10_000;
 
 /** The calls that a snapshot needs. */
 export type SnapshotCalls = Pick<Internals, 'snapshot' | 'view' | 'wholeView'>;
@@ -55,8 +59,10 @@ export async function askEachLog(
 
 /** The records of all strong namespaces at one instant, as they are stored. */
 export class ClusterSnapshot {
-  /** Number of pages that lack records, because the only copy of a record is damaged. */
-  damaged = 0;
+  /** Stored keys of the records that were left out, because their only copy is damaged. */
+  readonly damaged = new Set<Key>();
+  /** Numbers of their namespaces. */
+  readonly damagedSpaces = new Set<number>();
   /** The instant, in ms since 1970. */
   readonly takenMs = Date.now();
   private readonly timer = setInterval(() => this.touch(), TOUCH_MS).unref();
@@ -90,7 +96,7 @@ export class ClusterSnapshot {
       next = more ? this.read(bucket, { ...range, start: `${records.at(-1)!.key}\0` }) : null;
       // The next page may fail before it is awaited, which must not be unhandled.
       next?.catch(() => undefined);
-      yield records;
+      yield this.intact(records);
     }
   }
 
@@ -100,7 +106,7 @@ export class ClusterSnapshot {
     for (let at = 0; at < keys.length;) {
       const some = keys.slice(at, at + LIMITS.snapshotKeys);
       const { records, more } = await this.read(bucket, { keys: some });
-      found.push(...records);
+      found.push(...this.intact(records));
       at += more ? some.indexOf(records.at(-1)!.key) + 1 : some.length;
     }
     return found;
@@ -126,8 +132,17 @@ export class ClusterSnapshot {
     const request = snapshotRequest(SnapshotStep.Read, { ...what, id: this.id, server });
     const result = await this.calls.snapshot(bucket, request);
     if (!result.found) throw new SnapshotGone(`server ${server} has lost its part of the snapshot`);
-    if (result.count > 0) this.damaged += 1;
     return result;
+  }
+
+  /** Returns the records that are not damaged, and notes the others. */
+  private intact(records: readonly StoredRecord[]): StoredRecord[] {
+    return records.filter(({ key, version }) => {
+      if (version > 0) return true;
+      if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);
+      this.damagedSpaces.add(namespaceOf(key));
+      return false;
+    });
   }
 
   private touch(): void {

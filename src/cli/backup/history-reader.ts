@@ -118,6 +118,10 @@ export class HistoryReader {
       yield { ...empty, changes };
     }
     for await (const leases of batchesOf(this.leases(), () => 0)) yield { ...empty, leases };
+    // The history may name a key that was left out, and a restore would refuse it.
+    if (this.snapshot.damagedSpaces.has(namespace) && !this.isBroken) {
+      throw new BrokenHistory(namespace);
+    }
     yield { ...empty, last: true };
   }
 

@@ -129,7 +129,7 @@ export interface KeptPageRequest extends Omit<PageRequest, 'buckets' | 'isRevers
   readonly bucket: BucketId;
   /** Keys of that bucket, which are read in this order instead of the range, unless it is empty. */
   readonly keys: readonly Key[];
-  /** Damaged buckets, whose records the page may lack. */
+  /** Damaged buckets. Each of their damaged records is returned empty, with version 0. */
   readonly skipped: readonly BucketId[];
 }
 

@@ -21,6 +21,8 @@ export interface Source {
   readonly release: () => unknown;
 }
 
+export type RowDecoder = Pick<ValueFiles, 'decode' | 'prefetch'>;
+
 type Row = readonly [rowKey: Buffer, row: Buffer];
 
 const ROWS_AT_ONCE = 512;
@@ -49,7 +51,7 @@ export class Merge {
 
   constructor(
     database: Database,
-    private readonly values: ValueFiles,
+    private readonly values: RowDecoder,
     private readonly source: Source,
     request: Pick<PageRequest, 'start' | 'end' | 'isReverse' | 'isHead'>,
   ) {

@@ -1,10 +1,15 @@
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
-import type { KeptPageRequest, KeptWrite, ScanPage } from '../../core/protocol/outbox.js';
+import {
+  DamagedBucket,
+  type KeptPageRequest,
+  type KeptWrite,
+  type ScanPage,
+} from '../../core/protocol/outbox.js';
 import { beyond } from './layer.js';
 import type { Database } from './open.js';
-import { recordKey } from './rows.js';
-import { Merge, pageOf, type Source } from './scan.js';
+import { keyOf, recordKey } from './rows.js';
+import { Merge, pageOf, type RowDecoder, type Source } from './scan.js';
 import type { ValueFiles } from './value-files.js';
 
 /** Most snapshots at once, because each may hold the newest writes in memory a second time. */
@@ -110,11 +115,11 @@ export class Snapshots {
     const part = snapshot?.partOf(bucket);
     if (snapshot === undefined || part === undefined) return null;
     this.use(id, snapshot);
-    const editions = new Map([...part.editions].filter(([one]) => !skipped.includes(one)));
+    const values = skipping(this.values, skipped);
     const release = snapshot.hold();
     if (keys.length > 0) {
       try {
-        return this.recordsAt({ ...part, editions }, request);
+        return this.recordsAt(part, values, request);
       } finally {
         await release();
       }
@@ -123,8 +128,8 @@ export class Snapshots {
     const placeOf = (bound: Key): number => beyond(writes, ({ key }) => key >= bound);
     const within = writes.slice(placeOf(start), end === '' ? writes.length : placeOf(end));
     const newer = { writes: within, isCut: false };
-    const source = { editions, newer, snapshot: part.rows, release };
-    return pageOf(new Merge(this.database, this.values, source, request), request);
+    const source = { editions: part.editions, newer, snapshot: part.rows, release };
+    return pageOf(new Merge(this.database, values, source, request), request);
   }
 
   release(id: string): void {
@@ -136,12 +141,13 @@ export class Snapshots {
     for (const id of Array.from(this.kept.keys())) this.release(id);
   }
 
-  private recordsAt(part: Part, { bucket, keys, bytes: most }: KeptPageRequest): ScanPage {
+  private recordsAt(part: Part, values: RowDecoder, request: KeptPageRequest): ScanPage {
+    const { bucket, keys, bytes: most } = request;
     const records: StoredRecord[] = [];
     let bytes = 0;
     for (const key of keys) {
       if (bytes >= most) return { records, more: true };
-      const record = this.recordAt(part, bucket, key);
+      const record = this.recordAt(part, values, bucket, key);
       if (record === null) continue;
       records.push(record);
       bytes += sizeOf([record]);
@@ -149,7 +155,12 @@ export class Snapshots {
     return { records, more: false };
   }
 
-  private recordAt(part: Part, bucket: BucketId, key: Key): StoredRecord | null {
+  private recordAt(
+    part: Part,
+    values: RowDecoder,
+    bucket: BucketId,
+    key: Key,
+  ): StoredRecord | null {
     const { writes } = part.newer;
     const write = writes[beyond(writes, (one) => one.key >= key)];
     if (write?.key === key) return write.record;
@@ -157,7 +168,7 @@ export class Snapshots {
     if (edition === undefined) return null;
     const rowKey = recordKey(bucket, edition, key);
     const row = this.database.getSync(rowKey, { snapshot: part.rows });
-    return row === undefined ? null : this.values.decode(rowKey, row, false);
+    return row === undefined ? null : values.decode(rowKey, row, false);
   }
 
   private use(id: string, snapshot: Snapshot): void {
@@ -168,4 +179,19 @@ export class Snapshots {
   private get bytes(): number {
     return Array.from(this.kept.values()).reduce((sum, { bytes }) => sum + bytes, 0);
   }
+}
+
+/** Returns a decoder that passes damaged records of `buckets`: see `KeptPageRequest`. */
+function skipping(values: ValueFiles, buckets: readonly BucketId[]): RowDecoder {
+  return {
+    prefetch: (rows, bytes) => values.prefetch(rows, bytes),
+    decode(rowKey, row, isHead) {
+      try {
+        return values.decode(rowKey, row, isHead);
+      } catch (error) {
+        if (!(error instanceof DamagedBucket && buckets.includes(error.bucket))) throw error;
+        return { key: keyOf(rowKey), value: new Uint8Array(0), version: 0 };
+      }
+    },
+  };
 }

@@ -1,10 +1,12 @@
 // Disks that do not keep what was written on them (D7).
+import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
+import { internals } from '../../../src/client/internal.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
@@ -20,6 +22,7 @@ import {
   clientOf,
   isRefused,
   newCluster,
+  startCluster,
   temporaryDirectory,
   THROUGH_FAULTS_MS,
   untilLogs,
@@ -165,4 +168,54 @@ test("a server does not start after a bit has flipped in its engine's write-ahea
   await victim.ready();
   const records = await client.getr(keys.slice(0, 200));
   expect(records.filter((record) => !String(record?.value).startsWith('new'))).toEqual([]);
+});
+
+test('a backup lacks only the damaged records of the only copy, and names them', async () => {
+  const [cluster, fresh] = await Promise.all([startCluster(1), startCluster(1)]);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const hurt = keys[100]!;
+  const large = randomBytes(3000);
+  const names = ['default', 'small', 'large'];
+  const buckets: number[] = [];
+  for (const namespace of names) {
+    const space = client.namespace(namespace, { kind: 'ordered' });
+    const isOrdered = namespace !== 'default';
+    if (isOrdered) await client.admin.namespaces.create(namespace, { kind: 'ordered' });
+    const all = isOrdered ? space : client;
+    await Promise.all(keys.map((key) => all.set(key, key)));
+    // The damaged key is that of the oldest transaction in the history.
+    const { version } = await all.set(hurt, namespace === 'large' ? large : 'small');
+    if (isOrdered) await space.compact(version);
+    buckets.push((await client.admin.locate(hurt, { namespace })).bucket);
+  }
+  const small = await internals(client.namespace('small')).space();
+  const server = cluster.servers[0]!;
+  const { listen } = server;
+  expect(await server.stop()).toBe(0);
+  await withRows(server.directory, async (rows) => {
+    await rows.put(rowOf(rows, hurt), Buffer.from('damaged'));
+    await rows.put(rowOf(rows, keyIn(small.number, hurt), buckets[1]), Buffer.from('damaged'));
+  });
+  const engine = join(server.directory, 'data', 'engine');
+  for (const name of readdirSync(engine, { recursive: true, encoding: 'utf8' })) {
+    if (!/values.\d+$/.test(name)) continue;
+    const bytes = readFileSync(join(engine, name));
+    const at = bytes.indexOf(large.subarray(100, 132));
+    if (at >= 0) bytes[at]! ^= 1;
+    writeFileSync(join(engine, name), bytes);
+  }
+  server.spawn(['--listen', listen]);
+  await server.ready();
+
+  const file = join(temporaryDirectory(), 'all.kvs');
+  const { code, stderr } = await cluster.client(['backup', file, '--timeout', '30s']);
+  for (const name of names) expect(stderr).toContain(`key ${hurt} of namespace ${name}`);
+  expect(code).toBe(1);
+  expect(await fresh.client(['restore', file])).toMatchObject({ code: 0 });
+  const restored = await clientOf(fresh);
+  for (const name of names) {
+    const found: string[] = [];
+    for await (const { value } of restored.namespace(name).scan()) found.push(String(value));
+    expect(found.toSorted()).toEqual(keys.filter((key) => key !== hurt).toSorted());
+  }
 });

@@ -129,7 +129,7 @@ test('a scan finds the records behind more deletes than it copies at first', asy
   await engine.close();
 });
 
-test('a snapshot can be read past a damaged bucket', async () => {
+test('a snapshot can be read past a damaged record', async () => {
   const directory = await temporaryDirectory();
   await (await filled(directory)).close();
   const rows = new ClassicLevel<Buffer, string>(directory, { keyEncoding: 'buffer' });
@@ -142,8 +142,8 @@ test('a snapshot can be read past a damaged bucket', async () => {
     bucket,
   });
   const rest = await engine.scanKept({ ...keptAfter('1', BUCKETS[0]!, '', 10), skipped: [bucket] });
-  const others = MANY.filter((name) => bucketFor(name) !== bucket);
-  expect(rest?.records.map((one) => one.key)).toEqual(others.slice(0, 10));
+  expect(rest?.records.map((one) => one.key)).toEqual(MANY.slice(0, 10));
+  expect(rest?.records.filter(({ version }) => version === 0)).toMatchObject([{ key: MANY[7] }]);
   await engine.close();
 });
 
