@@ -194,6 +194,7 @@ function recordText(stored: Key): string {
   if (!isOrdered(stored)) return keyText(row);
   if (isUserKey(stored)) return keyText(keyOfNewest(row));
   if (row.startsWith(Row.value)) return `a value of ${keyText(versionIn(row).key)}`;
+  if (row === Row.sweep) return 'the last large delete, whose keys the backup may still have,';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }
 

@@ -93,7 +93,9 @@ export class ClusterSnapshot {
     const bucket = part.buckets[0]!;
     for (let next: Promise<Result> | null = this.read(bucket, range); next !== null;) {
       const { records, more }: Result = await next;
-      next = more ? this.read(bucket, { ...range, start: `${records.at(-1)!.key}\0` }) : null;
+      // The damage of a record may be in its key.
+      const last = records.findLast(({ version }) => version > 0) ?? records.at(-1);
+      next = more ? this.read(bucket, { ...range, start: `${last!.key}\0` }) : null;
       // The next page may fail before it is awaited, which must not be unhandled.
       next?.catch(() => undefined);
       yield this.intact(records);

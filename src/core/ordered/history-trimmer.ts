@@ -32,8 +32,6 @@ const MOST_ENTRIES = 16;
 const PART = 1 / 8;
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
-/** A part counts as this size for each key that it may have, because its page is no larger. */
-const SWEPT_KEY_BYTES = 512;
 
 /**
  * Removes blocks of the history that no read needs any more, because all of their transactions are
@@ -46,8 +44,8 @@ const SWEPT_KEY_BYTES = 512;
 export class HistoryTrimmer {
   /** When to look at each namespace again. */
   private readonly nextMs = new Map<Key, number>();
-  /** The state of each namespace when a disk became full; empty while none is. */
-  private readonly whenFull = new Map<Key, SpaceState>();
+  /** For each namespace, while a disk is full: its history then, and its parts since; bytes. */
+  private readonly whenFull = new Map<Key, { readonly historyBytes: number; partBytes: number }>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -70,7 +68,8 @@ export class HistoryTrimmer {
     if (!isDiskFull) this.whenFull.clear();
     for (const space of spaces) {
       if (isDiskFull && !this.whenFull.has(space.prefix)) {
-        this.whenFull.set(space.prefix, this.spaces.rows.stateOf(space, false));
+        const { historyBytes } = this.spaces.rows.stateOf(space, false);
+        this.whenFull.set(space.prefix, { historyBytes, partBytes: 0 });
       }
       const isUrgent = isDiskFull && (this.isTooLarge(space) || this.delaysSweep(space));
       if (!isUrgent && now < (this.nextMs.get(space.prefix) ?? 0)) continue;
@@ -83,16 +82,20 @@ export class HistoryTrimmer {
     }
   }
 
+  /** Call when a part of that size was logged. */
+  onPart({ prefix }: Space, bytes: number): void {
+    const whenFull = this.whenFull.get(prefix);
+    if (whenFull !== undefined) whenFull.partBytes += bytes;
+  }
+
   /** True while the sweep of the namespace must wait for the removal of its parts. */
   delaysSweep(space: Space): boolean {
     const state = this.spaces.rows.stateOf(space, false);
     return this.isSweepTooLarge(space, state) && state.parts > state.trimmedParts;
   }
 
-  private isSweepTooLarge({ prefix }: Space, { sweep, parts }: SpaceState): boolean {
-    const added = parts - (this.whenFull.get(prefix)?.parts ?? parts);
-    const bytes = added * this.host.settings.deletedAtOnce * SWEPT_KEY_BYTES;
-    return sweep !== null && bytes > SPARE_BYTES;
+  private isSweepTooLarge({ prefix }: Space, { sweep }: SpaceState): boolean {
+    return sweep !== null && (this.whenFull.get(prefix)?.partBytes ?? 0) > SPARE_BYTES;
   }
 
   private isTooLarge(space: KeptSpace, state = this.spaces.rows.stateOf(space, false)): boolean {

@@ -396,6 +396,7 @@ export class OrderedSpaces implements SpaceWriter {
     if (keys.length === 0) return null;
     const written = partRowsOf(keys, this.before(space), this.log.clockMs);
     const entry = this.logStored(null, space, written, answerAt(revision), null);
+    this.history.onPart(space, written[0]!.value!.length);
     host.outbox.deleted({
       cause: 'DeleteRange',
       user: sweep.user,

@@ -37,12 +37,12 @@ const nameOf = (at: number): string => `k${String(at).padStart(6, '0')}`;
 const removal = (range: KeyRange = RANGE): Step => ({ type: 'delete', range, countOnly: true });
 
 /** Has the keys `a` and `z` beside those of the range, of which the first has a large value. */
-function filled(keys = KEYS): Cluster {
+function filled(keys = KEYS, value = 'old'): Cluster {
   const cluster = ordered();
   settled(cluster, asked(transaction([put('a', ''), put('z', '')])));
   for (let first = 0; first < keys; first += 250) {
     const steps = Array.from({ length: 250 }, (_, at) => {
-      return put(nameOf(first + at), first + at === 0 ? LARGE : 'old');
+      return put(nameOf(first + at), first + at === 0 ? LARGE : value);
     });
     settled(cluster, asked(transaction(steps)));
   }
@@ -180,7 +180,7 @@ test('a compaction leaves no row of the deleted keys, even if it comes before th
 });
 
 test('a large delete on a full disk gives up the history, and stops copying values', () => {
-  const cluster = filled(30_000);
+  const cluster = filled(15_000, 'v'.repeat(1000));
   cluster.node(3).machine.room.note(3, true);
   cluster.pass(1200);
   const logged = entriesIn(cluster.node(1).log).length;
@@ -196,7 +196,16 @@ test('a large delete on a full disk gives up the history, and stops copying valu
     .flatMap(({ transaction: body }) => body?.writes.filter(isTransaction) ?? [])
     .flatMap(changesIn)
     .filter(({ former }) => former.length > 0);
-  expect(copied.length).toBeLessThan(20_000);
+  expect(copied.length).toBeLessThan(10_000);
+});
+
+test('a large delete of small keys on a full disk keeps the history', () => {
+  const cluster = filled(20_000);
+  cluster.node(3).machine.room.note(3, true);
+  cluster.pass(1200);
+  settled(cluster, asked(transaction([removal()])));
+  cluster.pass(2000);
+  expect(stateOf(cluster)).toMatchObject({ sweep: null, compacted: 0 });
 });
 
 test('deletes on a full disk keep the history while it grows little, and then displace it', () => {
