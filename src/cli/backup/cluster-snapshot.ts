@@ -94,7 +94,7 @@ export class ClusterSnapshot {
     for (let next: Promise<Result> | null = this.read(bucket, range); next !== null;) {
       const { records, more }: Result = await next;
       // The damage of a record may be in its key.
-      const last = records.findLast(({ version }) => version > 0) ?? records.at(-1);
+      const last: StoredRecord | undefined = records.findLast(isIntact) ?? records.at(-1);
       next = more ? this.read(bucket, { ...range, start: `${last!.key}\0` }) : null;
       // The next page may fail before it is awaited, which must not be unhandled.
       next?.catch(() => undefined);
@@ -139,8 +139,9 @@ export class ClusterSnapshot {
 
   /** Returns the records that are not damaged, and notes the others. */
   private intact(records: readonly StoredRecord[]): StoredRecord[] {
-    return records.filter(({ key, version }) => {
-      if (version > 0) return true;
+    return records.filter((record) => {
+      if (isIntact(record)) return true;
+      const { key } = record;
       if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);
       this.damagedSpaces.add(namespaceOf(key));
       return false;
@@ -152,4 +153,8 @@ export class ClusterSnapshot {
       this.read(buckets[0]!, { start: '\0', end: '\0' }).catch(() => undefined);
     }
   }
+}
+
+function isIntact({ version }: StoredRecord): boolean {
+  return version > 0;
 }
