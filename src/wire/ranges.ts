@@ -602,6 +602,7 @@ const PEERS = {
     code: NAMED_OR_NONE,
     detail: TEXT,
     deleted: whole(0, LIMITS.setrWrites),
+    writes: whole(0, LIMITS.setrWrites),
   },
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,

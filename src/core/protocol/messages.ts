@@ -339,6 +339,8 @@ export interface Vote {
   readonly version: Version;
   /** Number of existing keys that the writes delete; set for a yes. */
   readonly deleted: number;
+  /** Number of writes that a yes is for. */
+  readonly writes: number;
   /** Reason for a no. */
   readonly code: Code;
   readonly detail: string;

@@ -111,6 +111,7 @@ export class StartGate {
     const { view, self } = server;
     if (!isUp(view, self) || isSlow(view, self)) this.isOpen = false;
     if (this.isOpen) return '';
+    if (!view.members.has(self)) return 'it started, and waits for its first view';
     const cause = isSlow(view, self) ? 'it is slow' : 'it started';
     const behind = bucketsBehind(server);
     if (behind > 0) return `${cause}, and still has to catch up with ${behind} buckets`;

@@ -15,7 +15,7 @@ import { logFor } from '../view/log-layout.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
-import type { ServedLog } from './served-log.js';
+import { REGROUPED, type ServedLog } from './served-log.js';
 
 /** The writes of a transaction in one log. */
 interface Part {
@@ -113,10 +113,13 @@ export class Coordinator {
   onVote(message: Vote): void {
     const transaction = this.find(message);
     if (transaction?.phase !== 'voting') return;
-    if (!transaction.participants.includes(message.bucket)) return;
-    if (!message.yes) {
-      transaction.code = message.code;
-      transaction.detail = message.detail;
+    const part = transaction.parts.get(message.bucket);
+    if (part === undefined) return;
+    // A yes may be for the intent of an earlier coordinator, which grouped the writes by other
+    // logs. Intents of different logs share no key, so equal numbers show that none is missing.
+    if (!message.yes || message.writes !== part.writes.length) {
+      transaction.code = message.yes ? Code.Conflict : message.code;
+      transaction.detail = message.yes ? REGROUPED : message.detail;
       this.decide(transaction, false);
       return;
     }

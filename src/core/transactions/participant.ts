@@ -18,7 +18,7 @@ import type { ConditionalWrite } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { ownerOf, Shares } from '../common/shares.js';
-import type { ServedLog } from './served-log.js';
+import { REGROUPED, type ServedLog } from './served-log.js';
 import { hasLowerLot, WaitingVotes } from './waiting-votes.js';
 
 /** The writes in this log of a transaction that it also coordinates. The decision applies them. */
@@ -108,7 +108,7 @@ export class Participant {
       return;
     }
     if (message.log !== primary.state.id) {
-      this.vote(message, null, Code.Conflict, 'the keys have got other logs meanwhile');
+      this.vote(message, null, Code.Conflict, REGROUPED);
       return;
     }
     const no = this.objection(message, key);
@@ -127,7 +127,7 @@ export class Participant {
     if (intent === null) {
       const version = primary.state.version + 1;
       this.claims.set(key, { writes: message.writes, version, decided: false });
-      this.vote(message, { version, deleted }, Code.Ok, '');
+      this.vote(message, { version, deleted, writes: message.writes.length }, Code.Ok, '');
     } else this.hold(key, intent, false);
   }
 
@@ -350,13 +350,17 @@ export class Participant {
     if (!this.primary.hasEnough) return;
     const coordinatorBucket = intent.transaction?.coordinatorBucket ?? 0;
     const bucket = this.placeIn(intent);
-    const yes = { version: intent.version, deleted: intent.previous };
+    const yes = {
+      version: intent.version,
+      deleted: intent.previous,
+      writes: writesOf(intent).length,
+    };
     this.vote({ ...intent, coordinatorBucket, bucket }, yes, Code.Ok, '');
   }
 
   private vote(
     of: Pick<VoteRequest, 'client' | 'clientSequence' | 'coordinatorBucket' | 'bucket'>,
-    yes: Pick<Vote, 'version' | 'deleted'> | null,
+    yes: Pick<Vote, 'version' | 'deleted' | 'writes'> | null,
     code: Code,
     detail: string,
   ): void {
@@ -370,6 +374,7 @@ export class Participant {
       yes: yes !== null,
       version: yes?.version ?? 0,
       deleted: yes?.deleted ?? 0,
+      writes: yes?.writes ?? 0,
       code,
       detail,
     });

@@ -49,3 +49,6 @@ export interface ServedLog extends LogOperations {
   /** Logs deletes for those of the keys whose values have expired. */
   endWhatIsDue(keys: readonly Key[]): void;
 }
+
+/** Why a transaction is aborted whose writes were grouped by other logs than those that run. */
+export const REGROUPED = 'the keys have got other logs meanwhile';

@@ -1418,6 +1418,7 @@ export const FIELDS = {
     code: [7, 'ResultCode'],
     detail: [8, 'string'],
     deleted: [9, 'uint32'],
+    writes: [10, 'uint32'],
   },
   Decide: {
     client: [1, 'bytes'],

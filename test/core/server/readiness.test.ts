@@ -159,3 +159,8 @@ describe('a server is not ready', () => {
     expect(behind(view)).toBe(0);
   });
 });
+
+test('a new server is not ready before it has its first view (M3)', () => {
+  const { machine } = new Cluster(ALL).node(1);
+  expect(new StartGate().obstacle(machine)).toBe('it started, and waits for its first view');
+});

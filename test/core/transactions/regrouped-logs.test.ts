@@ -3,6 +3,7 @@ import { expect, test } from '@jest/globals';
 
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Heartbeat } from '../../../src/core/protocol/messages.js';
+import { bucketOf } from '../../../src/core/view/key-location.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { ConditionKind, type Operation } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -152,4 +153,40 @@ test('logs are joined although one holds an intent that the other, its coordinat
   cluster.pass(4000);
   expect(hasEnded(cluster)).toBe(true);
   expect(cluster.run(1, cluster.set('key5', 'new'))?.code).toBe(Code.Ok);
+});
+
+test.each([
+  ['is durable', 'vote'],
+  ['becomes durable later', 'prepareAck'],
+])('an intent that %s gives no yes for more keys of the next attempt (D3)', (_, lost) => {
+  const cluster = new Cluster(ALL);
+  const [first, ...others] = parts(1);
+  const elsewhere = others.map((row) => ({ ...row, replicas: [3, 2], target: [3, 2] }));
+  const before = view(1, first!, ...elsewhere);
+  cluster.adopt(before);
+  cluster.pass(1000);
+  const keys = [0, 1, 2].map((bucket) => KEYS.find((key) => bucketOf(key, before) === bucket)!);
+  const { None: condition } = ConditionKind;
+  const value = new TextEncoder().encode('new');
+  const commit = cluster.setr(keys.map((key) => ({ key, value, condition, ifVersion: 0 })));
+  // Only the second key gets an intent.
+  cluster.lost = ({ message, from, to }) =>
+    (message.type === lost && (from === 3 || to === 3)) ||
+    message.type === 'decisionQuery' ||
+    (message.type === 'voteRequest' && message.bucket === 2);
+  cluster.submit(1, commit);
+  cluster.settle();
+  // Another server coordinates the retry, and groups the second and third key into one log.
+  const joined = { ...withBuckets(rowOf(2, [3, 2]), [1, 2, 3]), log: LOG + 250 };
+  const next = { ...first!, epoch: 2, replicas: [2, 3], target: [2, 3] };
+  cluster.adopt(view(2, next, ...following(elsewhere, [joined])));
+  const request = cluster.submit(2, commit);
+  cluster.lost = ({ message }) => message.type === 'decisionQuery';
+  cluster.pass(3000);
+  expect(cluster.results.get(request)?.code).toBe(Code.Conflict);
+  expect(keys.map((key) => text(cluster.run(key === keys[0] ? 2 : 3, cluster.get(key))))).toEqual([
+    null,
+    null,
+    null,
+  ]);
 });

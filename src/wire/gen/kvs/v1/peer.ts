@@ -403,6 +403,8 @@ export interface Vote {
   detail: string;
   /** Number of existing keys that the writes delete, if the vote is yes. */
   deleted: number;
+  /** Number of writes that a yes is for. */
+  writes: number;
 }
 
 export interface Decide {
@@ -4325,6 +4327,7 @@ function createBaseVote(): Vote {
     code: 0,
     detail: "",
     deleted: 0,
+    writes: 0,
   };
 }
 
@@ -4356,6 +4359,9 @@ export const Vote: MessageFns<Vote> = {
     }
     if (message.deleted !== 0) {
       writer.uint32(72).uint32(message.deleted);
+    }
+    if (message.writes !== 0) {
+      writer.uint32(80).uint32(message.writes);
     }
     return writer;
   },
@@ -4445,6 +4451,14 @@ export const Vote: MessageFns<Vote> = {
             message.deleted = reader.uint32();
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.writes = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4471,6 +4485,7 @@ export const Vote: MessageFns<Vote> = {
     message.code = object.code ?? 0;
     message.detail = object.detail ?? "";
     message.deleted = object.deleted ?? 0;
+    message.writes = object.writes ?? 0;
     return message;
   },
 };
