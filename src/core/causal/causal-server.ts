@@ -391,13 +391,15 @@ export class CausalServer {
       if (!hasCausal(before)) this.clocks.begin();
     }
     const [wasCausal, isCausal] = [hasCausal(before), hasCausal(view)];
+    // Once for all buckets, because each horizon advances the clock.
+    const unseen = Math.max(this.clock.latest, this.clock.time) + TIME_ERROR;
     let step: Step | undefined;
     for (const [id, row] of view.rows.entries()) {
       const old = before.rows[id];
       if (row === old) continue;
       if (!this.buckets.has(id) && !(isCausal && holdersOf(row).has(self))) continue;
       if (step?.row !== row || step.old !== old) step = this.stepOf(row, old, before.epoch);
-      this.rearrange(this.bucket(id), step);
+      this.rearrange(this.bucket(id), step, unseen);
     }
     for (const server of before.members.keys()) {
       if (isUp(before, server) && !isUp(view, server)) this.onDown(server);
@@ -610,7 +612,9 @@ export class CausalServer {
     return { row, old, marked, skipped, left, stayed };
   }
 
-  private rearrange(bucket: CausalBucket, { row, old, marked, skipped, left, stayed }: Step): void {
+  /** `unseen`: a clock later than all tombstones that other servers may have removed. */
+  private rearrange(bucket: CausalBucket, step: Step, unseen: number): void {
+    const { row, old, marked, skipped, left, stayed } = step;
     const { view, self } = this.host;
     const holders = holdersOf(row);
     const former = [...bucket.former, ...left.filter((one) => !bucket.former.has(one))].filter(
@@ -619,7 +623,7 @@ export class CausalServer {
     const same =
       former.length === bucket.former.size && former.every((one) => bucket.former.has(one));
     const whole = this.staysWhole(bucket, row, old);
-    const horizon = skipped && whole ? this.unseenHorizon(row, old) : 0;
+    const horizon = skipped && whole && this.mayHaveLeft(row, old) ? unseen : 0;
     bucket.marked = joined(marked, bucket.marked);
     if (!same || horizon > bucket.horizon || whole !== bucket.whole) {
       this.change(bucket, { former, whole, horizon });
@@ -644,13 +648,11 @@ export class CausalServer {
   }
 
   /**
-   * In skipped views the bucket may have left this server and come back, while the other holders
-   * removed tombstones. Returns a clock later than all of these, or 0 if that cannot be.
+   * True if the bucket may have left this server and come back in skipped views, while the other
+   * holders removed tombstones.
    */
-  private unseenHorizon(row: LogRow, old: LogRow | undefined): number {
-    const { clock, host } = this;
-    if (row.replicas.includes(host.self) || row.epoch === old?.epoch) return 0;
-    return Math.max(clock.latest, clock.time) + TIME_ERROR;
+  private mayHaveLeft(row: LogRow, old: LogRow | undefined): boolean {
+    return !row.replicas.includes(this.host.self) && row.epoch !== old?.epoch;
   }
 
   /** Drops buckets that left this server, once their holders have all our writes. */

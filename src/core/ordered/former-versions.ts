@@ -85,12 +85,6 @@ export class FormerVersions {
       : this.versionIn(space, key, former);
   }
 
-  /** True if the key existed before the transaction that changed it. Reads no value. */
-  existedBefore(space: Space, place: BlockPosition, key: Key): boolean {
-    const { former } = this.changesOf(space, place).get(newestRow(key)) ?? {};
-    return former !== undefined && former.length > 0 && unpackFormer(former).created > 0;
-  }
-
   /** Returns the version in a committed row of a key; undefined if it is a deletion. */
   versionIn(space: Space, key: Key, row: Uint8Array): KeyVersion | undefined {
     return versionFrom(key, row, (name) => this.rows.committed(space, name));

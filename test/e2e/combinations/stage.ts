@@ -83,7 +83,7 @@ export class Stage {
     const { space } = this.root[kind];
     const written = await Promise.all(records.map(([key, value]) => space.set(key, value)));
     if (kind !== 'causal' || records.length === 0) return;
-    // After a replica has returned, clocks can be 5 s ahead. The writes of other sessions are
+    // After a replica has returned, clocks are seconds ahead. The writes of other sessions are
     // concurrent with these, and are sure to win only with a later clock.
     const latestMs = Math.max(...written.map(({ version }) => version)) / STEPS;
     await waitFor('the clock of the writes', WAIT_MS, async () => Date.now() > latestMs);
