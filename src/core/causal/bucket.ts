@@ -12,7 +12,7 @@ import {
   type Stamp,
   toStored,
 } from '../protocol/causal-record.js';
-import type { BucketId, Key, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import {
@@ -51,6 +51,8 @@ export class CausalBucket {
   marked = NOTHING_SEEN;
   /** Servers that left the replica set and may still have writes that no other server has. */
   readonly former = new Set<Ordinal>();
+  /** Epoch of this server's view when each former holder reported that it has handed over all. */
+  readonly releasedIn = new Map<Ordinal, Epoch>();
   /**
    * No record removed here had a later clock. A write below the horizon is refused, because it may
    * be a late copy that would bring back a deleted value.

@@ -541,6 +541,7 @@ export class CausalServer {
       // While our view has the sender as a holder, the answer shows that, and it repeats this.
       const left = leaving && !holdersOf(row).has(from) && bucket.former.has(from);
       const former = left ? Array.from(bucket.former).filter((server) => server !== from) : null;
+      if (left) bucket.releasedIn.set(from, this.host.view.epoch);
       if (upTo > have || left) {
         const entry = isConfirmed ? from : provisional(from);
         this.change(bucket, { records, known: new Map([[entry, upTo]]), former });
@@ -584,7 +585,9 @@ export class CausalServer {
     const { view } = this.host;
     const isNew = (server: Ordinal): boolean =>
       view.members.has(server) && !holders.has(server) && !isGivenUp(view, server);
-    const fresh = former.filter((server) => isNew(server) && !bucket.former.has(server));
+    // Otherwise two holders could take a released server from each other in turn, for ever.
+    const isReleased = (server: Ordinal): boolean => epoch <= (bucket.releasedIn.get(server) ?? 0);
+    const fresh = former.filter((one) => isNew(one) && !bucket.former.has(one) && !isReleased(one));
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 

@@ -83,6 +83,7 @@ export class ServerProcess implements Outbox {
   private readonly forwards = new Map<number, (result: Result | null) => void>();
   private nextForward = 1;
   private flushing = false;
+  private wallOverrides = 0;
   /** Number of starts of the server on this host. */
   private readonly start: number;
   /** Start number of each peer, as of its last message. */
@@ -163,10 +164,18 @@ export class ServerProcess implements Outbox {
 
   /** Changes the wall clock, as soon as the machine is awake. */
   stepWall(byMs: number): void {
+    const { wallOverrides } = this;
     this.whenRunning(() => {
+      if (this.wallOverrides !== wallOverrides) return;
       this.processClock.stepWall(byMs);
       this.readWall();
     });
+  }
+
+  /** Sets the error of the wall clock at once, and cancels steps that wait for a pause to end. */
+  overrideWall(errorMs: number): void {
+    this.wallOverrides += 1;
+    this.processClock.wallErrorMs = errorMs;
   }
 
   /** Sets the wall clock so that it is wrong by `errorMs`. */

@@ -137,7 +137,7 @@ export class Host {
   setWall(errorMs: number): void {
     this.wallErrorMs = errorMs;
     this.wasAhead ||= errorMs > 0;
-    if (this.process !== null) this.process.processClock.wallErrorMs = errorMs;
+    this.process?.overrideWall(errorMs);
   }
 
   /** The view leader no longer counts this start of the server. */

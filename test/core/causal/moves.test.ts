@@ -54,3 +54,22 @@ test('two servers that leave an empty bucket together both forget it', () => {
   for (const server of [2, 3])
     expect(cluster.node(server).machine['causal']['buckets'].size).toBe(0);
 });
+
+test('a holder that has released a former one does not take it back from another holder (D5)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const former = (server: number) => [
+    ...cluster.node(server).machine['causal']['buckets'].get(0)!.former,
+  ];
+  carts.cut(3);
+  new Session(carts, 'anna').set(3, 'key', 'value');
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]));
+  cluster.isCut = (from, to) => from + to === 5;
+  cluster.pass(5000);
+  expect([former(1), former(2)]).toEqual([[], [3]]);
+  // Server 3 could not release it again.
+  cluster.isCut = (from, to) => from !== to && (from === 3 || to === 3);
+  new Session(carts, 'ben').set(1, 'other', 'value');
+  cluster.pass(3000);
+  expect([former(1), former(2)]).toEqual([[], [3]]);
+});
