@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer';
+import { execFileSync } from 'node:child_process';
 import { randomBytes, randomInt } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
@@ -12,6 +13,8 @@ import { coverage } from './coverage.js';
 const REPLICAS = 3;
 const STEP_MS = 30 * 60_000;
 const FAULT_EVERY_MS = 20_000;
+/** Duration of the writes after a start with cold caches. */
+const COLD_MS = 40_000;
 /** Writes in flight while the capacity is measured, and the duration of that. */
 const CAPACITY = { inFlight: 64, forMs: 10_000 } as const;
 const LOAD_SHARE = 1 / 4;
@@ -19,7 +22,15 @@ const LOAD_SHARE = 1 / 4;
 const MOST_COPIED = 1.2;
 const NOISE_BYTES = 16 * 2 ** 20;
 
-export const STEPS = ['join', 'drain', 'replace', 'away', 'rolling', 'rough-join'] as const;
+export const STEPS = [
+  'cold-start',
+  'join',
+  'drain',
+  'replace',
+  'away',
+  'rolling',
+  'rough-join',
+] as const;
 type Step = (typeof STEPS)[number];
 
 export interface GrowthOptions {
@@ -48,6 +59,7 @@ export async function grow(
     const calm = await records.during(rate, () => pause(CAPACITY.forMs));
     say(`${options.records} records of ${options.valueBytes} B; at rest: ${calm}`);
     for (const step of options.steps) {
+      if (step === 'cold-start') await startCold(cluster);
       const change = new Change(cluster, client, await cluster.status());
       const writesBefore = records.writes;
       const load = await records.during(rate, () => change.run(step));
@@ -106,6 +118,9 @@ class Change {
       this.planned = before.members.find(({ member }) => member?.id === id)!.records;
     }
     switch (step) {
+      case 'cold-start':
+        await pause(COLD_MS);
+        return this.untilWhole(this.live.length);
       case 'join':
       case 'rough-join':
         await cluster.addServer();
@@ -179,6 +194,19 @@ class Change {
     if (underReplicated > 0) this.shortLooks += 1;
     if (up.some(({ member }) => member?.slowness?.endedAtMs === 0)) this.slowLooks += 1;
   }
+}
+
+/** Stops all servers, drops their files from the page cache (GNU dd), and starts them again. */
+async function startCold(cluster: LocalCluster): Promise<void> {
+  const live = cluster.servers.filter(({ alive }) => alive);
+  const addresses = live.map(({ listen }) => listen);
+  await Promise.all(live.map((server) => server.stop()));
+  const evict = ['dd', 'if={}', 'iflag=nocache', 'count=0', 'status=none'];
+  const directories = live.map(({ directory }) => directory);
+  execFileSync('find', [...directories, '-type', 'f', '-exec', ...evict, ';']);
+  for (const [at, server] of live.entries()) server.spawn(['--listen', addresses[at]!]);
+  for (const server of live) await server.ready();
+  await cluster.settled(live.length, STEP_MS);
 }
 
 /** Kills a server and starts it again, or pauses it for two seconds. */
