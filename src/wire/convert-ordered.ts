@@ -291,10 +291,13 @@ function changeToWire(change: Change): wire.OrderedChange {
   };
 }
 
-/** Leaves out the replaced versions. */
-function changeFromWire({ revision, versions, deleted }: wire.OrderedChange): Change {
-  const change = { revision, versions: versions.map(versionFromWire) };
-  return deleted.length === 0 ? change : { ...change, deleted: deleted.map(rangeFromWire) };
+function changeFromWire({ revision, versions, previous, deleted }: wire.OrderedChange): Change {
+  return {
+    revision,
+    versions: versions.map(versionFromWire),
+    ...(previous.length > 0 && { previous: previous.map(versionFromWire) }),
+    ...(deleted.length > 0 && { deleted: deleted.map(rangeFromWire) }),
+  };
 }
 
 export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
@@ -328,8 +331,6 @@ export function answerFromWire(answer: wire.OrderedAnswer): OrderedAnswer {
       ...(restAt > 0 && { restAt }),
       ...(succeeded && { succeeded }),
     })),
-    changes: changes.map((change) => {
-      return { ...changeFromWire(change), previous: change.previous.map(versionFromWire) };
-    }),
+    changes: changes.map((change) => ({ previous: [], ...changeFromWire(change) })),
   };
 }

@@ -182,6 +182,20 @@ test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', asyn
   expect(left).not.toContain(`${PREFIX}held`);
 });
 
+test('a key that the oldest transaction created again is known to have existed (W1)', async () => {
+  let cluster = ordered();
+  const removal = { type: 'delete', range: only('old') } as const;
+  cluster.run(1, asked(transaction([put('old', '1')])));
+  cluster.run(1, asked(transaction([put('new', ''), removal, put('old', '2')])));
+  cluster.run(1, asked({ type: 'compact', revision: 3 }));
+  // The second backup is one of a restored namespace.
+  for (let round = 0; round < 2; round += 1) {
+    cluster = await restored(cluster, 0);
+    const [change] = cluster.run(1, asked(watch(2)))!.ordered!.changes;
+    expect(change?.previous).toMatchObject([{ key: 'old', value: null }]);
+  }
+});
+
 describe('the revisions that the lost cluster may have given out', () => {
   test.each([0, 14, NEWEST])('are skipped after a history from %i on', async (oldest) => {
     const from = source(oldest);

@@ -4,6 +4,7 @@ import {
   APART,
   BEFORE_KEYS,
   firstIn,
+  hasValue,
   isHidden,
   keyOfNewest,
   leaseIn,
@@ -57,6 +58,8 @@ interface Found extends KeyVersion {
 interface FoundChange {
   readonly versions: readonly Found[];
   readonly deleted: RangeList;
+  /** See `BackupChange`. */
+  readonly recreated: number[];
 }
 
 /**
@@ -110,10 +113,11 @@ export class HistoryReader {
     }
     for await (const batch of batchesOf(this.changes(), bytesIn)) {
       const whole = await this.completer(batch.flatMap(({ versions }) => versions));
-      const changes = batch.map(({ versions, deleted }) => ({
+      const changes = batch.map(({ versions, deleted, recreated }) => ({
         revision: versions[0]!.modified,
         versions: versions.flatMap(whole),
         deleted: deleted.map(rangeToWire),
+        recreated,
       }));
       yield { ...empty, changes };
     }
@@ -172,7 +176,11 @@ export class HistoryReader {
       const versions = changed.map(({ name, row }) =>
         foundIn(name, row.subarray(STAMP_BYTES), false),
       );
-      yield { versions, deleted };
+      const recreated = versions.flatMap(({ created, modified }, at) => {
+        const isCreated = modified === this.oldest && created === modified;
+        return isCreated && hasValue(changed[at]!.former) ? [at] : [];
+      });
+      yield { versions, deleted, recreated };
     }
   }
 

@@ -6,6 +6,7 @@ import { int64Of } from '../../core/common/int64.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { KeyVersion, RestorePart } from '../../core/common/ordered.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
+import { deletionOf } from '../../core/records/range-lists.js';
 import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
@@ -288,8 +289,12 @@ export class Restore {
 export function partOf(history: BackupHistory, backup: number): RestorePart {
   const { oldest, last: isLast } = history;
   const keys = history.keys.map(versionOf).filter(({ modified }) => modified <= oldest);
-  const changes = history.changes.map(({ revision, versions, deleted }) => {
-    const change = { revision, versions: versions.map(versionOf) };
+  const changes = history.changes.map(({ revision, versions: saved, deleted, recreated }) => {
+    const versions = saved.map(versionOf);
+    const previous = recreated.map((at) =>
+      deletionOf(required(versions[at], 'version').key, revision),
+    );
+    const change = { revision, versions, previous };
     return deleted.length === 0 ? change : { ...change, deleted: deleted.map(rangeFromWire) };
   });
   const leases = history.leases.map((one) => ({ ...one, lease: int64Of(one.lease) }));

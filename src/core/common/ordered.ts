@@ -228,8 +228,11 @@ export interface RestorePart {
   readonly oldest: Revision;
   /** Keys as that revision left them. */
   readonly keys: readonly KeyVersion[];
-  /** Later transactions, without gaps. That of `oldest` may come first, for watchers. */
-  readonly changes: readonly Pick<Change, 'revision' | 'versions' | 'deleted'>[];
+  /**
+   * Later transactions, without gaps. That of `oldest` may come first, for watchers. Its `previous`
+   * names the keys that it deleted and created again.
+   */
+  readonly changes: readonly Omit<Change, 'block'>[];
   readonly leases: readonly RestoredLease[];
   readonly isLast: boolean;
 }

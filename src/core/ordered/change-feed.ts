@@ -155,13 +155,16 @@ export class ChangeFeed {
    */
   private shownTo({ space, wantsPrevious }: Watcher, change: Change): Change {
     if (!wantsPrevious) return change;
-    if (change.revision <= this.spaces.rows.stateOf(space, true).compacted) {
-      const replacing = change.versions.filter(({ writes }) => writes !== 1);
+    const { revision, block = 0 } = change;
+    if (revision <= this.spaces.rows.stateOf(space, true).compacted) {
+      // A transaction can delete a key and create it again.
+      const replacing = change.versions.filter(({ key, created }) => {
+        return created !== revision || this.former.existedBefore(space, { revision, block }, key);
+      });
       return { ...change, previous: replacing.map(({ key }) => ({ ...UNKNOWN, key })) };
     }
     const previous: KeyVersion[] = [];
     let bytes = sizeOf(change.versions);
-    const { revision, block = 0 } = change;
     for (const newer of change.versions) {
       const version = this.replacedBy(space, { revision, block }, newer);
       if (version === undefined) continue;

@@ -7,6 +7,7 @@ import { STAMP_BYTES } from '../records/stored-value.js';
 import {
   APART,
   blockRow,
+  hasValue,
   isHidden,
   newestRow,
   type BlockPosition,
@@ -83,6 +84,12 @@ export class FormerVersions {
     return former === undefined || former.length === 0
       ? undefined
       : this.versionIn(space, key, former);
+  }
+
+  /** False if the history shows that a transaction changed a key that did not exist before. */
+  existedBefore(space: Space, place: BlockPosition, key: Key): boolean {
+    const change = this.changesOf(space, place).get(newestRow(key));
+    return change === undefined || hasValue(change.former);
   }
 
   /** Returns the version in a committed row of a key; undefined if it is a deletion. */

@@ -140,14 +140,15 @@ export class Restores {
 
   /** Logs the missing transactions. Returns why one of them is refused, or null. */
   private addChanges(space: Space, { changes }: RestorePart): string | typeof SWEEPING | null {
-    for (const { revision, versions, deleted: ranges } of changes) {
+    for (const change of changes) {
+      const { revision, versions, deleted: ranges } = change;
       const state = this.spaces.rows.stateOf(space, false);
       const next = state.revision + 1;
       // A watch cannot begin with deleted ranges whose keys are not in the history.
       if (revision === state.compacted && state.kept === 0 && ranges === undefined) {
         if (!this.hasLeft(space, versions))
           return `the keys of the backup lack transaction ${revision}`;
-        this.spaces.logRows(null, space, keptRowsOf(versions, state), answerAt(state.revision));
+        this.spaces.logRows(null, space, keptRowsOf(change, state), answerAt(state.revision));
       }
       if (revision < next) continue;
       if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;

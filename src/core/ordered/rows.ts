@@ -455,6 +455,11 @@ export function unpackFormer(row: Uint8Array): Former {
   return { row, revision, block, changes, skips, created, writes, lease, apartBytes };
 }
 
+/** True if a former row of the history is neither missing nor a deletion. */
+export function hasValue(former: Uint8Array): boolean {
+  return former.length > 0 && unpackFormer(former).created > 0;
+}
+
 /** Returns the number of skips of a version. */
 function levelsOf(changes: number): number {
   let levels = 0;

@@ -1,9 +1,10 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
+import type { Change, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
-import { packed } from '../records/packing.js';
+import { packed, Packer } from '../records/packing.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
 import {
   ancestryAfter,
   type BlockPosition,
@@ -45,6 +46,15 @@ interface MovedKey {
 
 const packer = new TransactionPacker();
 const NO_ROW = new Uint8Array(0);
+/** Stands for a replaced version that a backup lacks. It only shows that the key existed. */
+const COMPACTED_ROW = compactedRow();
+
+function compactedRow(): Uint8Array {
+  const row = new Packer();
+  const version = { key: '', value: NO_ROW, created: 1, modified: 1, writes: 1, lease: 0 };
+  packVersion(row, version, ancestryAfter(null, { revision: 1, block: 1 }));
+  return row.take().slice(STAMP_BYTES);
+}
 
 /** Returns what a transaction logs. `atMs`: clock of the log. */
 export function rowsOf(
@@ -159,11 +169,13 @@ export function oldestRowsOf(
  * Returns the rows, without the prefix, that keep the restored transaction `state.compacted` for
  * watchers. Its keys are restored with the others, so the record is only stored, and not applied.
  */
-export function keptRowsOf(versions: readonly KeyVersion[], state: SpaceState): EntryWrite[] {
+export function keptRowsOf({ versions, previous = [] }: Change, state: SpaceState): EntryWrite[] {
   const { compacted: revision } = state;
+  const existed = new Set(previous.map(({ key }) => key));
   packer.begin(revision, 0, versions.length);
   for (const version of versions) {
-    const row = packer.beginRow(effectsOf(version, null), newestRow(version.key), null);
+    const former = existed.has(version.key) ? COMPACTED_ROW : null;
+    const row = packer.beginRow(effectsOf(version, null), newestRow(version.key), former);
     packVersion(row, version, ancestryAfter(null, { revision, block: revision }));
     packer.endRow();
   }

@@ -407,6 +407,7 @@ export const FIELDS = {
     revision: [1, 'uint64'],
     versions: [2, 'BackupVersion', 'repeated'],
     deleted: [3, 'KeyRange', 'repeated'],
+    recreated: [4, 'uint32', 'repeated'],
   },
   BackupEnd: {
     records: [1, 'uint64'],

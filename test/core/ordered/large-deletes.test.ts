@@ -179,6 +179,22 @@ test('a compaction leaves no row of the deleted keys, even if it comes before th
   expect(stateOf(cluster).sweep).toBeNull();
 });
 
+test('a watch at the compacted revision names exactly the keys that existed before (W1)', () => {
+  const cluster = filled(250);
+  settled(cluster, asked(transaction([put('gone', '')])));
+  settled(cluster, asked(transaction([removal(only('gone'))])));
+  const puts = ['a', 'gone', 'new'].map((key) => put(key, ''));
+  const { revision } = settled(
+    cluster,
+    asked(transaction([removal(only('a')), ...puts])),
+  )!.ordered!;
+  settled(cluster, asked({ type: 'compact', revision }));
+  cluster.pass(1200);
+  const watch = { type: 'changes', range: ALL, after: revision - 1, waitMs: 0 } as const;
+  const [change] = answerOf(cluster, 1, asked({ ...watch, previous: true }))!.ordered!.changes;
+  expect(change?.previous).toMatchObject([{ key: 'a', value: null }]);
+});
+
 test('a large delete on a full disk gives up the history, and stops copying values', () => {
   const cluster = filled(15_000, 'v'.repeat(1000));
   cluster.node(3).machine.room.note(3, true);

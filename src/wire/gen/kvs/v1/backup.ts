@@ -85,6 +85,11 @@ export interface BackupChange {
   versions: BackupVersion[];
   /** See `OrderedChange`. */
   deleted: KeyRange[];
+  /**
+   * Only for the oldest revision: indexes of the versions whose keys the transaction deleted and
+   * created again. The backup lacks their former versions.
+   */
+  recreated: number[];
 }
 
 /** The last block. A backup without it is not complete. */
@@ -642,7 +647,7 @@ export const BackupVersion: MessageFns<BackupVersion> = {
 };
 
 function createBaseBackupChange(): BackupChange {
-  return { revision: 0, versions: [], deleted: [] };
+  return { revision: 0, versions: [], deleted: [], recreated: [] };
 }
 
 export const BackupChange: MessageFns<BackupChange> = {
@@ -655,6 +660,13 @@ export const BackupChange: MessageFns<BackupChange> = {
     }
     for (const v of message.deleted) {
       KeyRange.encode(v!, writer.uint32(26).fork()).join();
+    }
+    if (message.recreated.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.recreated) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -696,6 +708,24 @@ export const BackupChange: MessageFns<BackupChange> = {
             message.deleted.push(KeyRange.decode(reader, reader.uint32()));
             continue;
           }
+          case 4: {
+            if (tag === 32) {
+              message.recreated.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.recreated.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -716,6 +746,7 @@ export const BackupChange: MessageFns<BackupChange> = {
     message.revision = object.revision ?? 0;
     message.versions = object.versions?.map((e) => BackupVersion.fromPartial(e)) || [];
     message.deleted = object.deleted?.map((e) => KeyRange.fromPartial(e)) || [];
+    message.recreated = object.recreated?.map((e) => e) || [];
     return message;
   },
 };

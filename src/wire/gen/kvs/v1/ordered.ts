@@ -334,7 +334,7 @@ export interface OrderedChange {
   /**
    * Replaced versions of the keys that existed, if the request has `previous`. A version that is
    * marked as deleted was too large for the answer, or is compacted: read it at the previous
-   * revision.
+   * revision. In a restore: the keys that the oldest transaction deleted and created again.
    */
   previous: KeyVersion[];
   /**
