@@ -145,10 +145,10 @@ export class Session {
     return keyFormat === 'text' ? printable(key) : Buffer.from(key).toString(keyFormat);
   }
 
-  async withClient(use: (client: KvsClient) => Promise<void>): Promise<void> {
+  async withClient<T>(use: (client: KvsClient) => Promise<T>): Promise<T> {
     const client = await this.surroundings.connect(this.target);
     try {
-      await use(client);
+      return await use(client);
     } finally {
       // A command has awaited what it needs, or was interrupted.
       await client.close({ timeoutMs: 0 });

@@ -43,6 +43,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     disk: undefined,
     primaryRecords: 0,
     silentMs: 0,
+    unheardSecondaries: [],
   };
   return {
     clusterId,

@@ -4,6 +4,7 @@ import { NO_CHANGE, MemberState, tableOf, type View } from '../../src/core/view/
 import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 import { Code } from '../../src/core/common/codes.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
+import { rowOf, viewOf } from '../core/views.js';
 import { kvsClient } from './support.js';
 
 const member = (ordinal: number, state: MemberState) => ({
@@ -63,6 +64,7 @@ const held = {
   records: 1500,
   bytes: 4096,
   isSilent: false,
+  unheardSecondaries: [],
   ...work,
 };
 const status: GetStatusResponse = {
@@ -123,6 +125,20 @@ const status: GetStatusResponse = {
   brake: '',
   warnings: ['one bucket has fewer copies than wanted'],
 };
+
+test('ok-to-stop refuses a primary whose secondaries do not hear each other (M3)', async () => {
+  const all = [1, 2, 3];
+  const client = { view: () => Promise.resolve(viewOf(5, rowOf(1, all), all)) };
+  const members = all.map((ordinal) => ({
+    ...status.members[0]!,
+    member: member(ordinal, MemberState.Up),
+    unheardSecondaries: ordinal === 3 ? [2] : [],
+  }));
+  const fakes = { client, status: { ...status, members } };
+  const { code, stdout } = await kvsClient(['server', 'ok-to-stop', '1'], fakes);
+  expect([code, stdout]).toEqual([4, expect.stringContaining('servers 2 and 3 do not hear')]);
+  expect((await kvsClient(['server', 'ok-to-stop', '2'], fakes)).code).toBe(0);
+});
 
 describe('status', () => {
   test('is a screen for people', async () => {

@@ -368,7 +368,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     run: some(entry).map((list) => runAfter(4, list)),
     clockMs: whole,
   }),
-  beacon: of('beacon', { epoch, sentMs, isLate: flag }),
+  beacon: of('beacon', { epoch, sentMs, isLate: flag, isProbe: flag }),
   beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),

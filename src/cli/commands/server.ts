@@ -1,8 +1,10 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+
 import { type Command, Option } from 'commander';
 
 import type { KvsClient, Removed } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
-import { isOkToStop, runningIn } from '../../core/view/ok-to-stop.js';
+import { isOkToStop, neededLink, runningIn } from '../../core/view/ok-to-stop.js';
 import { MemberState, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -10,6 +12,9 @@ import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { follow, takenBack } from '../view-change.js';
+
+/** A link to a server that has just started is in the heartbeats after this time, ms. */
+const LINK_REPORT_MS = 1000;
 
 interface DrainOptions {
   readonly undo?: boolean;
@@ -71,6 +76,37 @@ export function addServerCommands(program: Command, session: Session): void {
 
 async function okToStop(session: Session, names: readonly string[]): Promise<void> {
   const ids = await serverIds(session, names);
+  let verdict = await judgeStop(session, ids);
+  if (verdict.link !== null) {
+    await sleep(LINK_REPORT_MS);
+    verdict = await judgeStop(session, ids);
+  }
+  const { stopped, buckets, link, epoch } = verdict;
+  const who = `server ${stopped.join(', ')}`;
+  const hint =
+    link === null
+      ? '; `kvs-client status` shows whether copies are missing'
+      : `, because servers ${link.join(' and ')} do not hear each other; check their link`;
+  if (buckets > 0) session.exitCode = Exit.NotMet;
+  await session.output.result(
+    { ok_to_stop: buckets === 0, servers: ids, buckets, epoch, ...(link && { cut_link: link }) },
+    buckets === 0
+      ? `${who} may stop`
+      : `${who} must not stop: ${plural(buckets, 'bucket')} would have too few in-sync ` +
+          `replicas for writes${hint}`,
+  );
+}
+
+interface StopVerdict {
+  readonly stopped: readonly number[];
+  /** Number of buckets that would take no writes. */
+  readonly buckets: number;
+  /** Two servers whose cut link is the cause for some of these buckets, or null. */
+  readonly link: readonly number[] | null;
+  readonly epoch: number;
+}
+
+async function judgeStop(session: Session, ids: readonly string[]): Promise<StopVerdict> {
   // This fails without a view leader, which would have to hand over the roles of the servers.
   const { members, epoch } = await session.surroundings.status(session.target);
   const stopped = ids.map((id) => {
@@ -79,21 +115,15 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
     const hint = '`kvs-client members` lists them';
     throw new CommandError('UNKNOWN_SERVER', `there is no server ${id}`, hint, Exit.Refused);
   });
-  await session.withClient(async (client) => {
-    const view = await viewFrom(client, epoch);
-    const running = runningIn(view);
-    for (const { member, isSilent } of members) if (isSilent) running.delete(member?.ordinal ?? 0);
-    const buckets = view.rows.filter((row) => !isOkToStop(row, running, stopped)).length;
-    const who = `server ${stopped.join(', ')}`;
-    if (buckets > 0) session.exitCode = Exit.NotMet;
-    await session.output.result(
-      { ok_to_stop: buckets === 0, servers: ids, buckets, epoch: view.epoch },
-      buckets === 0
-        ? `${who} may stop`
-        : `${who} must not stop: ${plural(buckets, 'bucket')} would have too few in-sync ` +
-            'replicas for writes; `kvs-client status` shows whether copies are missing',
-    );
-  });
+  const view = await session.withClient((client) => viewFrom(client, epoch));
+  const running = runningIn(view);
+  for (const { member, isSilent } of members) if (isSilent) running.delete(member?.ordinal ?? 0);
+  const unheard = new Map(members.map((one) => [one.member?.ordinal, one.unheardSecondaries]));
+  const misses = (one: number, other: number): boolean => unheard.get(one)?.includes(other) ?? true;
+  const enough = view.rows.filter((row) => isOkToStop(row, running, stopped));
+  const links = enough.map((row) => neededLink(row, running, stopped, misses)).filter(Boolean);
+  const buckets = view.rows.length - enough.length + links.length;
+  return { stopped, buckets, link: links[0] ?? null, epoch: view.epoch };
 }
 
 /** Returns a view of this epoch or a later one. The first view of a client may be a server's. */

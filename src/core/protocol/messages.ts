@@ -107,6 +107,8 @@ export interface Beacon {
   readonly sentMs: number;
   /** See `CommitLatency.isLate`. */
   readonly isLate: boolean;
+  /** Only tests the link between two secondaries (M3). It gets no answer, and asks for no lease. */
+  readonly isProbe: boolean;
 }
 
 export interface BeaconAnswer {
@@ -501,7 +503,7 @@ export class Heartbeat {
   readonly unverified: readonly LogId[] = [];
   /** See `Replicas.copies`. */
   readonly copies: readonly HeldCopy[] = [];
-  /** Servers that sent it a beacon or an answer within two leases. */
+  /** Servers that sent it a beacon, a probe or an answer within two leases. */
   readonly heard: readonly Ordinal[] = [];
   /** Its disk has no room for more data. */
   readonly isFull: boolean = false;

@@ -2,17 +2,21 @@ import { hasCausal } from '../view/namespace.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
+import { otherSecondaries } from '../view/ok-to-stop.js';
 import { MemberState } from '../view/view.js';
 import type { Primary } from './primary.js';
 
 /** Number of beacons in the time of one lease. */
 const A_LEASE = 3;
+/** Most probes to one server in the time of one lease. */
+const PROBES_A_LEASE = 2;
 
 /** Sends the beacons that renew the leases of this server's primaries; see `primary-lease.ts`. */
 export class BeaconSender {
   /** Receivers of the last beacons. A former follower gets one more, which shows our epoch. */
   private readonly receivers = new Set<Ordinal>();
   private sentMs = -Infinity;
+  private probedMs = -Infinity;
 
   constructor(private readonly host: ReplicationContext) {}
 
@@ -44,20 +48,40 @@ export class BeaconSender {
     for (const ordinal of this.receivers) peers.add(ordinal);
     // Every replica accepts causal writes, so it must know whether the other replicas have room.
     if (hasCausal(view)) for (const ordinal of view.members.keys()) peers.add(ordinal);
-    peers.add(this.neighbour());
+    peers.add(this.neighbourOf(self));
     peers.delete(self);
     const { isLate } = this.host.throttle.commits;
-    for (const ordinal of peers)
-      outbox.send(ordinal, { type: 'beacon', epoch: view.epoch, sentMs: now, isLate });
+    const beacon: Beacon = {
+      type: 'beacon',
+      epoch: view.epoch,
+      sentMs: now,
+      isLate,
+      isProbe: false,
+    };
+    for (const ordinal of peers) outbox.send(ordinal, beacon);
+    if (now - this.probedMs < view.parameters.leaseMs / PROBES_A_LEASE) return;
+    this.probedMs = now;
+    for (const ordinal of otherSecondaries(view, self)) {
+      if (peers.has(ordinal) || this.getsBeaconsOf(ordinal)) continue;
+      outbox.send(ordinal, { ...beacon, isProbe: true });
+    }
+  }
+
+  /** True if the answers to the beacons of `other` test the link to it already. */
+  private getsBeaconsOf(other: Ordinal): boolean {
+    const { view, self } = this.host;
+    for (const { replicas } of view.logs.values()) {
+      if (replicas[0] === other && replicas.includes(self)) return true;
+    }
+    return this.neighbourOf(other) === self;
   }
 
   /** The next server that is up, in a ring. Views spread along it to servers of other logs (V3). */
-  private neighbour(): Ordinal {
-    const { view, self } = this.host;
-    let [first, next] = [self, Infinity];
-    for (const { ordinal, state } of view.members.values()) {
+  private neighbourOf(server: Ordinal): Ordinal {
+    let [first, next] = [server, Infinity];
+    for (const { ordinal, state } of this.host.view.members.values()) {
       if (state !== MemberState.Up) continue;
-      if (ordinal > self) next = Math.min(next, ordinal);
+      if (ordinal > server) next = Math.min(next, ordinal);
       else first = Math.min(first, ordinal);
     }
     return next === Infinity ? first : next;

@@ -31,6 +31,7 @@ export class PrimaryLease {
   private readonly ahead = new Map<Ordinal, { epoch: Epoch; sentMs: number }>();
   private readonly received = new Map<Ordinal, number>();
   private readonly contacts = new Map<Ordinal, number>();
+  private readonly probes = new Map<Ordinal, number>();
   private readonly shown = new Map<Ordinal, Epoch>();
 
   constructor(
@@ -93,6 +94,11 @@ export class PrimaryLease {
     this.contacts.set(from, now);
   }
 
+  /** Records a probe of `from`. Only `heardSince` counts it, so it delays no failover. */
+  probed(from: Ordinal, now: number): void {
+    this.probes.set(from, now);
+  }
+
   /** Records a beacon of `from`, whose view has `epoch`. The caller answers it. */
   beacon(from: Ordinal, epoch: Epoch, now: number): void {
     this.received.set(from, now);
@@ -124,9 +130,10 @@ export class PrimaryLease {
     return this.contacts.get(other) ?? -Infinity;
   }
 
-  /** Servers with a contact after `sinceMs`. */
+  /** Servers with a contact or a probe after `sinceMs`. */
   heardSince(sinceMs: number): Ordinal[] {
-    return Array.from(this.contacts.keys()).filter((other) => this.heardMs(other) > sinceMs);
+    const recent = [...this.contacts, ...this.probes].filter(([, atMs]) => atMs > sinceMs);
+    return Array.from(new Set(recent.map(([other]) => other)));
   }
 
   private extend(from: Ordinal, sentMs: number): void {

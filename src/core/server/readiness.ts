@@ -2,7 +2,7 @@ import type { BucketId, Ordinal } from '../common/ids.js';
 import type { StorageServer } from './storage-server.js';
 import { logOf } from '../view/log-layout.js';
 import { replicasWanted } from '../view/key-location.js';
-import { isOkToStop, runningIn } from '../view/ok-to-stop.js';
+import { isOkToStop, neededLink, runningIn } from '../view/ok-to-stop.js';
 import { isSlow } from '../view/slow-members.js';
 import { bucketsIn, candidates, type LogRow, isUp, MemberState, onlyMoves } from '../view/view.js';
 
@@ -117,6 +117,8 @@ export class StartGate {
     if (behind > 0) return `${cause}, and still has to catch up with ${behind} buckets`;
     const short = bucketsShort(server);
     if (short > 0) return `${cause}, and ${short} buckets need a copy before a server may stop`;
+    const link = unprovenLink(server);
+    if (link !== null) return `${cause}, and servers ${link.join(' and ')} do not hear each other`;
     this.isOpen = isUp(view, self) && view.rows.some(({ replicas }) => replicas.includes(self));
     return '';
   }
@@ -146,6 +148,18 @@ function bucketsShort({ view, self }: ServerFacts): number {
       return copies.length < wanted(buckets[0] ?? 0, servers.length);
     }),
   );
+}
+
+/** Returns a link that the stop of a primary needs, and on which this server never got anything. */
+function unprovenLink({ view, self, lease }: ServerFacts): readonly Ordinal[] | null {
+  const running = runningIn(view);
+  const heard = new Set(lease.heardSince(-Infinity));
+  const misses = (one: Ordinal, other: Ordinal): boolean => one === self && !heard.has(other);
+  for (const row of view.logs.values()) {
+    const link = neededLink(row, running, row.replicas.slice(0, 1), misses);
+    if (link !== null) return link;
+  }
+  return null;
 }
 
 /** Number of buckets that lack this server's copy, and that it can fetch or compare now. */

@@ -535,6 +535,10 @@ export class StorageServer implements ReplicationContext {
         this.replicas.onTail(from, message);
         break;
       case 'beacon':
+        if (message.isProbe) {
+          this.lease.probed(from, this.now);
+          break;
+        }
         this.lease.beacon(from, message.epoch, this.now);
         if (message.isLate) this.throttle.onLate();
         this.send(from, this.beacons.answerTo(message));

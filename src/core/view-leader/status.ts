@@ -10,6 +10,7 @@ import type { NamespaceSize } from '../protocol/namespace-sizes.js';
 import { namespaceNamed } from '../view/namespace.js';
 import { poolsOf, replicasWanted } from '../view/key-location.js';
 import { logOf, rowOf } from '../view/log-layout.js';
+import { otherSecondaries } from '../view/ok-to-stop.js';
 import { tidied } from '../view/replica-set-changes.js';
 import {
   awaitedLearners,
@@ -55,6 +56,8 @@ export interface MemberStatus {
   readonly isUnreachable: boolean;
   /** The view has it as up, but it sent no heartbeat for `--down-after`. */
   readonly isSilent: boolean;
+  /** The other secondaries and learners of its logs from which it has received nothing lately. */
+  readonly unheardSecondaries: Ordinal[];
   /** Records of the running view change, planned and done, to other servers and from them. */
   readonly recordsToSend: number;
   readonly recordsSent: number;
@@ -416,6 +419,9 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
       isSilent: state === MemberState.Up && !isLive(ordinal),
+      unheardSecondaries: otherSecondaries(view, ordinal).filter(
+        (other) => !report?.heard.includes(other),
+      ),
       ...work(ordinal, vectors, change),
     };
   });

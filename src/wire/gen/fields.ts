@@ -1119,6 +1119,7 @@ export const FIELDS = {
     isUnreachable: [25, 'bool'],
     isSilent: [40, 'bool'],
     disk: [41, 'DiskUse'],
+    unheardSecondaries: [42, 'uint32', 'repeated'],
   },
   ViewChangeStatus: {
     phase: [1, 'string'],
@@ -1295,6 +1296,7 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
     isLate: [3, 'bool'],
+    isProbe: [4, 'bool'],
   },
   BeaconAnswer: {
     epoch: [1, 'uint64'],

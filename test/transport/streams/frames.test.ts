@@ -227,7 +227,7 @@ describe('messages between servers', () => {
     const link = new PeerLink(await listen(peers(heard)), SENDER, 5);
     undo.push(() => link.close());
     for (let epoch = 1; epoch <= 2000; epoch += 1)
-      link.send({ type: 'beacon', epoch, sentMs: epoch, isLate: false });
+      link.send({ type: 'beacon', epoch, sentMs: epoch, isLate: false, isProbe: false });
     link.flush();
     await until(() => heard.length === 2000);
     expect(heard.map(({ from, message }) => [from, (message as Beacon).epoch])).toEqual(
@@ -243,7 +243,7 @@ describe('messages between servers', () => {
     const link = new PeerLink(relay.address, SENDER, 5);
     undo.push(() => link.close());
     const sender = setInterval(() => {
-      link.send({ type: 'beacon', epoch: 1, sentMs: 1, isLate: false });
+      link.send({ type: 'beacon', epoch: 1, sentMs: 1, isLate: false, isProbe: false });
       link.flush();
     }, 50);
     undo.push(() => clearInterval(sender));
@@ -271,7 +271,9 @@ describe('messages between servers', () => {
     const client = new PeerServiceClient(address, credentials.createInsecure());
     undo.push(() => client.close());
     const beacon = (epoch: number): PeerMessageOnWire => {
-      return { message: { $case: 'beacon', value: { epoch, sentMs: 0, isLate: false } } };
+      return {
+        message: { $case: 'beacon', value: { epoch, sentMs: 0, isLate: false, isProbe: false } },
+      };
     };
     let why: string | undefined;
     const old = client.send((error) => (why = error?.details));
@@ -314,7 +316,7 @@ describe('messages between servers', () => {
     const address = await first.listen('127.0.0.1:0');
     const link = new PeerLink(address, SENDER, 5);
     undo.push(() => link.close());
-    link.send({ type: 'beacon', epoch: 1, sentMs: 1, isLate: false });
+    link.send({ type: 'beacon', epoch: 1, sentMs: 1, isLate: false, isProbe: false });
     link.flush();
     await until(() => before.length > 0);
     first.cut();
@@ -322,7 +324,7 @@ describe('messages between servers', () => {
     await listen(peers(after), address);
     let epoch = 1;
     await until(() => {
-      link.send({ type: 'beacon', epoch: (epoch += 1), sentMs: 1, isLate: false });
+      link.send({ type: 'beacon', epoch: (epoch += 1), sentMs: 1, isLate: false, isProbe: false });
       link.flush();
       return after.length > 0;
     });

@@ -727,7 +727,11 @@ export interface MemberStatus {
   /** The server is up in the view, but has sent no heartbeat for --down-after. */
   isSilent: boolean;
   /** Absent until the server has reported it. */
-  disk: DiskUse | undefined;
+  disk:
+    | DiskUse
+    | undefined;
+  /** The other secondaries and learners of its logs from which it has received nothing lately. */
+  unheardSecondaries: number[];
 }
 
 export interface ViewChangeStatus {
@@ -7439,6 +7443,7 @@ function createBaseMemberStatus(): MemberStatus {
     isUnreachable: false,
     isSilent: false,
     disk: undefined,
+    unheardSecondaries: [],
   };
 }
 
@@ -7488,6 +7493,13 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     }
     if (message.disk !== undefined) {
       DiskUse.encode(message.disk, writer.uint32(330).fork()).join();
+    }
+    if (message.unheardSecondaries.length !== 0) {
+      writer.uint32(338).fork();
+      for (const v of message.unheardSecondaries) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -7625,6 +7637,24 @@ export const MemberStatus: MessageFns<MemberStatus> = {
             message.disk = DiskUse.decode(reader, reader.uint32());
             continue;
           }
+          case 42: {
+            if (tag === 336) {
+              message.unheardSecondaries.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 338) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.unheardSecondaries.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -7659,6 +7689,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.isUnreachable = object.isUnreachable ?? false;
     message.isSilent = object.isSilent ?? false;
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
+    message.unheardSecondaries = object.unheardSecondaries?.map((e) => e) || [];
     return message;
   },
 };

@@ -223,6 +223,8 @@ export interface Beacon {
   sentMs: number;
   /** True if data moves, and the sender's commits take longer than before. Learners slow down. */
   isLate: boolean;
+  /** Only tests the link between two secondaries. It gets no answer, and has no part in any lease. */
+  isProbe: boolean;
 }
 
 export interface BeaconAnswer {
@@ -2515,7 +2517,7 @@ export const Tail: MessageFns<Tail> = {
 };
 
 function createBaseBeacon(): Beacon {
-  return { epoch: 0, sentMs: 0, isLate: false };
+  return { epoch: 0, sentMs: 0, isLate: false, isProbe: false };
 }
 
 export const Beacon: MessageFns<Beacon> = {
@@ -2528,6 +2530,9 @@ export const Beacon: MessageFns<Beacon> = {
     }
     if (message.isLate !== false) {
       writer.uint32(24).bool(message.isLate);
+    }
+    if (message.isProbe !== false) {
+      writer.uint32(32).bool(message.isProbe);
     }
     return writer;
   },
@@ -2569,6 +2574,14 @@ export const Beacon: MessageFns<Beacon> = {
             message.isLate = reader.bool();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isProbe = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2589,6 +2602,7 @@ export const Beacon: MessageFns<Beacon> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.isLate = object.isLate ?? false;
+    message.isProbe = object.isProbe ?? false;
     return message;
   },
 };
