@@ -152,6 +152,14 @@ export class CausalBucket {
     return held?.writer === writer && held.number === number;
   }
 
+  /**
+   * True if the server has handed over all since the view of `epoch`. It is not taken back from
+   * what another holder knew then, or two holders could do that in turn, for ever.
+   */
+  isReleased(server: Ordinal, epoch: Epoch): boolean {
+    return epoch <= (this.releasedIn.get(server) ?? 0);
+  }
+
   /** Own writes that are not in the store yet. */
   get taken(): Iterable<CausalRecord> {
     return this.unsafe.values();

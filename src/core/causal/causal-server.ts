@@ -585,9 +585,9 @@ export class CausalServer {
     const { view } = this.host;
     const isNew = (server: Ordinal): boolean =>
       view.members.has(server) && !holders.has(server) && !isGivenUp(view, server);
-    // Otherwise two holders could take a released server from each other in turn, for ever.
-    const isReleased = (server: Ordinal): boolean => epoch <= (bucket.releasedIn.get(server) ?? 0);
-    const fresh = former.filter((one) => isNew(one) && !bucket.former.has(one) && !isReleased(one));
+    const fresh = former.filter(
+      (server) => isNew(server) && !bucket.former.has(server) && !bucket.isReleased(server, epoch),
+    );
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 

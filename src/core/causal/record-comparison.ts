@@ -25,7 +25,7 @@ import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
 import type { Probes } from './probes.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import type { BucketId, Key, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
 import { covers, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import { isGivenUp } from '../view/view.js';
@@ -48,6 +48,8 @@ const MOST_CHUNKS = 64;
 interface Round {
   readonly with: Ordinal;
   readonly round: number;
+  /** Epoch of this server's view when the comparison began. */
+  readonly epoch: Epoch;
   /** Version vector of the store when the first records were read. */
   readonly known: Vector;
   /** First answer of the other server, with its version vector at that time. */
@@ -182,6 +184,7 @@ export class RecordComparison {
       asked: null,
       sentMs: this.host.now,
       attempts: 0,
+      epoch: this.host.view.epoch,
     };
     this.rounds.set(bucket.id, round);
     this.unstarted.set(bucket.id, round);
@@ -319,7 +322,8 @@ export class RecordComparison {
       !holdersOf(row).has(server) &&
       !isGivenUp(view, server);
     const isHolder = row?.replicas.includes(from) === true;
-    const all = new Set([...bucket.former, ...theirs.former]);
+    const named = theirs.former.filter((server) => !bucket.isReleased(server, round.epoch));
+    const all = new Set([...bucket.former, ...named]);
     const former = isHolder ? [...all].filter(isFormer) : null;
     const { horizon } = round;
     this.callbacks.change(bucket, { records, known: theirs.known, horizon, former });

@@ -1,5 +1,7 @@
 import { expect, test } from '@jest/globals';
 
+import { STEPS } from '../../../src/core/common/session-context.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
 test('causal records count in previews, and as moved to a new replica only (V4)', () => {
@@ -72,4 +74,16 @@ test('a holder that has released a former one does not take it back from another
   new Session(carts, 'ben').set(1, 'other', 'value');
   cluster.pass(3000);
   expect([former(1), former(2)]).toEqual([[], [3]]);
+});
+
+test('a replica that returns advances its clock by 5 s, whatever the number of its buckets', () => {
+  const all = [1, 2, 3];
+  const viewWith = (epoch: number, replicas: readonly number[]) => ({
+    ...viewOf(epoch, withBuckets(rowOf(epoch, replicas, all), [0, 1, 2, 3, 4, 5, 6, 7]), all),
+    namespaces: viewOfCarts(epoch, all).namespaces,
+  });
+  const { cluster } = new Carts(all, [], viewWith(1, all));
+  cluster.deliver(viewWith(3, [1, 2]), 3);
+  const aheadMs = cluster.node(3).machine['causal']['clock'].latest / STEPS - cluster.now;
+  expect(Math.round(aheadMs / 1000)).toBe(5);
 });
