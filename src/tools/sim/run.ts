@@ -324,6 +324,20 @@ class Run {
     }
   }
 
+  /** Begins the check of TTLs. A server cannot correct its clock before another one has joined. */
+  private awaitRightClock(): void {
+    const { world } = this;
+    const right = world.hosts.filter(({ wallErrorMs }) => wallErrorMs === 0);
+    const hasJoined = right.some(({ process }) => isUp(world.view, process?.machine.self ?? 0));
+    if (!hasJoined && right.length < world.hosts.length) {
+      world.clock.after(100, () => this.awaitRightClock());
+      return;
+    }
+    world.clock.after(HEARD_MS, () => {
+      this.causal.isCalm = true;
+    });
+  }
+
   private beginOrdered(): void {
     const { world, random, play, limits, settings } = this;
     const { ordered: clients = 0 } = limits;
@@ -402,9 +416,7 @@ class Run {
       world.leader.steer({ rateBytes: 0 });
       world.pageRecords = LARGE_PAGE;
     }
-    world.clock.after(HEARD_MS, () => {
-      this.causal.isCalm = true;
-    });
+    this.awaitRightClock();
     world.clock.run(world.clock.now + HEALING_MS);
     this.untilIdle();
     world.clock.run(world.clock.now + REST_MS);
