@@ -45,7 +45,11 @@ export function devSettings(
     const name = source === 'env' ? option.envVar : option.long;
     throw CommandError.usage(`--dev does not take ${name}`, `leave it out, or ${USE_DAEMONS}`);
   }
-  const { listen = DEV_ADDRESS, http, etcdListen, dataDir } = program.opts();
+  const { listen = DEV_ADDRESS, http, etcdListen, dataDir, ifDamaged } = program.opts();
+  if (ifDamaged === 'replace') {
+    const hint = 'restore a backup into a new directory, or give --if-damaged salvage';
+    throw CommandError.usage('--dev has no other server to replace its data from', hint);
+  }
   if (sourceOf('logLevel') === 'default') program.setOptionValue('logLevel', 'warn');
   const kept = sourceOf('dataDir') === 'default' ? null : dataDir;
   return {

@@ -94,6 +94,15 @@ export function main(argv: string[]): Promise<number> {
     )
     .addOption(
       setting(
+        '--if-damaged <action>',
+        'what a start does with a damaged data directory; replace: set it aside and copy from ' +
+          'other servers; salvage: serve damaged tables, to back up the only copy',
+      )
+        .choices(['refuse', 'replace', 'salvage'])
+        .default('refuse'),
+    )
+    .addOption(
+      setting(
         '--client-operations <number>',
         'operations/s for each client; a faster client is slowed down; 0: unlimited',
       )
@@ -158,6 +167,7 @@ export function main(argv: string[]): Promise<number> {
         scrubIntervalMs: scrubInterval,
         memoryBytes,
         minFreeBytes: options['minFree'],
+        ifDamaged: options['ifDamaged'],
         etcd: {
           requestBytes: options['etcdMaxRequest'],
           progressMs: options['etcdProgressInterval'],

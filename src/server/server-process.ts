@@ -65,6 +65,8 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly memoryBytes: number;
   /** With less free space on the disk, writes that need more are refused. */
   readonly minFreeBytes: number;
+  /** What a start does with a damaged data directory: see docs/operating.md. Default: refuse. */
+  readonly ifDamaged?: 'refuse' | 'replace' | 'salvage';
   /** Absent: clients are not limited. */
   readonly clientLimits?: ClientLimitOptions;
   /** Absent: the defaults of etcd. */

@@ -2,6 +2,8 @@ import { resolve } from 'node:path';
 import { isMainThread } from 'node:worker_threads';
 
 import { divideMemory } from '../core/common/cache-budget.js';
+import { setAside } from '../storage/data-directory.js';
+import { StorageError } from '../storage/storage-error.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
@@ -11,6 +13,18 @@ const LEADER_PORT = 7400;
 
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
+  try {
+    return await start(options);
+  } catch (error) {
+    const isDamaged = error instanceof StorageError && error.code === 'DAMAGED';
+    if (!isDamaged || options.ifDamaged !== 'replace') throw error;
+    const aside = await setAside(options.dataDir);
+    options.log.error(`the data is damaged, and was moved to ${aside}. Cause: ${error.message}`);
+    return start(options);
+  }
+}
+
+async function start(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
   const { promise: failed, resolve: fail } = deferred<Error>();
   const { rowBytes } = divideMemory(options.memoryBytes);
@@ -19,6 +33,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
     // An embedded store runs in a worker thread.
     ownsProcess: isMainThread,
+    trustsTables: options.ifDamaged === 'salvage',
   };
   // Opens the storage while the rest of the program is loaded.
   const opening = openStorage(options.dataDir, settings, {
@@ -31,6 +46,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   if (clusterId === '') options.log.info(`${directory} has no data: this is the new server ${id}`);
   else
     options.log.info(`server ${id} of cluster ${clusterId} starts with the data in ${directory}`);
+  if (settings.trustsTables)
+    options.log.warn('tables are not checked: values may be old or absent');
   const process = new ServerProcess(options, leaders, storage, fail);
   try {
     return { ...(await process.start()), failed, stop: () => process.stop() };

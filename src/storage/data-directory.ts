@@ -8,7 +8,7 @@ import {
   renameSync,
   writeFileSync,
 } from 'node:fs';
-import { access, constants, mkdir, readFile, readdir } from 'node:fs/promises';
+import { access, constants, mkdir, mkdtemp, readFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -23,7 +23,7 @@ import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
 import { checkPlatform } from './log/files.js';
 import { type DirectoryLock, takeLock } from './lock.js';
-import { remedyFor, StorageError, systemCode, toError } from './storage-error.js';
+import { damaged, remedyFor, StorageError, systemCode, toError } from './storage-error.js';
 
 /** Identity of the owner of a data directory (V7). */
 export interface DirectoryIdentity {
@@ -52,6 +52,12 @@ const IDENTITY = 'identity.json';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */
 export const ENGINE = 'engine';
+/** Directory of a server's log. */
+export const LOG = 'log';
+/** The identity is first, so that no start takes a part of these for the former server. */
+const DATA: readonly string[] = [IDENTITY, LOG, ENGINE, `${ENGINE}.mark`];
+/** Beginning of the names of directories with files that were set aside. */
+const ASIDE = 'damaged-';
 /** Files that an interrupted first start or a file system may leave in a new directory. */
 const MAY_BE_THERE = new Set([LOCK, `${IDENTITY}.new`, 'lost+found']);
 
@@ -148,6 +154,28 @@ export class DataDirectory {
   }
 }
 
+/**
+ * Moves the data of a server into a new directory within `path`, and returns that. The next start
+ * is that of a new server. If it is interrupted, that start is refused as DAMAGED.
+ */
+export async function setAside(path: string): Promise<string> {
+  try {
+    const lock = await takeLock(join(path, LOCK), path);
+    try {
+      const aside = await mkdtemp(join(path, ASIDE));
+      for (const name of DATA.filter((one) => existsSync(join(path, one)))) {
+        renameSync(join(path, name), join(aside, name));
+        for (const directory of [aside, path]) flushed(directory, 'r');
+      }
+      return aside;
+    } finally {
+      await lock.close();
+    }
+  } catch (error) {
+    throw explained(path, error);
+  }
+}
+
 /** Opens a file or a directory, lets `write` change it, and flushes it. */
 function flushed(path: string, flags: string, write?: (descriptor: number) => void): void {
   const descriptor = openSync(path, flags);
@@ -167,8 +195,11 @@ function ownVersions(protocol: number): Versions {
 async function checkContents(path: string): Promise<void> {
   const names = await readdir(path);
   if (names.includes(IDENTITY)) return;
-  const foreign = names.filter((name) => !MAY_BE_THERE.has(name));
+  const foreign = names.filter((name) => !MAY_BE_THERE.has(name) && !name.startsWith(ASIDE));
   if (foreign.length === 0) return;
+  if (names.includes(LOCK) && foreign.every((name) => DATA.includes(name))) {
+    throw damagedIdentity(path, 'it is missing');
+  }
   const message =
     `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no ${IDENTITY}, so it is ` +
     'not a data directory. Nothing was changed. Name an empty or a new directory.';
@@ -241,11 +272,7 @@ function isCount(value: unknown): value is number {
 }
 
 function damagedIdentity(path: string, what: string): StorageError {
-  return new StorageError(
-    'DAMAGED',
-    `${path}/${IDENTITY} is damaged: ${what}. Nothing was changed. Restore the file, or move the ` +
-      'directory away and start with an empty one: a new server copies from its replicas.',
-  );
+  return damaged(`${path}/${IDENTITY} is damaged: ${what}. Nothing was changed.`);
 }
 
 function explained(path: string, error: unknown): Error {
@@ -263,6 +290,7 @@ function explained(path: string, error: unknown): Error {
       'Give this user the right to read and write there.';
     return new StorageError('NO_ACCESS', message, { cause });
   }
+  if (code === 'EIO') return damaged(`${path} cannot be used: ${cause.message}. Check the disk.`);
   const message = `${path} cannot be opened: ${cause.message}. ${remedyFor(cause)}`;
   return new StorageError('FAILED', message, { cause });
 }

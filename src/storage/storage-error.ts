@@ -31,6 +31,23 @@ export class StorageError extends Error {
   }
 }
 
+/** Returns the error for a data directory that cannot be used. `what`: whole sentences. */
+export function damaged(what: string, cause?: unknown): StorageError {
+  const remedy =
+    'Start the server with --if-damaged replace: it sets these files aside, and copies from its ' +
+    'replicas. If it has the only copy, restore a backup.';
+  return new StorageError('DAMAGED', `${what} ${remedy}`, { cause });
+}
+
+/** Returns a failed system call on the directory `path` as a StorageError; other errors as is. */
+export function typed(error: unknown, path: string): unknown {
+  const cause = toError(error);
+  if (!('syscall' in cause)) return error;
+  const failure = `${path} cannot be used: ${cause.message}.`;
+  if (systemCode(cause) === 'EIO') return damaged(`${failure} Check the disk.`, cause);
+  return new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
+}
+
 /** Returns the error text for a stored row that does not match its checksum (D7). */
 export function damageOf(what: string): string {
   return `${what} does not match its checksum; it was not served and nothing was changed`;

@@ -7,22 +7,25 @@ import type { LogRecord } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import { learnersOf, protocolOf, type View } from '../core/view/view.js';
-import { DataDirectory, ENGINE } from './data-directory.js';
+import { DataDirectory, ENGINE, LOG } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
 import { BatchMark } from './engine/batch-mark.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
+import { TableScrub } from './engine/table-scrub.js';
 import type { LogFiles } from './log/files.js';
 import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
 import type { LogSettings } from './log/log.js';
 import { Reclaimer } from './reclaimer.js';
-import { StorageError } from './storage-error.js';
+import { damaged, type StorageError, typed } from './storage-error.js';
 
 export interface StorageSettings {
   readonly log: LogSettings;
   readonly engine: EngineSettings;
   /** True if no application shares the process, so compactions may get a lower priority. */
   readonly ownsProcess?: boolean;
+  /** True if damaged tables are used as they are, although reads may then return older values. */
+  readonly trustsTables?: boolean;
 }
 
 export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
@@ -33,7 +36,7 @@ export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
 export interface StoragePorts {
   /** Called once when the disk failed. The process must end (design: Replication, 6). */
   readonly onFatal: (error: StorageError) => void;
-  /** See `LogPorts`. */
+  /** Called for damage after which the server continues. */
   readonly onDamage?: (error: StorageError) => void;
   readonly files?: LogFiles;
 }
@@ -56,9 +59,6 @@ const LARGE_SHARE = 1 / 4;
  */
 const FOR_LEARNERS = { share: 1 / 2, mostBytes: 2 * 2 ** 30 } as const;
 
-/** Directory of the log. */
-const LOG = 'log';
-
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
@@ -79,6 +79,9 @@ export async function openStorage(
     opened.push(directory);
     const mark = await BatchMark.open(join(path, ENGINE));
     opened.push(mark);
+    const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
+    if (settings.trustsTables !== true) await scrub.checkAll();
+    else if (mark.hasDamagedTable) mark.number = 0;
     const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal, mark });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
@@ -89,21 +92,21 @@ export async function openStorage(
     if (store.recordBytes === 0 && !store.saved.isKnown) await checkNew(path, log);
     await store.saved.makeKnown();
     const view = store.saved.loadView();
-    return new Storage(directory, mark, log, store, await store.saved.loadMetas(), view);
+    const metas = await store.saved.loadMetas();
+    if (settings.trustsTables !== true) scrub.start(store.housekeeping.pauseAfter);
+    return new Storage(directory, { mark, scrub }, log, store, metas, view);
   } catch (error) {
-    for (const part of opened.toReversed()) await part.close();
-    throw error;
+    for (const part of opened.toReversed()) await part.close().catch(() => undefined);
+    throw typed(error, path);
   }
 }
 
 /** Checks that the log has everything that the engine may lack, and is as new as the engine. */
 function checkSpan(path: string, log: Log, replayFrom: number, logEnd: number): void {
   if (replayFrom >= log.start && logEnd <= log.end) return;
-  throw new StorageError(
-    'DAMAGED',
+  throw damaged(
     `The log in ${path} spans ${log.start} to ${log.end}, but the state engine needs ` +
-      `${replayFrom} to ${logEnd}: log files are missing. Nothing was changed. Restore them, or ` +
-      'start with an empty data directory: the server copies from its replicas.',
+      `${replayFrom} to ${logEnd}: log files are missing. Nothing was changed.`,
   );
 }
 
@@ -119,11 +122,9 @@ async function checkNew(path: string, log: Log): Promise<void> {
     return undefined;
   });
   if (snapshots.size === 0) return;
-  throw new StorageError(
-    'DAMAGED',
+  throw damaged(
     `The state engine in ${path} is missing, with records that the log does not have. ` +
-      'Nothing was changed. Restore it, or start with an empty data directory: the server copies ' +
-      'from its replicas.',
+      'Nothing was changed.',
   );
 }
 
@@ -144,7 +145,7 @@ export class Storage {
 
   constructor(
     private readonly directory: DataDirectory,
-    private readonly mark: BatchMark,
+    private readonly checks: { readonly mark: BatchMark; readonly scrub: TableScrub },
     private readonly log: Log,
     readonly store: Engine,
     /** As of the last checkpoint. */
@@ -310,7 +311,8 @@ export class Storage {
       await stopped;
       await this.store.close();
     } finally {
-      await this.mark.close();
+      await this.checks.scrub.stop();
+      await this.checks.mark.close();
       await this.directory.close();
     }
   }

@@ -6,7 +6,7 @@ import { describe, expect, test } from '@jest/globals';
 import { BUILD } from '../../src/core/common/build.js';
 import { FORMATS } from '../../src/core/common/formats.js';
 import { MAX_INCARNATION } from '../../src/core/common/ids.js';
-import { DataDirectory } from '../../src/storage/data-directory.js';
+import { DataDirectory, setAside } from '../../src/storage/data-directory.js';
 import type { StorageError } from '../../src/storage/storage-error.js';
 import { Child, temporaryDirectory } from './support.js';
 
@@ -107,6 +107,21 @@ describe('a data directory', () => {
     expect(await readFile(join(path, 'identity.json'), 'utf8')).toBe(before);
     // The refusal leaves no lock behind.
     await expect(refusal(path)).resolves.toMatchObject({ code });
+  });
+
+  test('without its identity is refused; set aside, it keeps its files and is a new server', async () => {
+    const path = await withIdentity(WHOLE);
+    await (await DataDirectory.open(path)).close();
+    await mkdir(join(path, 'log'));
+    expect((await readdir(await setAside(path))).toSorted()).toEqual(['identity.json', 'log']);
+    // As if that had been interrupted.
+    await mkdir(join(path, 'engine'));
+    expect(await refusal(path)).toMatchObject({ code: 'DAMAGED' });
+    expect(await readdir(await setAside(path))).toEqual(['engine']);
+    const directory = await DataDirectory.open(path);
+    expect(directory.identity).toMatchObject({ clusterId: '', incarnation: 1 });
+    await expect(setAside(path)).rejects.toMatchObject({ code: 'IN_USE' });
+    await directory.close();
   });
 
   test('a file, and a directory of something else, are refused and not touched', async () => {

@@ -9,6 +9,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
+import { deferred } from '../../src/runtime/deferred.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { StorageError } from '../../src/storage/storage-error.js';
 import { openStorage, type Storage } from '../../src/storage/storage.js';
@@ -91,8 +92,6 @@ function faultsOf(name: string, bytes: Buffer, older: Image[]): Map<string, Buff
   const tail = [1, 47, 60, 150].map((back) => length - back);
   for (const at of [...spread, ...tail].filter((one) => one >= 0 && one < length)) {
     faults.set(`truncated to ${at}`, bytes.subarray(0, at));
-    // The blocks with rows are not checked at the start: see the last test.
-    if (name.endsWith('.ldb') && !tail.includes(at)) continue;
     faults.set(`flipped at ${at}`, Buffer.from(bytes).fill(bytes[at]! ^ 1, at, at + 1));
     faults.set(`zeroed at ${at}`, Buffer.from(bytes).fill(0, at, Math.min(length, at + 4096)));
   }
@@ -230,13 +229,44 @@ test('the loss of the first batches is noticed', async () => {
   expect(await outcomeOf(image)).toBe('refused');
 });
 
-// "Damaged engine table" in docs/known-failures.md.
-const known = process.env['KNOWN_FAILURES'] === '1' ? test : test.failing;
-known('a flipped bit in the key of a row does not uncover an older row', async () => {
+test('a flipped bit in the key of a row does not uncover an older row', async () => {
   const { last } = await history('a clean stop');
   const value = valueOf(5, ROUNDS);
   const table = Array.from(last.values()).find((bytes) => bytes.includes(value))!;
   // The row's header has 12 bytes, and LevelDB appends 8 to the key.
   table[table.indexOf(value) - 21]! ^= 1;
-  expect(await outcomeOf(last)).not.toBe('an old value');
+  expect(await outcomeOf(last)).toBe('right');
+});
+
+test('a damaged table is refused, but its other rows can be salvaged', async () => {
+  const { last } = await history('a clean stop');
+  const value = valueOf(5, ROUNDS);
+  const table = Array.from(last.values()).find((bytes) => bytes.includes(value))!;
+  table.fill(0, table.indexOf(value), table.indexOf(value) + 100);
+  const path = await temporaryDirectory();
+  restore(path, last);
+  expect(await outcomeAt(path)).toBe('refused');
+  const storage = await openStorage(
+    path,
+    { ...SETTINGS, trustsTables: true },
+    { onFatal: noFatal },
+  );
+  expect(() => storage.store.get(1, 'key5')).toThrow(DamagedBucket);
+  expect(storage.store.get(1, 'key11')?.value).toEqual(valueOf(11, ROUNDS));
+  await storage.close();
+});
+
+test('a table that is damaged under a running server ends it, and all later starts', async () => {
+  const { last } = await history('a clean stop');
+  const path = await temporaryDirectory();
+  restore(path, last);
+  const { promise: failure, resolve: onFatal } = deferred<StorageError>();
+  const storage = await openStorage(path, SETTINGS, { onFatal });
+  await storage.store.compact(() => false, false);
+  const tables = Array.from(imageOf(path)).filter(([name]) => name.endsWith('.ldb'));
+  for (const [name] of tables) writeFileSync(join(path, name), Buffer.alloc(100), { flag: 'r+' });
+  expect(await failure).toMatchObject({ code: 'DAMAGED' });
+  for (const [name, bytes] of tables) writeFileSync(join(path, name), bytes, { flag: 'r+' });
+  await storage.close();
+  expect(await outcomeAt(path)).toBe('refused');
 });

@@ -9,7 +9,7 @@ import type { View } from '../../core/view/view.js';
 import { decodeReplicaMeta, encodeReplicaMeta } from '../../wire/convert-entry.js';
 import { decodeDelta, decodeView, encodeDelta, encodeView } from '../../wire/convert-view.js';
 import { encodedRun, readEntries } from '../../wire/entry-codec.js';
-import { StorageError } from '../storage-error.js';
+import { damaged, type StorageError } from '../storage-error.js';
 import { ByteReader, ByteWriter } from './bytes.js';
 import { readCausal, readCausalMeta, writeCausal, writeCausalMeta } from './causal-codec.js';
 
@@ -232,12 +232,7 @@ function decode<T>(payload: Buffer, read: (input: ByteReader) => T): T {
 }
 
 function undecodable(cause: unknown): StorageError {
-  return new StorageError(
-    'DAMAGED',
-    'A stored record cannot be decoded. Move this data directory away and start the server with ' +
-      'an empty one: it copies from its replicas.',
-    { cause },
-  );
+  return damaged('A stored record cannot be decoded.', cause);
 }
 
 /**

@@ -8,12 +8,17 @@ import { checksum } from '../codec/checksum.js';
 
 /** A number and its CRC-32. */
 const MARK_BYTES = 12;
+/** Stands in place of the number once a table was found damaged. */
+const DAMAGED_TABLE = Number.MAX_SAFE_INTEGER;
 
 /**
  * The high-water mark of the engine's batches, in a file beside the engine's directory. An engine
  * that lost its last batches looks like one that crashed earlier, so only this shows the loss.
  */
 export class BatchMark {
+  /** End of the last write. */
+  private written: Promise<void> = Promise.resolve();
+
   private constructor(
     private readonly file: LogFile,
     /** Number of a batch that was durable; 0 if the file is new, torn or damaged. */
@@ -38,8 +43,22 @@ export class BatchMark {
     }
   }
 
-  /** Stores the number durably. It is written in place, so the flush changes no metadata. */
-  async set(number: number): Promise<void> {
+  get hasDamagedTable(): boolean {
+    return this.number === DAMAGED_TABLE;
+  }
+
+  /** Notes a damaged table for all later starts, because a compaction may hide the damage. */
+  noteDamagedTable(): Promise<void> {
+    return this.set(DAMAGED_TABLE);
+  }
+
+  /** Raises the number durably. It is written in place, so the flush changes no metadata. */
+  set(number: number): Promise<void> {
+    this.written = this.written.then(() => this.write(Math.max(number, this.number)));
+    return this.written;
+  }
+
+  private async write(number: number): Promise<void> {
     // On macOS, LevelDB's flush leaves the batch in the drive's cache, and this one empties that.
     if (process.platform === 'darwin') await this.file.sync();
     await writeFully(this.file, encode(number), 0);

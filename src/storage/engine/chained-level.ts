@@ -4,11 +4,8 @@ import { type ChainedBatch, ClassicLevel, type DatabaseOptions } from 'classic-l
 
 import type { BatchMark } from './batch-mark.js';
 import { ALL_BATCHES, batchKey, batchOf, CHAIN_KEY } from './rows.js';
-import { damagedTable } from './table-check.js';
 
 const NO_BYTES = Buffer.alloc(0);
-/** The mark of an engine in which a start has found a damaged table. */
-const DAMAGED_TABLE = Number.MAX_SAFE_INTEGER;
 
 /**
  * LevelDB with numbered batches. Its recovery skips damaged parts of a write-ahead file, and
@@ -20,8 +17,7 @@ const DAMAGED_TABLE = Number.MAX_SAFE_INTEGER;
  * 3. Only batch 1 puts `CHAIN_KEY`. So a lost beginning lacks that row.
  * 4. The mark is set after the batch is durable, and before its writer continues. So the mark is
  *    ahead of the engine only after a loss, and nothing depends on a batch beyond the mark.
- * 5. No batch is written after a loss was found. So every later start finds it again. A damaged
- *    table is noted in the mark, because a compaction may replace it with an incomplete one.
+ * 5. No batch is written after a loss was found. So every later start finds it again.
  */
 export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   /** Number of the last batch. */
@@ -45,12 +41,6 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
 
   /** Finds the end of the chain; call it before `commit`. Returns what was lost, or null. */
   async findLoss(): Promise<string | null> {
-    if (this.mark?.number === DAMAGED_TABLE) return 'a part of a table';
-    const table = damagedTable(this);
-    if (table !== null) {
-      await this.mark?.set(DAMAGED_TABLE);
-      return table;
-    }
     const [number = 0, later] = (await this.keys(ALL_BATCHES).all()).map(batchOf);
     this.number = number;
     if (later !== undefined || number < (this.mark?.number ?? 0)) return `batch ${number + 1}`;

@@ -20,16 +20,13 @@ import {
 import { BucketCounts } from './bucket-counts.js';
 import type { ChainedLevel } from './chained-level.js';
 import { bytesIn, freeBytesAt } from '../disk-space.js';
-import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
+import { damaged, isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
 
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
 /** Tables whose keys one step of a compaction covers. */
 const TABLES_AT_ONCE = 8;
-const REMEDY =
-  'Move this data directory away and start the server with an empty one: ' +
-  'it copies from its replicas.';
 
 export type Database = ChainedLevel;
 export type DatabaseBatch = ReturnType<Database['batch']>;
@@ -47,12 +44,7 @@ export async function markOpen(database: Database, directory: string): Promise<S
   try {
     await database.open();
     const loss = await database.findLoss();
-    if (loss !== null) {
-      throw new StorageError(
-        'DAMAGED',
-        `The state engine in ${directory} has lost ${loss}. ${REMEDY}`,
-      );
-    }
+    if (loss !== null) throw damaged(`The state engine in ${directory} has lost ${loss}.`);
     const boot = await bootId();
     const lastBoot = database.getSync(OPEN_KEY);
     const counts = await loadCounts(database);
@@ -82,7 +74,7 @@ function explained(error: unknown, directory: string): StorageError {
   const failure =
     `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
     'Nothing was changed.';
-  if (isDamage(cause)) return new StorageError('DAMAGED', `${failure} ${REMEDY}`, { cause });
+  if (isDamage(cause)) return damaged(failure, cause);
   return new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
 }
 

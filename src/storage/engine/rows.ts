@@ -9,7 +9,7 @@ import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js'
 import { readNumber } from '../codec/bytes.js';
 import { checksum } from '../codec/checksum.js';
 import type { BucketCounts } from './bucket-counts.js';
-import { damageOf, StorageError } from '../storage-error.js';
+import { damaged, damageOf } from '../storage-error.js';
 
 /**
  * Rows of the state engine. Every value starts with a CRC-32 over the row's key and the rest of the
@@ -333,8 +333,7 @@ function isIntact(rowKey: Buffer, row: Buffer): boolean {
 /** Throws if a row is damaged that the server cannot start without. */
 function verify(rowKey: Buffer, row: Buffer): void {
   if (isIntact(rowKey, row)) return;
-  const hint = 'Empty the data directory and start the server again: it copies from its replicas.';
-  throw new StorageError('DAMAGED', `${damageOf(describe(rowKey))}. ${hint}`);
+  throw damaged(`${damageOf(describe(rowKey))}.`);
 }
 
 function rowChecksum(rowKey: Buffer, row: Buffer): number {

@@ -1,87 +1,98 @@
 import { Buffer } from 'node:buffer';
-import { closeSync, openSync, readSync } from 'node:fs';
+import { open, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import type { ClassicLevel } from 'classic-level';
-
+import { readFully, realFiles, writeFully } from '../log/files.js';
 import { systemCode } from '../storage-error.js';
+import type { Pace } from './pace.js';
+import { blocksIn, correctBit, isIntactBlock, tablesIn } from './table-format.js';
 
-// The layout of a table is in doc/table_format.md of LevelDB.
-const FOOTER_BYTES = 48;
-const MAGIC = 0xdb4775248b80fb57n;
-/** The compression type and the checksum that follow a block. */
-const TRAILER_BYTES = 5;
-/** The only entry of the metaindex begins with three lengths and the name of the filter. */
-const FILTER_HANDLE_AT = 3 + 'filter.leveldb.BuiltinBloomFilter2'.length;
-
-/** CRC-32C of each byte. */
-const CRC = Int32Array.from({ length: 256 }, (_, byte) => {
-  let sum = byte;
-  for (let bit = 0; bit < 8; bit += 1) sum = (sum >>> 1) ^ (sum & 1 ? 0x82f63b78 : 0);
-  return sum;
-});
+/** Tables that a start reads at a time, so that the disk works while checksums are computed. */
+const READERS = 3;
 
 /**
- * Names a table that is short, or whose footer, index or Bloom filter is damaged; null if none is.
- * LevelDB checks none of this, and would skip rows of the table and return older ones. The blocks
- * with the rows are not read, because a start would then take as long as reading all data.
+ * Verifies every block of LevelDB's tables (D7). classic-level has no option for `verify_checksums`
+ * or `paranoid_checks`. So LevelDB would skip the rows of a damaged block, return older ones, make
+ * that permanent in its next compaction, or abort the process. A single flipped bit is corrected
+ * in its file, because it would otherwise cost the whole copy.
  */
-export function damagedTable(
-  database: Pick<ClassicLevel, 'getProperty' | 'location'>,
-): string | null {
-  const tables = database.getProperty('leveldb.sstables').matchAll(/^ (\d+):(\d+)\[/gm);
-  for (const [, number = '', bytes] of tables) {
-    const name = `${number.padStart(6, '0')}.ldb`;
-    let file: number | undefined;
+export class TableCheck {
+  /** Number of the table that `next` has checked last. */
+  private last = 0;
+
+  constructor(
+    private readonly directory: string,
+    private readonly onCorrected: (path: string) => void = () => undefined,
+  ) {}
+
+  /** Checks all tables; call it before LevelDB opens them. Names a damaged one, or returns null. */
+  async all(): Promise<string | null> {
+    const tables = await this.tables();
+    const readers = Array.from({ length: READERS }, () => this.firstDamaged(tables));
+    return (await Promise.all(readers)).find((name) => name !== null) ?? null;
+  }
+
+  /** Like `all`, for the next tables of about `bytes` together, while LevelDB is open. */
+  async next(bytes: number, pace: Pace): Promise<string | null> {
+    const tables = await this.tables();
+    const later = tables.filter(([number]) => number > this.last);
+    const chosen = (later.length > 0 ? later : tables).filter(([, size]) => {
+      bytes -= size;
+      return bytes + size > 0;
+    });
+    this.last = chosen.at(-1)?.[0] ?? 0;
+    return this.firstDamaged(chosen, pace);
+  }
+
+  /** Returns the numbers and sizes of the tables in the manifest, oldest first. */
+  private async tables(): Promise<[number, number][]> {
+    const { directory } = this;
     try {
-      file = openSync(join(database.location, name), 'r');
-      if (!isIntact(file, Number(bytes))) return `a part of ${name}`;
+      const name = await readFile(join(directory, 'CURRENT'), 'latin1');
+      // LevelDB refuses a damaged name, and a missing manifest, by itself.
+      if (!/^MANIFEST-\d+\n$/.test(name)) return [];
+      const tables = tablesIn(await readFile(join(directory, name.trimEnd())));
+      return Array.from(tables).toSorted(([left], [right]) => left - right);
     } catch (error) {
-      // The file existed when LevelDB opened, so a compaction has replaced it.
       if (systemCode(error) !== 'ENOENT') throw error;
-    } finally {
-      if (file !== undefined) closeSync(file);
+      return [];
     }
   }
-  return null;
-}
 
-/** `tableBytes`: the size according to the manifest. */
-function isIntact(file: number, tableBytes: number): boolean {
-  const read = (offset: number, length: number): Buffer => {
-    const bytes = Buffer.alloc(length);
-    readSync(file, bytes, 0, length, offset);
-    return bytes;
-  };
-  const block = ([offset = 0, length = 0]: number[]): Buffer | null => {
-    if (!(offset + length < tableBytes)) return null;
-    const bytes = read(offset, length + TRAILER_BYTES);
-    return bytes.readUInt32LE(length + 1) === maskedCrc(bytes, length + 1) ? bytes : null;
-  };
-  const footer = read(tableBytes - FOOTER_BYTES, FOOTER_BYTES);
-  if (footer.readBigUInt64LE(FOOTER_BYTES - 8) !== MAGIC) return false;
-  const handles = varints(footer);
-  const metaindex = block(handles);
-  if (metaindex === null || block(handles.slice(2)) === null) return false;
-  return block(varints(metaindex.subarray(FILTER_HANDLE_AT))) !== null;
-}
-
-function varints(bytes: Buffer): number[] {
-  const numbers: number[] = [];
-  let [number, factor] = [0, 1];
-  for (const byte of bytes) {
-    number += (byte & 0x7f) * factor;
-    factor *= 0x80;
-    if (byte >= 0x80) continue;
-    numbers.push(number);
-    [number, factor] = [0, 1];
+  /** Takes tables from the list until it is empty. */
+  private async firstDamaged(tables: [number, number][], pace?: Pace): Promise<string | null> {
+    let memory = Buffer.alloc(0);
+    for (let next = tables.pop(); next !== undefined; next = tables.pop()) {
+      const [number, bytes] = next;
+      const name = `${String(number).padStart(6, '0')}.ldb`;
+      if (bytes > memory.length) memory = Buffer.allocUnsafeSlow(bytes + (bytes >>> 3));
+      try {
+        if (await this.isIntact(join(this.directory, name), memory.subarray(0, bytes), pace)) {
+          continue;
+        }
+        return name;
+      } catch (error) {
+        // A compaction has replaced the table, or LevelDB will refuse to open without it.
+        if (systemCode(error) !== 'ENOENT') throw error;
+      }
+    }
+    return null;
   }
-  return numbers;
-}
 
-/** Returns the CRC-32C of the first bytes, in the form that LevelDB stores. */
-function maskedCrc(bytes: Buffer, length: number): number {
-  let sum = ~0;
-  for (let at = 0; at < length; at += 1) sum = CRC[(sum ^ bytes[at]!) & 0xff]! ^ (sum >>> 8);
-  return (((~sum >>> 15) | (~sum << 17)) + 0xa282ead8) >>> 0;
+  /** `table`: memory of the size that the manifest states. */
+  private async isIntact(path: string, table: Buffer, pace?: Pace): Promise<boolean> {
+    const file = await open(path, 'r');
+    if ((await readFully(file, table, 0).finally(() => file.close())) < table.length) return false;
+    for (const block of blocksIn(table)) {
+      if (block === null) return false;
+      if (pace?.isOver === true) await pace.rest();
+      if (isIntactBlock(table, block)) continue;
+      const at = correctBit(table, block);
+      if (at < 0) return false;
+      const writable = await realFiles.open(path, 'r+');
+      await writeFully(writable, table.subarray(at, at + 1), at).finally(() => writable.close());
+      this.onCorrected(path);
+    }
+    return true;
+  }
 }

@@ -3,7 +3,7 @@ import { Buffer } from 'node:buffer';
 import { checkFormat, FORMATS } from '../../core/common/formats.js';
 import { readNumber } from '../codec/bytes.js';
 import { checksum, mix } from '../codec/checksum.js';
-import { StorageError } from '../storage-error.js';
+import { damaged, type StorageError } from '../storage-error.js';
 
 /**
  * The format of a log segment: a header, then frames up to the end of the written part, then zeros.
@@ -125,10 +125,5 @@ export function endOfContent(bytes: Buffer): number {
 }
 
 export function damagedLog(path: string, offset: number, what: string): StorageError {
-  return new StorageError(
-    'DAMAGED',
-    `The log is damaged: ${path}, byte ${offset}: ${what}. Nothing was changed. ` +
-      'Move this data directory away and start the server with an empty one: ' +
-      'it copies from its replicas.',
-  );
+  return damaged(`The log is damaged: ${path}, byte ${offset}: ${what}. Nothing was changed.`);
 }

@@ -1,6 +1,6 @@
 // Disks that do not keep what was written on them (D7).
 import { randomBytes } from 'node:crypto';
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -160,11 +160,10 @@ test("a server does not start after a bit has flipped in its engine's write-ahea
   writeFileSync(file, bytes);
   // The first start replaces the damaged file.
   for (let start = 0; start < 2; start += 1) {
-    await isRefused(victim, /DAMAGED.*has lost batch \d+.*with an empty one/);
+    await isRefused(victim, /DAMAGED.*has lost batch \d+.*--if-damaged replace/);
   }
 
-  rmSync(join(victim.directory, 'data'), { recursive: true });
-  victim.spawn();
+  victim.spawn(['--if-damaged', 'replace']);
   await victim.ready();
   const records = await client.getr(keys.slice(0, 200));
   expect(records.filter((record) => !String(record?.value).startsWith('new'))).toEqual([]);

@@ -59,7 +59,7 @@ test('a server does not start without the records that came with a snapshot', as
   await newest.kill();
   rmSync(partOf(newest, 'engine'), { recursive: true });
   for (let time = 0; time < 2; time += 1) {
-    await isRefused(newest, /state engine .* is missing.*empty data directory/);
+    await isRefused(newest, /state engine .* is missing.*--if-damaged replace/);
   }
 });
 
@@ -78,11 +78,11 @@ test('a server with a log that is older than its state engine does not start', a
 
   rmSync(partOf(victim, 'log'), { recursive: true });
   cpSync(old, partOf(victim, 'log'), { recursive: true });
-  await isRefused(victim, /log files are missing.*empty data directory/);
+  await isRefused(victim, /log files are missing.*--if-damaged replace/);
 
   // What the message says helps.
-  rmSync(join(victim.directory, 'data'), { recursive: true });
-  await startAgain([victim]);
+  victim.spawn(['--if-damaged', 'replace']);
+  await victim.ready();
   const records = await client.getr(keys);
   expect(records.filter((record) => record === null)).toEqual([]);
 });
