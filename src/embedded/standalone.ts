@@ -10,6 +10,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { type DirectoryIdentity, readIdentity } from '../storage/data-directory.js';
 import { takeLock } from '../storage/lock.js';
+import { releaseReserve } from '../storage/reserve.js';
 
 /** Folders of the data directory. The first two are data directories of the daemons. */
 const [LEADER, SERVER, LOCK] = ['leader', 'server', 'lock'] as const;
@@ -61,6 +62,8 @@ export async function startStandalone(
     for (const part of started.splice(0).toReversed()) await part.stop();
   };
   try {
+    // The lock and the view leader write before the server does.
+    await releaseReserve(join(options.dataDir, SERVER), options.minFreeBytes);
     // Modules are loaded while the disk works.
     const [{ directory, identity }, { startViewLeader }, { startServer }] = await Promise.all([
       claim(options.dataDir, started),

@@ -13,11 +13,13 @@ export type RoomLevel = 'enough' | 'scarce' | 'none';
 export class DiskWatch {
   /** The file system at the last look; null before the first. */
   space: { readonly freeBytes: number; readonly sizeBytes: number } | null = null;
+  /** Called with each measurement. */
+  onLook: (freeBytes: number) => void = () => undefined;
   private readonly ticker: NodeJS.Timeout;
   private room: RoomLevel = 'enough';
   private looking = false;
 
-  /** The level is `none` when less than `minFreeBytes` are free. */
+  /** The level is `none` when less than `minFreeBytes` are free. The first level is a change. */
   constructor(
     private readonly directory: string,
     readonly minFreeBytes: number,
@@ -41,10 +43,12 @@ export class DiskWatch {
     try {
       const { bavail, blocks, bsize } = await statfs(this.directory);
       const freeBytes = bavail * bsize;
+      const isFirst = this.space === null;
       this.space = { freeBytes, sizeBytes: blocks * bsize };
       const { room } = this;
       this.room = this.roomWith(freeBytes);
-      if (this.room !== room) this.onChange(this.room, freeBytes);
+      if (isFirst || this.room !== room) this.onChange(this.room, freeBytes);
+      this.onLook(freeBytes);
     } catch {
       // If statfs fails, the next write to the disk reports the cause.
     }

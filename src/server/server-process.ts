@@ -347,6 +347,7 @@ export class ServerProcess {
       driver.onRoom(room);
       this.onRoom(room, freeBytes);
     });
+    this.disk.onLook = (freeBytes) => storage.adjustReserve(freeBytes);
     return driver;
   }
 

@@ -33,6 +33,7 @@ async function start(options: ServerOptions): Promise<RunningServer> {
     engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
     // An embedded store runs in a worker thread.
     ownsProcess: isMainThread,
+    minFreeBytes: options.minFreeBytes,
     trustsTables: options.ifDamaged === 'salvage',
   };
   // Opens the storage while the rest of the program is loaded.

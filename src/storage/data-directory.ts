@@ -23,6 +23,7 @@ import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
 import { checkPlatform } from './log/files.js';
 import { type DirectoryLock, takeLock } from './lock.js';
+import { RESERVE } from './reserve.js';
 import { damaged, remedyFor, StorageError, systemCode, toError } from './storage-error.js';
 
 /** Identity of the owner of a data directory (V7). */
@@ -59,7 +60,7 @@ const DATA: readonly string[] = [IDENTITY, LOG, ENGINE, `${ENGINE}.mark`];
 /** Beginning of the names of directories with files that were set aside. */
 const ASIDE = 'damaged-';
 /** Files that an interrupted first start or a file system may leave in a new directory. */
-const MAY_BE_THERE = new Set([LOCK, `${IDENTITY}.new`, 'lost+found']);
+const MAY_BE_THERE = new Set([LOCK, RESERVE, `${IDENTITY}.new`, 'lost+found']);
 
 /** A data directory, open for this process only. */
 export class DataDirectory {

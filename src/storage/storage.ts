@@ -9,6 +9,7 @@ import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import { learnersOf, protocolOf, type View } from '../core/view/view.js';
 import { DataDirectory, ENGINE, LOG } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
+import { freeBytesAt } from './disk-space.js';
 import { BatchMark } from './engine/batch-mark.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
@@ -17,6 +18,7 @@ import type { LogFiles } from './log/files.js';
 import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
 import type { LogSettings } from './log/log.js';
 import { Reclaimer } from './reclaimer.js';
+import { releaseReserve, Reserve } from './reserve.js';
 import { damaged, type StorageError, typed } from './storage-error.js';
 
 export interface StorageSettings {
@@ -26,6 +28,8 @@ export interface StorageSettings {
   readonly ownsProcess?: boolean;
   /** True if damaged tables are used as they are, although reads may then return older values. */
   readonly trustsTables?: boolean;
+  /** Determines the size of the `Reserve`. Default: there is none. */
+  readonly minFreeBytes?: number;
 }
 
 export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
@@ -75,6 +79,8 @@ export async function openStorage(
   };
   const opened: { close(): Promise<void> }[] = [];
   try {
+    const { minFreeBytes = 0 } = settings;
+    await releaseReserve(path, minFreeBytes);
     const directory = await DataDirectory.open(path, settings.ownsProcess);
     opened.push(directory);
     const mark = await BatchMark.open(join(path, ENGINE));
@@ -93,8 +99,13 @@ export async function openStorage(
     await store.saved.makeKnown();
     const view = store.saved.loadView();
     const metas = await store.saved.loadMetas();
+    const isShort = (await freeBytesAt(path)) < minFreeBytes;
     if (settings.trustsTables !== true) scrub.start(store.housekeeping.pauseAfter);
-    return new Storage(directory, { mark, scrub }, log, store, metas, view);
+    const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
+    const storage = new Storage(directory, guards, log, store, metas, view);
+    // Before the first write, because the zeros ahead of the log would take the last space.
+    if (isShort) storage.isShort = true;
+    return storage;
   } catch (error) {
     for (const part of opened.toReversed()) await part.close().catch(() => undefined);
     throw typed(error, path);
@@ -145,7 +156,7 @@ export class Storage {
 
   constructor(
     private readonly directory: DataDirectory,
-    private readonly checks: { readonly mark: BatchMark; readonly scrub: TableScrub },
+    private readonly guards: { mark: BatchMark; scrub: TableScrub; reserve: Reserve },
     private readonly log: Log,
     readonly store: Engine,
     /** As of the last checkpoint. */
@@ -211,6 +222,13 @@ export class Storage {
     this.saves = isShort;
     this.reclaimer.save(isShort);
     this.log.save(isShort);
+  }
+
+  /** Call it with each measurement of the free space: see `Reserve`. */
+  adjustReserve(freeBytes: number): void {
+    const { use, log } = this;
+    if (use === null) return;
+    void this.guards.reserve.adjust(freeBytes, use.dataBytes + log.end - log.start);
   }
 
   /** See `Log.onFlush`. */
@@ -311,8 +329,9 @@ export class Storage {
       await stopped;
       await this.store.close();
     } finally {
-      await this.checks.scrub.stop();
-      await this.checks.mark.close();
+      await this.guards.reserve.close();
+      await this.guards.scrub.stop();
+      await this.guards.mark.close();
       await this.directory.close();
     }
   }

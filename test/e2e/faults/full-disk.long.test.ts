@@ -1,6 +1,7 @@
 // A disk without room takes no more data, and loses none.
 import { Buffer } from 'node:buffer';
 import { randomBytes } from 'node:crypto';
+import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -133,6 +134,38 @@ testIfPossible(
     });
     expect(await carts.get('key')).not.toBeNull();
     await client.admin.namespaces.delete('carts');
+  },
+);
+
+testIfPossible(
+  'a server starts and deletes on a disk without a free byte, also a second time',
+  async () => {
+    const disk = new SmallDisk(200 * MiB);
+    afterTest(() => disk.remove());
+    const cluster = newCluster(temporaryDirectory(), [], ['--min-free', '32MiB']);
+    await cluster.start(0);
+    const server = await cluster.addServer(['--data-dir', join(disk.path, 'data')]);
+    await cluster.settled(1);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+    const value = randomBytes(1000);
+    await Promise.all(Array.from({ length: 1000 }, (_, key) => client.set(`${key}`, value)));
+    const reserve = (): number =>
+      statSync(join(disk.path, 'data', 'reserve'), { throwIfNoEntry: false })?.size ?? 0;
+    await waitFor('the reserve', 30_000, () => reserve() >= 6 * MiB);
+
+    for (const [round, signal] of (['SIGKILL', 'SIGTERM'] as const).entries()) {
+      await server.stop(signal);
+      disk.fill(0);
+      expect(disk.freeBytes).toBe(0);
+      server.spawn();
+      await server.ready();
+      await expect(client.set('new', value)).rejects.toMatchObject({ code: 'DISK_FULL' });
+      await client.delete(`${round}`);
+      expect(await client.get(`${round}`)).toBeNull();
+      expect(value.equals((await client.get('999'))!.value)).toBe(true);
+      await waitFor('the reserve for the next start', 30_000, () => reserve() >= MiB / 4);
+    }
+    expect(server.alive).toBe(true);
   },
 );
 

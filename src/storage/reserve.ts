@@ -1,0 +1,88 @@
+import { randomBytes } from 'node:crypto';
+import { open, stat, truncate } from 'node:fs/promises';
+import { join } from 'node:path';
+
+import { freeBytesAt } from './disk-space.js';
+
+export const RESERVE = 'reserve';
+/** What a start and some deletes need in a directory without data. */
+const LEAST_BYTES = 256 * 1024;
+const STEP_BYTES = 1024 * 1024;
+
+/**
+ * Frees the whole reserve of the data directory `path` if its disk is nearly full. Call it before
+ * a start writes anything. Never throws, because the start reports what is wrong with the path.
+ */
+export async function releaseReserve(path: string, minFreeBytes: number): Promise<void> {
+  try {
+    if ((await freeBytesAt(path)) < minFreeBytes / 2) await truncate(join(path, RESERVE));
+  } catch {
+    // There is none.
+  }
+}
+
+/**
+ * A file without content that keeps space for a server, because other programs can fill its disk,
+ * and a start, a delete and a compaction all write before they free anything.
+ *
+ * - It has three shares. Each is as large as the data, and at most a quarter of `minFreeBytes`.
+ * - When less than half of `minFreeBytes` is free, two are freed for deletes. Then less than
+ *   `minFreeBytes` is free, so other writes stay refused.
+ * - Only a start frees the third, because the program that fills the disk may take the first two.
+ */
+export class Reserve {
+  private readonly file: string;
+  private adjusting: Promise<void> | null = null;
+  private isClosed = false;
+
+  constructor(
+    directory: string,
+    private readonly minFreeBytes: number,
+  ) {
+    this.file = join(directory, RESERVE);
+  }
+
+  /** Grows or shrinks the file. `usedBytes`: size of the engine and the log. Never rejects. */
+  adjust(freeBytes: number, usedBytes: number): Promise<void> {
+    this.adjusting ??= this.resize(freeBytes, usedBytes)
+      // The next call tries again, and a broken disk is reported by the writes that matter.
+      .catch(() => undefined)
+      .finally(() => (this.adjusting = null));
+    return this.adjusting;
+  }
+
+  async close(): Promise<void> {
+    this.isClosed = true;
+    await this.adjusting;
+  }
+
+  private async resize(freeBytes: number, usedBytes: number): Promise<void> {
+    const { file, minFreeBytes } = this;
+    if (this.isClosed) return;
+    const { size } = await stat(file).catch(() => ({ size: 0 }));
+    // A power of two, so that the file rarely changes.
+    const needed = 2 ** Math.ceil(Math.log2(Math.max(LEAST_BYTES, usedBytes)));
+    const share = Math.floor(Math.min(minFreeBytes / 4, needed));
+    // After a start on a full disk, at least half of the space stays free.
+    const least = Math.min(share, Math.max(size, Math.floor((freeBytes + size) / 2)));
+    const most = freeBytes < minFreeBytes / 2 ? least : 3 * share;
+    if (size > most) await truncate(file, most);
+    else await this.grow(size, freeBytes > 2 * minFreeBytes ? most : least);
+  }
+
+  private async grow(size: number, wanted: number): Promise<void> {
+    if (size >= wanted) return;
+    // A file system may compress zeros to nothing.
+    const noise = randomBytes(Math.min(STEP_BYTES, wanted - size));
+    const file = await open(this.file, 'a');
+    try {
+      while (size < wanted && !this.isClosed) {
+        size += (await file.write(noise.subarray(0, wanted - size))).bytesWritten;
+        // In steps, because one large flush would hold up those of the log.
+        await file.datasync();
+      }
+    } finally {
+      await file.close();
+    }
+  }
+}
