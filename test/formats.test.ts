@@ -46,7 +46,7 @@ const KINDS: Record<StoredKind, (path: string, format: number) => Promise<Stored
     await runServer(path);
     const file = join(path, 'identity.json');
     const identity = JSON.parse(await readFile(file, 'utf8')) as object;
-    await writeFile(file, JSON.stringify({ ...identity, format }));
+    await writeFile(file, JSON.stringify({ ...identity, format, checksum: undefined }));
     return { read: () => runServer(path), bytes: () => readFile(file) };
   },
   log: async (path, format) => {

@@ -16,7 +16,7 @@ const mayImport: Record<string, readonly string[]> = {
   runtime: ['core'],
   wire: ['core'],
   storage: ['wire', 'core'],
-  viewstore: ['transport', 'wire', 'runtime', 'core'],
+  viewstore: ['transport', 'storage', 'wire', 'runtime', 'core'],
   transport: ['wire', 'runtime', 'core'],
   client: ['transport', 'wire', 'runtime', 'core'],
   console: ['client', 'transport', 'wire', 'runtime', 'core'],

@@ -1,4 +1,4 @@
-import { mkdir, readdir } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rename } from 'node:fs/promises';
 import { resolve } from 'node:path';
 
 import { KvsError } from '../runtime/kvs-error.js';
@@ -12,10 +12,14 @@ export interface StoreOptions extends ViewStoreOptions {
   readonly viewStore: string;
   /** The store from which the view is moved first. */
   readonly moveFrom?: string;
+  /** True if the view is rebuilt, so a damaged one is set aside. */
+  readonly recover?: boolean;
 }
 
 /** Directory of the embedded store in the data directory. */
 const VIEW = 'view';
+/** Beginning of the names of directories with a damaged store. */
+const ASIDE = 'damaged-';
 
 export function isShared(store: string): boolean {
   return store.includes('://');
@@ -24,7 +28,13 @@ export function isShared(store: string): boolean {
 /** Opens the view leader's store, and moves the view there if the options say so. */
 export async function openStore(options: StoreOptions, log: Logger): Promise<ViewStore> {
   const { viewStore, moveFrom } = options;
-  const store = await open(viewStore, options);
+  const store = await open(viewStore, options).catch(async (error: unknown) => {
+    if (options.recover !== true || (error as { code?: string }).code !== 'DAMAGED') throw error;
+    const aside = await mkdtemp(resolve(viewStore, ASIDE));
+    await rename(resolve(viewStore, VIEW), resolve(aside, VIEW));
+    log.error(`the view is damaged, and was moved to ${aside}`);
+    return open(viewStore, options);
+  });
   if (moveFrom === undefined) return store;
   let former: ViewStore | null = null;
   try {
@@ -57,7 +67,7 @@ async function makeDirectory(path: string): Promise<void> {
     const hint = 'name a directory that this user may write with --data-dir';
     throw KvsError.ofProcess('NO_ACCESS', `cannot use ${path}: ${why}`, hint, error);
   }
-  const foreign = names.filter((name) => name !== 'lost+found');
+  const foreign = names.filter((name) => name !== 'lost+found' && !name.startsWith(ASIDE));
   if (foreign.length === 0 || names.includes(VIEW)) return;
   const found = foreign.slice(0, 3).join(', ');
   throw KvsError.ofProcess(

@@ -1,16 +1,9 @@
 import { randomUUID } from 'node:crypto';
-import {
-  accessSync,
-  closeSync,
-  existsSync,
-  fsyncSync,
-  openSync,
-  renameSync,
-  writeFileSync,
-} from 'node:fs';
+import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs';
 import { access, constants, mkdir, mkdtemp, readFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
+import { crc32 } from 'node:zlib';
 
 import {
   BUILD,
@@ -21,10 +14,18 @@ import {
 } from '../core/common/build.js';
 import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
+import { checkReadable } from './engine/table-check.js';
 import { checkPlatform } from './log/files.js';
 import { type DirectoryLock, takeLock } from './lock.js';
 import { RESERVE } from './reserve.js';
-import { damaged, remedyFor, StorageError, systemCode, toError } from './storage-error.js';
+import {
+  damaged,
+  isDamage,
+  remedyFor,
+  StorageError,
+  systemCode,
+  toError,
+} from './storage-error.js';
 
 /** Identity of the owner of a data directory (V7). */
 export interface DirectoryIdentity {
@@ -83,7 +84,7 @@ export class DataDirectory {
       await access(path, constants.R_OK | constants.W_OK | constants.X_OK);
       const lock = await takeLock(join(path, LOCK), path, ownsProcess);
       try {
-        await checkFiles(join(path, ENGINE));
+        await checkReadable(join(path, ENGINE));
         const directory = new DataDirectory(path, lock, ...(await read(path)));
         directory.countOpening();
         return directory;
@@ -145,7 +146,8 @@ export class DataDirectory {
     const { protocol, build, newestProtocol } = versions;
     const head = { format: FORMATS['data directory'], protocol, build };
     const fields = { ...head, newest_protocol: newestProtocol, id, cluster_id: clusterId };
-    const text = JSON.stringify({ ...fields, ordinal, incarnation }, null, 2);
+    const all = { ...fields, ordinal, incarnation };
+    const text = JSON.stringify({ ...all, checksum: crc32(JSON.stringify(all)) }, null, 2);
     const file = join(this.path, IDENTITY);
     flushed(`${file}.new`, 'w', (descriptor) => writeFileSync(descriptor, `${text}\n`));
     renameSync(`${file}.new`, file);
@@ -207,15 +209,6 @@ async function checkContents(path: string): Promise<void> {
   throw new StorageError('NOT_A_DATA_DIRECTORY', message);
 }
 
-/**
- * Throws if a file of the engine cannot be read. LevelDB would skip such a write-ahead file, and
- * then delete it.
- */
-async function checkFiles(path: string): Promise<void> {
-  if (!existsSync(path)) return;
-  for (const name of await readdir(path)) accessSync(join(path, name), constants.R_OK);
-}
-
 /** Reads the identity without changing anything. A directory without one gets a new id. */
 export async function readIdentity(path: string): Promise<DirectoryIdentity> {
   return (await read(path))[0];
@@ -234,7 +227,11 @@ async function read(path: string): Promise<Stored> {
 }
 
 function parseIdentity(path: string, text: string): Stored {
-  const fields = parseObject(path, text);
+  const { checksum, ...fields } = parseObject(path, text);
+  // A changed digit would make this another server. Earlier builds wrote no checksum.
+  if (checksum !== undefined && checksum !== crc32(JSON.stringify(fields))) {
+    throw damagedIdentity(path, 'it does not match its checksum');
+  }
   const { format, id, cluster_id: clusterId, ordinal, incarnation } = fields;
   if (typeof format !== 'number') throw damagedIdentity(path, 'format is missing');
   // A directory has no data before its server has joined a cluster.
@@ -291,7 +288,8 @@ function explained(path: string, error: unknown): Error {
       'Give this user the right to read and write there.';
     return new StorageError('NO_ACCESS', message, { cause });
   }
-  if (code === 'EIO') return damaged(`${path} cannot be used: ${cause.message}. Check the disk.`);
+  if (code === 'EIO' || (code.startsWith('LEVEL_') && isDamage(cause)))
+    return damaged(`${path} cannot be used: ${cause.message}. Check the disk.`);
   const message = `${path} cannot be opened: ${cause.message}. ${remedyFor(cause)}`;
   return new StorageError('FAILED', message, { cause });
 }

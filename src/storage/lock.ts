@@ -1,7 +1,10 @@
+import { readdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+
 import { ClassicLevel } from 'classic-level';
 
 import { lowerCompactionPriority } from './compaction-thread.js';
-import { StorageError, systemCode, toError } from './storage-error.js';
+import { isDamage, StorageError, systemCode, toError } from './storage-error.js';
 
 /** Held until it is closed, or until the process ends in any way. */
 export interface DirectoryLock {
@@ -21,7 +24,14 @@ export async function takeLock(
 ): Promise<DirectoryLock> {
   const lock = new ClassicLevel(directory);
   try {
-    await lock.open();
+    await lock.open().catch(async (error: unknown) => {
+      if (!isDamage(toError(toError(error).cause))) throw error;
+      // LevelDB has got the lock, so no process uses the other files, and they hold nothing.
+      for (const name of await readdir(directory)) {
+        if (name !== 'LOCK') await rm(join(directory, name), { force: true });
+      }
+      await lock.open();
+    });
     if (ownsProcess) await lowerCompactionPriority(lock);
     return lock;
   } catch (error) {

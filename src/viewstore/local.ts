@@ -1,6 +1,4 @@
 import { Buffer } from 'node:buffer';
-import { existsSync } from 'node:fs';
-import { access, constants, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 
@@ -8,6 +6,7 @@ import { ClassicLevel } from 'classic-level';
 
 import { UnknownFormat } from '../core/common/formats.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { checkReadable, TableCheck } from '../storage/engine/table-check.js';
 import { EpochMark } from './epoch-mark.js';
 import type { StoredValue, ViewStore } from './port.js';
 
@@ -17,13 +16,16 @@ const CHECKSUM_BYTES = 4;
 const HEAD_BYTES = CHECKSUM_BYTES + 8;
 /** Name of the mark's file in the store's directory. The store ignores unknown files. */
 const MARK = 'EPOCH';
+const RECOVER =
+  'start the view leader with --recover: it sets these files aside, and takes the view from ' +
+  'the servers';
 
 export class ViewStoreError extends Error {
   readonly exitCode = 1;
   readonly hint: string;
 
   constructor(
-    readonly code: 'IN_USE' | 'DAMAGED' | 'NO_ACCESS' | 'DISK_FULL',
+    readonly code: 'IN_USE' | 'DAMAGED' | 'NO_ACCESS' | 'DISK_FULL' | 'FAILED',
     message: string,
     hint: string,
     cause?: unknown,
@@ -68,7 +70,8 @@ export class LocalViewStore implements ViewStore {
     const store = new LocalViewStore(name, database, mark);
     await store.load().catch(async (error: unknown) => {
       await store.close();
-      throw error;
+      const isTyped = error instanceof ViewStoreError || error instanceof UnknownFormat;
+      throw isTyped ? error : openError(path, { cause: error });
     });
     return store;
   }
@@ -118,7 +121,12 @@ export class LocalViewStore implements ViewStore {
       await database.put(ROW, sealed(version, bytes), { sync: true });
       await this.mark.raise(version);
     } catch (error) {
-      if (!isForRoom(error)) throw error;
+      if (!isForRoom(error)) {
+        const message = `cannot write the view in ${this.name}: ${String(error)}`;
+        const hint =
+          'what was acknowledged is kept; check the disk, then start the view leader again';
+        throw new ViewStoreError('FAILED', message, hint, error);
+      }
       this.wasFull = true;
       throw KvsError.ofProcess('DISK_FULL', "the view leader's disk is full", 'free up space');
     }
@@ -131,16 +139,16 @@ export class LocalViewStore implements ViewStore {
     return new ViewStoreError(
       'DAMAGED',
       `the view in ${this.name} is damaged: ${what}; nothing was changed`,
-      'restore the directory from a copy; an empty one would found another cluster',
+      RECOVER,
     );
   }
 }
 
-/** Throws if a write-ahead file cannot be read. LevelDB would skip it, and then delete it. */
+/** Throws for faults that LevelDB would not report. */
 async function checkFiles(path: string): Promise<void> {
-  for (const name of existsSync(path) ? await readdir(path) : []) {
-    if (name.endsWith('.log')) await access(join(path, name), constants.R_OK);
-  }
+  await checkReadable(path);
+  const table = await new TableCheck(path).all();
+  if (table !== null) throw new Error(`Corruption in ${table}`);
 }
 
 /** True if an error was caused by a full disk. The engine reports that only in its text. */
@@ -180,6 +188,5 @@ function openError(path: string, error: unknown): ViewStoreError {
     const hint = 'the view may be intact: remove this cause, then start the view leader again';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }
-  const hint = 'restore the directory from a copy; an empty one would found another cluster';
-  return new ViewStoreError('DAMAGED', `cannot open ${path}: ${why}`, hint, error);
+  return new ViewStoreError('DAMAGED', `cannot open ${path}: ${why}`, RECOVER, error);
 }

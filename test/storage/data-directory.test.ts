@@ -109,6 +109,23 @@ describe('a data directory', () => {
     await expect(refusal(path)).resolves.toMatchObject({ code });
   });
 
+  test('whose identity has a changed digit is refused', async () => {
+    const path = await withIdentity(WHOLE);
+    await (await DataDirectory.open(path)).close();
+    const file = join(path, 'identity.json');
+    await writeFile(file, (await readFile(file, 'utf8')).replace('"ordinal": ', '"ordinal": 1'));
+    expect(await refusal(path)).toMatchObject({ code: 'DAMAGED' });
+  });
+
+  test('whose lock has damaged files is opened and locked', async () => {
+    const path = await withIdentity(WHOLE);
+    await (await DataDirectory.open(path)).close();
+    await writeFile(join(path, 'lock', 'CURRENT'), 'damaged');
+    const directory = await DataDirectory.open(path);
+    expect(await refusal(path)).toMatchObject({ code: 'IN_USE' });
+    await directory.close();
+  });
+
   test('without its identity is refused; set aside, it keeps its files and is a new server', async () => {
     const path = await withIdentity(WHOLE);
     await (await DataDirectory.open(path)).close();

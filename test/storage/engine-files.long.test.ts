@@ -213,6 +213,19 @@ test('a start without the file CURRENT keeps the tables', async () => {
   expect(await outcomeAt(path)).toBe('right');
 });
 
+test('a start that cannot read the write-ahead file keeps it', async () => {
+  const { last } = await history('a kill');
+  const [name, bytes] = Array.from(last).find(([one]) => /^engine.*\.log$/.test(one))!;
+  const path = await temporaryDirectory();
+  restore(path, [...last, [name, null]]);
+  // A directory can be opened, but not read.
+  mkdirSync(join(path, name));
+  expect(await outcomeAt(path)).toMatch(/EISDIR/);
+  rmSync(join(path, name), { recursive: true });
+  restore(path, [[name, bytes]]);
+  expect(await outcomeAt(path)).toBe('right');
+});
+
 test('the loss of the first batches is noticed', async () => {
   const path = await temporaryDirectory();
   const storage = await open(path);

@@ -8,6 +8,8 @@ import { fileURLToPath } from 'node:url';
 
 import { describe, expect, test } from '@jest/globals';
 
+import { openStore } from '../../src/leader/stores.js';
+import { makeLogger } from '../../src/runtime/logger.js';
 import { LocalViewStore } from '../../src/viewstore/local.js';
 import { temporaryDirectory } from '../storage/support.js';
 import { SmallDisk } from '../support/small-disk.js';
@@ -74,6 +76,27 @@ describe('the stored view', () => {
     }
     // The engine may drop a record that fails its own checksum; then the mark reveals the loss.
     await expect(LocalViewStore.open(path)).rejects.toMatchObject({ code: 'DAMAGED' });
+  });
+
+  test('with a damaged table is refused, and only a recovery sets it aside', async () => {
+    const viewStore = await temporaryDirectory();
+    const open = (recover: boolean) =>
+      openStore({ viewStore, recover }, makeLogger('silent', 'text', ''));
+    const store = await open(false);
+    await store.write(null, Buffer.from('host:1'), AbortSignal.timeout(60_000));
+    await store.close();
+    // LevelDB writes a table when it opens.
+    await (await open(false)).close();
+    const path = join(viewStore, 'view');
+    const table = join(
+      path,
+      readdirSync(path).find((name) => name.endsWith('.ldb'))!,
+    );
+    writeFileSync(table, readFileSync(table, 'latin1').replace('record', 'broken'), 'latin1');
+    const hint = expect.stringContaining('--recover');
+    await expect(open(false)).rejects.toMatchObject({ code: 'DAMAGED', hint });
+    await (await open(true)).close();
+    expect(readdirSync(viewStore).toSorted().join()).toMatch(/^damaged-\w+,view$/);
   });
 
   test('never goes back behind an epoch that was reported durable, at kill -9 (V1)', async () => {

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
-import { open, readFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { access, constants, open, readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { readFully, realFiles, writeFully } from '../log/files.js';
@@ -9,6 +10,17 @@ import { blocksIn, correctBit, isIntactBlock, tablesIn } from './table-format.js
 
 /** Tables that a start reads at a time, so that the disk works while checksums are computed. */
 const READERS = 3;
+
+/**
+ * Throws if a file of LevelDB cannot be read. LevelDB would skip such a write-ahead file and then
+ * delete it, so a passing error would lose its rows. Its own read then comes from the page cache.
+ */
+export async function checkReadable(directory: string): Promise<void> {
+  for (const name of existsSync(directory) ? await readdir(directory) : []) {
+    const path = join(directory, name);
+    await (name.endsWith('.log') ? readFile(path) : access(path, constants.R_OK));
+  }
+}
 
 /**
  * Verifies every block of LevelDB's tables (D7). classic-level has no option for `verify_checksums`
