@@ -40,7 +40,19 @@ const mayImport: Record<string, readonly string[]> = {
   checkers: ['core'],
   sim: ['checkers', 'wire', 'core'],
   bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
-  chaos: ['checkers', 'harness', 'cli', 'client', 'server', 'transport', 'wire', 'runtime', 'core'],
+  chaos: [
+    'checkers',
+    'harness',
+    'cli',
+    'embedded',
+    'client',
+    'leader',
+    'server',
+    'transport',
+    'wire',
+    'runtime',
+    'core',
+  ],
 };
 
 /** Rooms of the core, from the lowest on → the rooms that each may import. */

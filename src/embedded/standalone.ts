@@ -19,7 +19,7 @@ const OWNER_ONLY = { recursive: true, mode: 0o700 } as const;
 const POLL_MS = 2;
 
 /** The defaults of `kvs-viewleader`, so that the cluster can grow, but with one replica. */
-const LEADER_OPTIONS = {
+export const LEADER_OPTIONS = {
   replicas: 1,
   minInSync: 1,
   buckets: DEFAULT_BUCKETS,

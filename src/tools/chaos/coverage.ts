@@ -19,6 +19,16 @@ export const FAULTS = {
   // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
   fuzz: [],
   cut: ['cut link'],
+  files: [
+    'flipped bit',
+    'zeroed block',
+    'truncated',
+    'missing',
+    'older version',
+    'read error',
+    'write error',
+    'no space',
+  ],
 } as const;
 
 type Fault = `fault ${(typeof FAULTS)[keyof typeof FAULTS][number]}`;

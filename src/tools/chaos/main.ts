@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -11,6 +12,7 @@ import { backUpBanks, type BankOptions } from './bank.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
 import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history.js';
+import { faultMatrix, type MatrixOptions } from './files/matrix.js';
 import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, STEPS } from './growth.js';
@@ -221,6 +223,21 @@ program
       return;
     }
     await withClusters((create) => cutInTwo(create, seconds, say, !untimed), sayKept);
+  });
+program
+  .command('files')
+  .description('one fault in one file of a server or view leader, in every cell of the matrix')
+  .option('--placements <n>', 'how many faults; 1,000 reach every cell', Number, 100)
+  .option('--seed <n>', 'of the first placement; each has the next one', Number, 1)
+  .option('--rows <kinds...>', 'only these kinds of files, such as kvs-server:engine/N.ldb')
+  .action(async (options: MatrixOptions) => {
+    if (spawnSync('strace', ['-o', '/dev/null', 'true']).status !== 0) {
+      skip('strace cannot run');
+      return;
+    }
+    // Fewer placements cannot have every fault.
+    if (options.placements < 2 * FAULTS.files.length) coverage.counts.clear();
+    await withClusters((_, directory) => faultMatrix(directory, options, say), sayKept);
   });
 for (const [name, faults] of Object.entries(FAULTS)) {
   const command = program.commands.find((known) => known.name() === name);
