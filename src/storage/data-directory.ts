@@ -1,16 +1,9 @@
 import { randomUUID } from 'node:crypto';
-import {
-  accessSync,
-  closeSync,
-  existsSync,
-  fsyncSync,
-  openSync,
-  renameSync,
-  writeFileSync,
-} from 'node:fs';
-import { access, constants, mkdir, readFile, readdir } from 'node:fs/promises';
+import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs';
+import { access, constants, mkdir, mkdtemp, readFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
+import { crc32 } from 'node:zlib';
 
 import {
   BUILD,
@@ -21,9 +14,18 @@ import {
 } from '../core/common/build.js';
 import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
+import { checkReadable } from './engine/table-check.js';
 import { checkPlatform } from './log/files.js';
 import { type DirectoryLock, takeLock } from './lock.js';
-import { remedyFor, StorageError, systemCode, toError } from './storage-error.js';
+import { RESERVE } from './reserve.js';
+import {
+  damaged,
+  isDamage,
+  remedyFor,
+  StorageError,
+  systemCode,
+  toError,
+} from './storage-error.js';
 
 /** Identity of the owner of a data directory (V7). */
 export interface DirectoryIdentity {
@@ -52,8 +54,14 @@ const IDENTITY = 'identity.json';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */
 export const ENGINE = 'engine';
+/** Directory of a server's log. */
+export const LOG = 'log';
+/** The identity is first, so that no start takes a part of these for the former server. */
+const DATA: readonly string[] = [IDENTITY, LOG, ENGINE, `${ENGINE}.mark`];
+/** Beginning of the names of directories with files that were set aside. */
+const ASIDE = 'damaged-';
 /** Files that an interrupted first start or a file system may leave in a new directory. */
-const MAY_BE_THERE = new Set([LOCK, `${IDENTITY}.new`, 'lost+found']);
+const MAY_BE_THERE = new Set([LOCK, RESERVE, `${IDENTITY}.new`, 'lost+found']);
 
 /** A data directory, open for this process only. */
 export class DataDirectory {
@@ -76,7 +84,7 @@ export class DataDirectory {
       await access(path, constants.R_OK | constants.W_OK | constants.X_OK);
       const lock = await takeLock(join(path, LOCK), path, ownsProcess);
       try {
-        await checkFiles(join(path, ENGINE));
+        await checkReadable(join(path, ENGINE));
         const directory = new DataDirectory(path, lock, ...(await read(path)));
         directory.countOpening();
         return directory;
@@ -138,13 +146,36 @@ export class DataDirectory {
     const { protocol, build, newestProtocol } = versions;
     const head = { format: FORMATS['data directory'], protocol, build };
     const fields = { ...head, newest_protocol: newestProtocol, id, cluster_id: clusterId };
-    const text = JSON.stringify({ ...fields, ordinal, incarnation }, null, 2);
+    const all = { ...fields, ordinal, incarnation };
+    const text = JSON.stringify({ ...all, checksum: crc32(JSON.stringify(all)) }, null, 2);
     const file = join(this.path, IDENTITY);
     flushed(`${file}.new`, 'w', (descriptor) => writeFileSync(descriptor, `${text}\n`));
     renameSync(`${file}.new`, file);
     flushed(this.path, 'r');
     this.current = identity;
     this.versions = versions;
+  }
+}
+
+/**
+ * Moves the data of a server into a new directory within `path`, and returns that. The next start
+ * is that of a new server. If it is interrupted, that start is refused as DAMAGED.
+ */
+export async function setAside(path: string): Promise<string> {
+  try {
+    const lock = await takeLock(join(path, LOCK), path);
+    try {
+      const aside = await mkdtemp(join(path, ASIDE));
+      for (const name of DATA.filter((one) => existsSync(join(path, one)))) {
+        renameSync(join(path, name), join(aside, name));
+        for (const directory of [aside, path]) flushed(directory, 'r');
+      }
+      return aside;
+    } finally {
+      await lock.close();
+    }
+  } catch (error) {
+    throw explained(path, error);
   }
 }
 
@@ -167,21 +198,15 @@ function ownVersions(protocol: number): Versions {
 async function checkContents(path: string): Promise<void> {
   const names = await readdir(path);
   if (names.includes(IDENTITY)) return;
-  const foreign = names.filter((name) => !MAY_BE_THERE.has(name));
+  const foreign = names.filter((name) => !MAY_BE_THERE.has(name) && !name.startsWith(ASIDE));
   if (foreign.length === 0) return;
+  if (names.includes(LOCK) && foreign.every((name) => DATA.includes(name))) {
+    throw damagedIdentity(path, 'it is missing');
+  }
   const message =
     `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no ${IDENTITY}, so it is ` +
     'not a data directory. Nothing was changed. Name an empty or a new directory.';
   throw new StorageError('NOT_A_DATA_DIRECTORY', message);
-}
-
-/**
- * Throws if a file of the engine cannot be read. LevelDB would skip such a write-ahead file, and
- * then delete it.
- */
-async function checkFiles(path: string): Promise<void> {
-  if (!existsSync(path)) return;
-  for (const name of await readdir(path)) accessSync(join(path, name), constants.R_OK);
 }
 
 /** Reads the identity without changing anything. A directory without one gets a new id. */
@@ -202,7 +227,11 @@ async function read(path: string): Promise<Stored> {
 }
 
 function parseIdentity(path: string, text: string): Stored {
-  const fields = parseObject(path, text);
+  const { checksum, ...fields } = parseObject(path, text);
+  // A changed digit would make this another server. Earlier builds wrote no checksum.
+  if (checksum !== undefined && checksum !== crc32(JSON.stringify(fields))) {
+    throw damagedIdentity(path, 'it does not match its checksum');
+  }
   const { format, id, cluster_id: clusterId, ordinal, incarnation } = fields;
   if (typeof format !== 'number') throw damagedIdentity(path, 'format is missing');
   // A directory has no data before its server has joined a cluster.
@@ -241,11 +270,7 @@ function isCount(value: unknown): value is number {
 }
 
 function damagedIdentity(path: string, what: string): StorageError {
-  return new StorageError(
-    'DAMAGED',
-    `${path}/${IDENTITY} is damaged: ${what}. Nothing was changed. Restore the file, or move the ` +
-      'directory away and start with an empty one: a new server copies from its replicas.',
-  );
+  return damaged(`${path}/${IDENTITY} is damaged: ${what}. Nothing was changed.`);
 }
 
 function explained(path: string, error: unknown): Error {
@@ -263,6 +288,8 @@ function explained(path: string, error: unknown): Error {
       'Give this user the right to read and write there.';
     return new StorageError('NO_ACCESS', message, { cause });
   }
+  if (code === 'EIO' || (code.startsWith('LEVEL_') && isDamage(cause)))
+    return damaged(`${path} cannot be used: ${cause.message}. Check the disk.`);
   const message = `${path} cannot be opened: ${cause.message}. ${remedyFor(cause)}`;
   return new StorageError('FAILED', message, { cause });
 }
