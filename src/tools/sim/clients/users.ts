@@ -31,6 +31,8 @@ const EVERYTHING: Profile = [{ prefix: '', read: true, write: true }];
 export class SimulatedUsers implements Users {
   readonly checker = new PermissionChecker();
   private readonly wanted = new Map<string, Profile>(NAMES.map((name) => [name, EVERYTHING]));
+  /** Number of the last write that each client has sent with a user. */
+  private readonly named = new Map<string, number>();
 
   constructor(
     private readonly world: World,
@@ -44,13 +46,19 @@ export class SimulatedUsers implements Users {
   sentBy(node: Node, operation: Operation): Operation {
     const identity = this.nameOf(node);
     if (identity === '') return operation;
+    const { client, clientSequence } = operation;
+    this.named.set(client, Math.max(clientSequence, this.named.get(client) ?? 0));
     const copy = Object.create(Operation.prototype) as Operation;
     return Object.assign(copy, operation, { identity });
   }
 
-  seenBy(node: Node, { identity, ordered }: Operation, result: Result): Result {
-    if (node < CLIENTS || identity === '') return result;
+  seenBy(node: Node, operation: Operation, result: Result): Result {
+    const { identity, ordered, client, clientSequence } = operation;
+    // The attempts of a write share their outcome, and an earlier one may have had a user.
+    const hadUser = clientSequence > 0 && clientSequence <= (this.named.get(client) ?? 0);
+    if (node < CLIENTS || (identity === '' && !hadUser)) return result;
     if (result.code === Code.NotAllowed) return refused(Code.Unavailable, result.detail, result);
+    if (identity === '') return result;
     // Other checkers need the replaced values, which a user that may only write does not get.
     const isPartial = ordered?.type === 'transact' && result.ordered?.results.some(isCut) === true;
     return isPartial ? refused(Code.OutcomeUnknown, 'values are missing', result) : result;
