@@ -200,6 +200,9 @@ async function checkContents(path: string): Promise<void> {
   if (names.includes(IDENTITY)) return;
   const foreign = names.filter((name) => !MAY_BE_THERE.has(name) && !name.startsWith(ASIDE));
   if (foreign.length === 0) return;
+  // An operator may have put other files beside the data that was set aside.
+  const wasSetAside = names.includes(LOCK) && names.some((name) => name.startsWith(ASIDE));
+  if (wasSetAside && !foreign.some((name) => DATA.includes(name))) return;
   if (names.includes(LOCK) && foreign.every((name) => DATA.includes(name))) {
     throw damagedIdentity(path, 'it is missing');
   }

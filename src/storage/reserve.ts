@@ -66,8 +66,10 @@ export class Reserve {
     // After a start on a full disk, at least half of the space stays free.
     const least = Math.min(share, Math.max(size, Math.floor((freeBytes + size) / 2)));
     const most = freeBytes < minFreeBytes / 2 ? least : 3 * share;
-    if (size > most) await truncate(file, most);
-    else await this.grow(size, freeBytes > 2 * minFreeBytes ? most : least);
+    // The reserve never makes a disk count as full.
+    const room = freeBytes < minFreeBytes ? Infinity : Math.floor(freeBytes - 1.25 * minFreeBytes);
+    const wanted = Math.min(freeBytes > 2 * minFreeBytes ? most : least, size + room);
+    await (size > most ? truncate(file, most) : this.grow(size, wanted));
   }
 
   private async grow(size: number, wanted: number): Promise<void> {

@@ -87,7 +87,6 @@ export async function openStorage(
     opened.push(mark);
     const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
     if (settings.trustsTables !== true) await scrub.checkAll();
-    else if (mark.hasDamagedTable) mark.number = 0;
     const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal, mark });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
@@ -100,7 +99,8 @@ export async function openStorage(
     const view = store.saved.loadView();
     const metas = await store.saved.loadMetas();
     const isShort = (await freeBytesAt(path)) < minFreeBytes;
-    if (settings.trustsTables !== true) scrub.start(store.housekeeping.pauseAfter);
+    const { pauseAfter } = store.housekeeping;
+    if (settings.trustsTables !== true) scrub.start(() => store.tables(), pauseAfter);
     const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
     const storage = new Storage(directory, guards, log, store, metas, view);
     // Before the first write, because the zeros ahead of the log would take the last space.

@@ -135,6 +135,7 @@ describe('a data directory', () => {
     await mkdir(join(path, 'engine'));
     expect(await refusal(path)).toMatchObject({ code: 'DAMAGED' });
     expect(await readdir(await setAside(path))).toEqual(['engine']);
+    await writeFile(join(path, 'audit.log'), '');
     const directory = await DataDirectory.open(path);
     expect(directory.identity).toMatchObject({ clusterId: '', incarnation: 1 });
     await expect(setAside(path)).rejects.toMatchObject({ code: 'IN_USE' });

@@ -266,7 +266,10 @@ test('a damaged table is refused, but its other rows can be salvaged', async () 
   );
   expect(() => storage.store.get(1, 'key5')).toThrow(DamagedBucket);
   expect(storage.store.get(1, 'key11')?.value).toEqual(valueOf(11, ROUNDS));
+  // A compaction writes the damaged rows with valid checksums.
+  await storage.store.compact(() => false, true);
   await storage.close();
+  expect(await outcomeAt(path)).toBe('refused');
 });
 
 test('a table that is damaged under a running server ends it, and all later starts', async () => {

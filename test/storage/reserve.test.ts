@@ -25,3 +25,9 @@ test('the reserve follows the data, and only a start frees its last share', asyn
   await releaseReserve(path, Infinity);
   expect(await sizeAt(2, 50)).toBe(1);
 });
+
+test('the reserve does not make a disk count as full', async () => {
+  const path = await temporaryDirectory();
+  await new Reserve(path, 8 * MiB).adjust(10.5 * MiB, 50 * MiB);
+  expect(statSync(join(path, 'reserve')).size).toBe(0.5 * MiB);
+});

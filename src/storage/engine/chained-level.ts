@@ -43,7 +43,9 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   async findLoss(): Promise<string | null> {
     const [number = 0, later] = (await this.keys(ALL_BATCHES).all()).map(batchOf);
     this.number = number;
-    if (later !== undefined || number < (this.mark?.number ?? 0)) return `batch ${number + 1}`;
+    // Only a salvage gets here with such a mark, and it leaves the mark for later starts.
+    const least = this.mark?.hasDamagedTable === false ? this.mark.number : 0;
+    if (later !== undefined || number < least) return `batch ${number + 1}`;
     return number > 0 && this.getSync(CHAIN_KEY) === undefined ? 'batch 1' : null;
   }
 

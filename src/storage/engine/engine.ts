@@ -30,6 +30,7 @@ import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
 import { StoredRows } from './stored-rows.js';
+import type { Table } from './table-check.js';
 import { ValueFiles } from './value-files.js';
 import type { BatchMark } from './batch-mark.js';
 import { ChainedLevel } from './chained-level.js';
@@ -415,6 +416,12 @@ export class Engine implements StateStore {
   /** Makes later rows depend on the log as it is now: see `StoredRows.needsLogEnd`. */
   pinLogEnd(): void {
     this.stored.needsLogEnd = true;
+  }
+
+  /** Returns LevelDB's present tables. */
+  tables(): Table[] {
+    const lines = this.database.getProperty('leveldb.sstables').matchAll(/^ (\d+):(\d+)\[/gm);
+    return Array.from(lines, ([, number, bytes]) => [Number(number), Number(bytes)]);
   }
 
   /** Total bytes of all records. */

@@ -11,6 +11,9 @@ import { blocksIn, correctBit, isIntactBlock, tablesIn } from './table-format.js
 /** Tables that a start reads at a time, so that the disk works while checksums are computed. */
 const READERS = 3;
 
+/** The number of a table, and its size in bytes. */
+export type Table = readonly [number, number];
+
 /**
  * Throws if a file of LevelDB cannot be read. LevelDB would skip such a write-ahead file and then
  * delete it, so a passing error would lose its rows. Its own read then comes from the page cache.
@@ -29,8 +32,8 @@ export async function checkReadable(directory: string): Promise<void> {
  * in its file, because it would otherwise cost the whole copy.
  */
 export class TableCheck {
-  /** Number of the table that `next` has checked last. */
-  private last = 0;
+  /** Tables that `next` has yet to check in this round. Newer ones wait for the next round. */
+  private round: Table[] = [];
 
   constructor(
     private readonly directory: string,
@@ -44,27 +47,21 @@ export class TableCheck {
     return (await Promise.all(readers)).find((name) => name !== null) ?? null;
   }
 
-  /** Like `all`, for the next tables of about `bytes` together, while LevelDB is open. */
-  async next(bytes: number, pace: Pace): Promise<string | null> {
-    const tables = await this.tables();
-    const later = tables.filter(([number]) => number > this.last);
-    const chosen = (later.length > 0 ? later : tables).filter(([, size]) => {
-      bytes -= size;
-      return bytes + size > 0;
-    });
-    this.last = chosen.at(-1)?.[0] ?? 0;
-    return this.firstDamaged(chosen, pace);
+  /** Like `all`, for the next tables of about `bytes` together, while LevelDB has them open. */
+  next(live: () => Table[], bytes: number, pace: Pace): Promise<string | null> {
+    if (this.round.length === 0) this.round = live();
+    const last = this.round.findIndex(([, size]) => (bytes -= size) <= 0);
+    return this.firstDamaged(this.round.splice(0, last < 0 ? Infinity : last + 1), pace);
   }
 
-  /** Returns the numbers and sizes of the tables in the manifest, oldest first. */
-  private async tables(): Promise<[number, number][]> {
+  /** Returns the tables in the manifest. */
+  private async tables(): Promise<Table[]> {
     const { directory } = this;
     try {
       const name = await readFile(join(directory, 'CURRENT'), 'latin1');
       // LevelDB refuses a damaged name, and a missing manifest, by itself.
       if (!/^MANIFEST-\d+\n$/.test(name)) return [];
-      const tables = tablesIn(await readFile(join(directory, name.trimEnd())));
-      return Array.from(tables).toSorted(([left], [right]) => left - right);
+      return Array.from(tablesIn(await readFile(join(directory, name.trimEnd()))));
     } catch (error) {
       if (systemCode(error) !== 'ENOENT') throw error;
       return [];
@@ -72,7 +69,7 @@ export class TableCheck {
   }
 
   /** Takes tables from the list until it is empty. */
-  private async firstDamaged(tables: [number, number][], pace?: Pace): Promise<string | null> {
+  private async firstDamaged(tables: Table[], pace?: Pace): Promise<string | null> {
     let memory = Buffer.alloc(0);
     for (let next = tables.pop(); next !== undefined; next = tables.pop()) {
       const [number, bytes] = next;

@@ -1,7 +1,7 @@
-import { damaged, StorageError, systemCode } from '../storage-error.js';
+import { damaged, remedyFor, StorageError, systemCode, toError } from '../storage-error.js';
 import type { BatchMark } from './batch-mark.js';
 import { Pace, type PauseAfter } from './pace.js';
-import { TableCheck } from './table-check.js';
+import { type Table, TableCheck } from './table-check.js';
 
 /** A running server checks this much at this interval: a GB in about five minutes. */
 const STEP = { bytes: 16 * 1024 * 1024, ms: 5000 } as const;
@@ -34,8 +34,11 @@ export class TableScrub {
     if (name !== null) throw await this.noted(name);
   }
 
-  start(pauseAfter: PauseAfter): void {
-    const begin = (): void => void (this.step ??= this.checkNext(new Pace(pauseAfter)));
+  /** `live` lists the tables, because the manifest grows for as long as the engine is open. */
+  start(live: () => Table[], pauseAfter: PauseAfter): void {
+    const begin = (): void => {
+      this.step ??= this.checkNext(live, new Pace(pauseAfter)).finally(() => (this.step = null));
+    };
     this.timer = setInterval(begin, STEP.ms).unref();
   }
 
@@ -44,13 +47,18 @@ export class TableScrub {
     await this.step;
   }
 
-  private async checkNext(pace: Pace): Promise<void> {
-    const name = await this.tables.next(STEP.bytes, pace).catch((error: unknown) => {
-      // Other errors, such as too many open files, are no sign of damage.
-      return systemCode(error) === 'EIO' ? 'a file that cannot be read' : null;
-    });
-    if (name !== null) this.callbacks.onFatal(await this.noted(name));
-    this.step = null;
+  private async checkNext(live: () => Table[], pace: Pace): Promise<void> {
+    try {
+      const name = await this.tables.next(live, STEP.bytes, pace);
+      if (name !== null) this.callbacks.onFatal(await this.noted(name));
+    } catch (error) {
+      // Other errors, such as too many open files, are no sign of a bad disk.
+      if (systemCode(error) !== 'EIO') return;
+      // It may pass, so it is not noted. The next start verifies all tables.
+      const cause = toError(error);
+      const message = `A table cannot be read: ${cause.message}. ${remedyFor(cause)}`;
+      this.callbacks.onFatal(new StorageError('FAILED', message, { cause }));
+    }
   }
 
   private async noted(name: string): Promise<StorageError> {

@@ -65,7 +65,12 @@ test('the checks of a running server reach every table, again and again', async 
   expect(tables.length).toBeGreaterThan(1);
   for (const name of tables) writeFileSync(join(path, name), '');
   const check = new TableCheck(path);
-  for (const name of [...tables, ...tables]) {
-    expect(await check.next(1, new Pace(() => 0))).toBe(name);
+  const live = tables.map((name) => [parseInt(name), 100] as const);
+  const next = () => check.next(() => [...live], 1, new Pace(() => 0));
+  for (const name of tables) {
+    expect(await next()).toBe(name);
+    // New tables do not keep the round from ending.
+    live.push([1000 + live.length, 100]);
   }
+  expect(await next()).toBe(tables[0]);
 });
