@@ -25,9 +25,7 @@ test.each(['hashed', 'ordered', 'causal'] as const)(
   async (kind) => {
     const disks = [0, 1, 2].map(() => new SmallDisk(512 * MiB));
     for (const disk of disks) afterTest(() => disk.remove());
-    // After each restart, causal buckets catch up one by one.
-    const buckets = kind === 'causal' ? ['--buckets', '64'] : [];
-    const cluster = newCluster(temporaryDirectory(), buckets, OPTIONS);
+    const cluster = newCluster(temporaryDirectory(), [], OPTIONS);
     await cluster.start(0);
     await Promise.all(
       disks.map((disk) => cluster.addServer(['--data-dir', join(disk.path, 'data')])),
