@@ -67,7 +67,17 @@ const mayImportInCore: Record<string, readonly string[]> = {
     'ordered',
   ],
   causal: ['common', 'view', 'protocol', 'records'],
-  server: ['common', 'view', 'protocol', 'replication', 'transactions', 'operations', 'causal'],
+  server: [
+    'common',
+    'view',
+    'protocol',
+    'records',
+    'ordered',
+    'replication',
+    'transactions',
+    'operations',
+    'causal',
+  ],
 };
 
 interface Source {

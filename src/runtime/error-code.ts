@@ -19,7 +19,7 @@ export type CallErrorCode =
   | 'CONDITION_NOT_MET'
   /** Other writes of the same keys interfered until the timeout. */
   | 'CONFLICT'
-  /** The only copy of a record is damaged. */
+  /** Every copy of a record is damaged. Unless it is ordered, a scan yields all others first. */
   | 'DAMAGED'
   /** A server has no free space. Reads and deletes continue. */
   | 'DISK_FULL'

@@ -378,12 +378,9 @@ export class Driver implements Outbox {
     );
   }
 
-  digest(token: number, buckets: readonly BucketId[]): void {
-    this.completes(token, this.storage.store.digest(buckets), (digests) => ({
-      type: 'digested',
-      token,
-      digests,
-    }));
+  digest(token: number, buckets: readonly BucketId[], recounts = false): void {
+    const digested = this.storage.store.digest(buckets, recounts);
+    this.completes(token, digested, (found) => ({ type: 'digested', token, ...found }));
   }
 
   private completes<T>(

@@ -1,8 +1,7 @@
 import { exclusionOf, serviceOf, silenceOf, StartGate } from '../core/server/readiness.js';
-import type { BucketId } from '../core/common/ids.js';
 import { describeStall } from '../core/protocol/commit-stall.js';
 import type { Readiness } from '../transport/http-listener.js';
-import { type Logger, shownWith } from '../runtime/logger.js';
+import type { Logger } from '../runtime/logger.js';
 import { ProblemList, type Symptom } from '../runtime/logged-problem.js';
 import { type Driver, monotonicMs } from './driver.js';
 
@@ -19,15 +18,13 @@ const GRACE_MS = 10_000;
  */
 export class ServerReadiness {
   private readonly gate = new StartGate();
-  /** Buckets whose damaged copy was dropped, until the new one is in sync. */
-  readonly repairing = new Set<BucketId>();
   private readonly problems: ProblemList;
 
   constructor(
     private readonly driver: Driver,
     /** Why the view leader does not answer; '' if it does. */
     private readonly leaderProblem: () => string,
-    private readonly log: Logger,
+    log: Logger,
   ) {
     this.problems = new ProblemList(log);
   }
@@ -53,7 +50,6 @@ export class ServerReadiness {
       symptoms.push([level, `not ready, because ${why}`, afterMs]);
     }
     this.problems.update(symptoms);
-    this.logRepairs();
     return { obstacles: obstacles.map(([, why]) => why), limits };
   }
 
@@ -69,15 +65,5 @@ export class ServerReadiness {
       ['info', this.gate.obstacle(machine)],
     ];
     return all.filter(([, why]) => why !== '');
-  }
-
-  private logRepairs(): void {
-    const { view, self } = this.driver.machine;
-    for (const bucket of this.repairing) {
-      const { replicas = [], target = [] } = view.rows[bucket] ?? {};
-      if (target.includes(self) && !replicas.includes(self)) continue;
-      this.repairing.delete(bucket);
-      shownWith(this.log, 'error').info({ bucket }, 'resolved: the damaged copy is replaced');
-    }
   }
 }

@@ -372,13 +372,13 @@ export class ServerProcess {
       shownWith(this.options.log, 'error').info(where, `resolved: ${detail}`);
       return;
     }
-    if (kind === 'mending') {
-      this.options.log.warn({ bucket }, detail);
-      this.readiness?.repairing.add(bucket);
+    if (kind === 'repaired') {
+      shownWith(this.options.log, 'error').info({ bucket }, `resolved: ${detail}`);
       return;
     }
-    this.damages += 1;
-    this.options.log.error({ bucket }, `${detail}; the view leader is asked for another replica`);
+    if (kind === 'damaged') this.damages += 1;
+    const next = kind === 'lost' ? 'write or delete it' : 'other replicas are asked for a copy';
+    this.options.log.error({ bucket }, `${detail}; ${next}`);
   }
 
   private addServices(): void {

@@ -93,9 +93,12 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
       start: fromBinary(message.start),
       end: fromBinary(message.end),
       hashes: [...message.hashes],
+      buckets: [...message.buckets],
+      keys: message.keys.map(fromBinary),
     }),
-    fromWire: ({ start, end, ...rest }) => {
-      return { type: 'copyRequest', ...rest, start: toBinary(start), end: toBinary(end) };
+    fromWire: ({ start, end, keys, ...rest }) => {
+      const range = { start: toBinary(start), end: toBinary(end), keys: keys.map(toBinary) };
+      return { type: 'copyRequest', ...rest, ...range };
     },
   },
   copyPage: {
@@ -104,12 +107,14 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
         ...rest,
         end: fromBinary(end),
         matches: Buffer.from(rest.matches),
+        damaged: rest.damaged.map(recordToWire),
         records: records.map(recordToWire),
       };
     },
     fromWire: ({ records, end, ...rest }) => ({
       type: 'copyPage',
       ...rest,
+      damaged: rest.damaged.map(recordFromWire),
       end: toBinary(end),
       records: records.map(recordFromWire),
     }),

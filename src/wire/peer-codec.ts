@@ -40,7 +40,7 @@ const NO_ENTRIES = new Uint8Array(0);
 export function writePeerMessage(out: ProtobufWriter, message: PeerMessage): void {
   if (message.type === 'prepare') writePrepare(out, message);
   else if (message.type === 'prepareAck') writeAck(out, message);
-  else if (message.type === 'copyPage') writePage(out, message);
+  else if (message.type === 'copyPage' && message.damaged.length === 0) writePage(out, message);
   else {
     const bytes = wire.PeerMessage.encode(peerMessageToWire(message)).finish();
     out.reserve(bytes.length + OVERHEAD_BYTES);
@@ -90,6 +90,8 @@ function writePage(out: ProtobufWriter, message: CopyPage): void {
   out.bytes(34, matches);
   out.number(40, message.total);
   for (const record of records) writeRecord(out, record);
+  out.reserve(OVERHEAD_BYTES);
+  out.number(64, message.sequence);
   out.end(inner, guess);
   out.end(outer, guess);
 }
@@ -248,6 +250,7 @@ function readPage(input: ProtobufReader): CopyPage | null {
   let bound = '';
   let matches: Uint8Array = EMPTY_VALUE;
   let total = 0;
+  let sequence = 0;
   const records: StoredRecord[] = [];
   while (input.at < end) {
     switch (input.varint()) {
@@ -266,6 +269,9 @@ function readPage(input: ProtobufReader): CopyPage | null {
       case 40:
         total = input.varint();
         break;
+      case 64:
+        sequence = input.varint();
+        break;
       case Tag.records: {
         input.end = input.lengthEnd();
         const record = readRecord(input);
@@ -279,7 +285,17 @@ function readPage(input: ProtobufReader): CopyPage | null {
     }
   }
   if (bound.length > MOST.bound || matches.length > MOST.matches) return null;
-  return { type: 'copyPage', id, isRefused, end: bound, records, matches, total };
+  return {
+    type: 'copyPage',
+    id,
+    isRefused,
+    end: bound,
+    records,
+    matches,
+    total,
+    damaged: [],
+    sequence,
+  };
 }
 
 function readRecord(input: ProtobufReader): StoredRecord | null {

@@ -581,6 +581,8 @@ const PEERS = {
     bytes: whole(0, 2 ** 22),
     seed: NUMBER,
     hashes: many(RECORDS.most, NUMBER),
+    buckets: many(1, BUCKET),
+    keys: many(LIMITS.snapshotKeys, ROW_NAME),
   },
   CopyPage: {
     id: NUMBER,
@@ -588,6 +590,8 @@ const PEERS = {
     matches: size(0, RECORDS.most),
     total: NUMBER,
     records: RECORDS,
+    damaged: RECORDS,
+    sequence: NUMBER,
   },
   VoteRequest: {
     ...TRANSACTION,

@@ -34,11 +34,11 @@ import type {
   PageRequest,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
-import { DamagedBucket } from '../../src/core/protocol/outbox.js';
+import { DamagedBucket, isDamageMark, type ScanPage } from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
-import { countsIn } from '../../src/tools/sim/store.js';
+import { countsIn, pageOf } from '../../src/tools/sim/store.js';
 
 import { rowOf, viewOf } from './views.js';
 
@@ -53,8 +53,11 @@ export class MapStore implements StateStore {
   }
 
   get(bucket: BucketId, key: Key): StoredRecord | undefined {
-    if (this.damaged.has(key)) throw new DamagedBucket(bucket, `${key} is damaged`, key);
-    return this.buckets.get(bucket)?.get(key);
+    const record = this.buckets.get(bucket)?.get(key);
+    if (this.damaged.has(key) || (record !== undefined && isDamageMark(record))) {
+      throw new DamagedBucket(bucket, `${key} is damaged`, key);
+    }
+    return record;
   }
 
   put(bucket: BucketId, record: StoredRecord): Version {
@@ -66,14 +69,14 @@ export class MapStore implements StateStore {
   }
 
   append(bucket: BucketId, { key, value, version }: StoredRecord): void {
-    const before = this.buckets.get(bucket)?.get(key);
-    if (this.damaged.has(key)) throw new DamagedBucket(bucket, `${key} is damaged`, key);
+    const before = this.get(bucket, key);
     if ((before?.version ?? 0) >= version) return;
     const whole = Buffer.concat([before?.value ?? new Uint8Array(0), value]);
     this.put(bucket, { key, value: whole, version });
   }
 
   remove(bucket: BucketId, key: Key): void {
+    this.damaged.delete(key);
     this.buckets.get(bucket)?.delete(key);
   }
 
@@ -93,17 +96,20 @@ export class MapStore implements StateStore {
     // There is nothing to be fetched.
   }
 
-  page(bucket: BucketId, after: Key, records: number): { records: StoredRecord[]; more: boolean } {
-    return this.scan({ buckets: [bucket], start: `${after}\0`, end: '', records, bytes: Infinity });
+  page(bucket: BucketId, after: Key, records: number): ScanPage {
+    const range = { start: `${after}\0`, end: '', records, bytes: Infinity };
+    return this.scan({ buckets: [bucket], ...range, passesDamage: true });
   }
 
-  scan(request: PageRequest): { records: StoredRecord[]; more: boolean } {
-    const { buckets, start, end, isReverse = false, records } = request;
-    const rows = buckets
-      .flatMap((bucket) => Array.from(this.buckets.get(bucket)?.values() ?? []))
+  scan(request: PageRequest): ScanPage {
+    const { buckets, start, end, isReverse = false } = request;
+    const places = buckets
+      .flatMap((bucket) =>
+        Array.from(this.buckets.get(bucket)?.keys() ?? [], (key) => ({ bucket, key })),
+      )
       .filter(({ key }) => key >= start && (end === '' || key < end))
       .toSorted((a, b) => (a.key < b.key !== isReverse ? -1 : 1));
-    return { records: rows.slice(0, records), more: rows.length > records };
+    return pageOf(this, places, { ...request, isHead: false });
   }
 }
 
@@ -201,7 +207,13 @@ export class Node implements Outbox {
 
   scan(token: number, request: PageRequest | KeptPageRequest): void {
     this.completes(() => {
-      if (!('snapshot' in request)) return { type: 'scanned', token, ...this.store.scan(request) };
+      try {
+        if (!('snapshot' in request))
+          return { type: 'scanned', token, ...this.store.scan(request) };
+      } catch (error) {
+        if (error instanceof DamagedBucket) return { type: 'damaged', token, error };
+        throw error;
+      }
       const { snapshot, bucket, keys } = request;
       const store = this.kept.get(`${snapshot} ${bucket}`);
       if (store === undefined) return { type: 'released', token };
@@ -244,13 +256,13 @@ export class Node implements Outbox {
   }
 
   digest(token: number, buckets: readonly BucketId[]): void {
-    const digests = buckets.map((bucket) =>
-      this.store
-        .page(bucket, '', Infinity)
-        .records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`)
-        .join(';'),
-    );
-    this.completes(() => ({ type: 'digested', token, digests }));
+    const pages = buckets.map((bucket) => this.store.page(bucket, '', Infinity));
+    const digests = pages.map(({ records, damage }) => {
+      const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
+      return damage === undefined ? `${texts.join(';')}.` : '';
+    });
+    const damage = pages.flatMap((page) => page.damage ?? []);
+    this.completes(() => ({ type: 'digested', token, digests, damage }));
   }
 
   /** Every input here ends a batch. */

@@ -223,7 +223,8 @@ async function checkCrash(path: string, source: Storage, held: Held): Promise<vo
     expect(state.counts(storage.store).records).toBe(records.size);
     expect(state.buckets).toEqual(held.logs.get(id)?.buckets);
     // Reads every row, and counts them.
-    for (const bucket of state.buckets) await storage.store.digest([bucket]);
+    for (const bucket of state.buckets)
+      expect((await storage.store.digest([bucket])).damage).toEqual([]);
   }
   for (const [id, { last, empty }] of held.logs) if (!empty) expect(logs.get(id)?.last).toBe(last);
   await storage.close();

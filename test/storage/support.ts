@@ -179,7 +179,7 @@ export function keptAfter(
   records: number,
 ): KeptPageRequest {
   const range = { start: `${after}\0`, end: '', keys: [] };
-  return { snapshot, bucket, skipped: [], ...range, records, bytes: 1e9 };
+  return { snapshot, bucket, ...range, records, bytes: 1e9 };
 }
 
 /** Replaces the records of a bucket, durably. */

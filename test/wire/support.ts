@@ -402,6 +402,8 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     bytes: few,
     seed: whole,
     hashes: some(whole),
+    buckets: fc.array(fc.nat(63), { maxLength: 1 }),
+    keys: some(binary),
   }),
   copyPage: of('copyPage', {
     id: whole,
@@ -410,6 +412,8 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     records: some(stored),
     matches: bytes,
     total: whole,
+    damaged: some(stored),
+    sequence: whole,
   }),
   voteRequest: of('voteRequest', {
     ...transaction,

@@ -2,15 +2,11 @@ import { BUILD, checkNotNewer } from '../../core/common/build.js';
 import { type KvsClient, KvsError } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { FORMATS } from '../../core/common/formats.js';
-import type { Key } from '../../core/common/ids.js';
 import type { SnapshotPart } from '../../core/common/snapshot.js';
-import { keyOfNewest, leaseIn, Row, versionIn } from '../../core/ordered/rows.js';
+import { describeRecord, Row } from '../../core/ordered/rows.js';
 import { bare, expiryOf } from '../../core/records/stored-value.js';
 import {
-  DEFAULT_NAMESPACE,
   FIRST_ORDERED,
-  isOrdered,
-  isUserKey,
   keyIn,
   liveNamespaces,
   Mode,
@@ -47,7 +43,7 @@ export interface BackupCallbacks {
 /** Writes a cluster as it was at one instant (B1). Starts again if the snapshot is lost. */
 export class Backup {
   records = 0;
-  /** Number of places at which records are missing, because their only copy is damaged. */
+  /** Number of places at which records are missing, because all their copies are damaged. */
   damaged = 0;
   /** The instant of the backup, in ms since 1970. */
   takenMs = 0;
@@ -124,13 +120,13 @@ export class Backup {
   /** Names what the backup lacks, and returns the number of these places. */
   private noteDamage({ damaged }: ClusterSnapshot, view: View): number {
     const places = new Set<string>();
-    const add = (what: string, number: number): void => {
+    const histories = Array.from(this.broken, (number) => keyIn(number, Row.state));
+    for (const stored of [...histories, ...damaged]) {
       // The damage may be in the number, so only a namespace that was deleted does not count.
-      const space = number === 0 ? DEFAULT_NAMESPACE : view.namespaces.get(number);
-      if (space?.deleted !== true) places.add(`${what} of namespace ${space?.name ?? number}`);
-    };
-    for (const number of this.broken) add('the history', number);
-    for (const stored of damaged) add(recordText(stored), namespaceOf(stored));
+      if (view.namespaces.get(namespaceOf(stored))?.deleted === true) continue;
+      const what = describeRecord(stored, view, (key) => printable(fromBinary(key)));
+      places.add(plainKey(stored) === Row.sweep ? `${what}; the backup may have its keys` : what);
+    }
     for (const place of places) this.callbacks.note(`left out because of damage: ${place}`);
     return places.size;
   }
@@ -182,20 +178,6 @@ export class Backup {
     this.records += recordsIn(block).length;
     this.callbacks.onProgress();
   }
-}
-
-function keyText(key: Key): string {
-  return `key ${printable(fromBinary(key))}`;
-}
-
-/** Describes a stored key for users. */
-function recordText(stored: Key): string {
-  const row = plainKey(stored);
-  if (!isOrdered(stored)) return keyText(row);
-  if (isUserKey(stored)) return keyText(keyOfNewest(row));
-  if (row.startsWith(Row.value)) return `a value of ${keyText(versionIn(row).key)}`;
-  if (row === Row.sweep) return 'the last large delete, whose keys the backup may still have,';
-  return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }
 
 /** True for a failure that another attempt may not meet. */

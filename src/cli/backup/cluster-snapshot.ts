@@ -59,7 +59,7 @@ export async function askEachLog(
 
 /** The records of all strong namespaces at one instant, as they are stored. */
 export class ClusterSnapshot {
-  /** Stored keys of the records that were left out, because their only copy is damaged. */
+  /** Stored keys of the records that were left out, because all their copies are damaged. */
   readonly damaged = new Set<Key>();
   /** Numbers of their namespaces. */
   readonly damagedSpaces = new Set<number>();

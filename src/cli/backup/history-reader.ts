@@ -39,7 +39,7 @@ import type { BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.
 import type { RestoredLease } from '../../wire/gen/kvs/v1/ordered.js';
 import type { ClusterSnapshot } from './cluster-snapshot.js';
 
-/** Rows of the history are missing, because their only copy is damaged. */
+/** Rows of the history are missing, because all their copies are damaged. */
 export class BrokenHistory extends Error {
   override readonly name = 'BrokenHistory';
 

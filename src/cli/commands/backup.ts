@@ -106,7 +106,7 @@ function callbacksOf(session: Session, progress: Progress, text: () => string): 
 function noteDamage({ output }: Session, places: number): void {
   if (places === 0) return;
   const what = `the backup lacks records in ${plural(places, 'place')}`;
-  output.note(`${what}, because the only copy of a record is damaged`);
+  output.note(`${what}, because every copy of a record is damaged`);
 }
 
 async function backUp(session: Session, target: string, keep?: number): Promise<void> {

@@ -8,6 +8,7 @@ import {
   type Result,
   sizeOf,
 } from '../../core/common/operation.js';
+import { isDamageMark } from '../../core/protocol/outbox.js';
 import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
@@ -17,6 +18,8 @@ import type { FoundKey, Pages } from '../store/store.js';
 import type { ScanPosition } from './position.js';
 
 const LEAST_PAGE = 16;
+/** Most lost keys that an error names. */
+const NAMED_KEYS = 10;
 /** Pause before the next attempt while client and server have different logs in their views. */
 export const REGROUP_MS = 25;
 
@@ -52,6 +55,9 @@ interface Stream {
  */
 export class HashedPages implements Pages {
   private streams: readonly Stream[] | null = null;
+  /** The first keys that were left out, and the number of all. */
+  private readonly lost: Key[] = [];
+  private lostCount = 0;
 
   constructor(
     private readonly reads: LogReads,
@@ -59,7 +65,18 @@ export class HashedPages implements Pages {
     /** Beginning of all keys of the range. The client needs the permission to read it. */
     private readonly prefix: Key,
     private readonly timeoutMs: number,
+    /** Gets the stored keys of lost records, which then are no error. */
+    private readonly onLost?: (key: Key) => void,
   ) {}
+
+  finish(): void {
+    const { lost, lostCount } = this;
+    if (lostCount === 0) return;
+    const more = lostCount > lost.length ? ` and ${lostCount - lost.length} more` : '';
+    const keys = `${lost.map((key) => JSON.stringify(key)).join(', ')}${more}`;
+    const why = `the scan has left out damaged keys of which no replica has a copy: ${keys}`;
+    throw KvsError.ofCode(Code.Damaged, why);
+  }
 
   async fetch(): Promise<readonly FoundKey[]> {
     const { start, end } = this.position.range;
@@ -137,7 +154,9 @@ export class HashedPages implements Pages {
       const stream = nearestOf(streams, position.isReverse);
       if (stream === undefined) break;
       last = stream.records.pop()!;
-      page.push(this.reads.found(last, stream.epoch, stream.server));
+      if (!isDamageMark(last)) page.push(this.reads.found(last, stream.epoch, stream.server));
+      else if (this.onLost !== undefined) this.onLost(last.key);
+      else if (++this.lostCount <= NAMED_KEYS) this.lost.push(plainKey(last.key));
       if (stream.records.length === 0 && stream.after !== null) break;
     }
     if (last !== undefined) position.pass(plainKey(last.key));

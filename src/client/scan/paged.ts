@@ -60,7 +60,12 @@ export class Paged<T> implements Scan<T> {
         return Promise.reject(error);
       }
     }
-    if (this.#pages?.position.isDone === true) return this.return();
+    if (this.#pages?.position.isDone === true) {
+      return Promise.resolve(this.#pages).then((pages) => {
+        pages.finish?.();
+        return this.return();
+      });
+    }
     return this.#call((open) => this.#turn(open)).then(() => this.next());
   }
 
@@ -95,7 +100,9 @@ export class Paged<T> implements Scan<T> {
       try {
         for (; ; await this.#turn(open)) {
           while (this.#at < this.#page.length) all.push(this.#convert(this.#page[this.#at++]!));
-          if (this.#pages?.position.isDone === true) return all;
+          if (this.#pages?.position.isDone !== true) continue;
+          this.#pages.finish?.();
+          return all;
         }
       } catch (error) {
         // The caller gets none of the elements, so the cursor must not pass them.

@@ -60,12 +60,12 @@ export class BucketReads {
     return { key: plainKey(key), value, version, origin, ttlMs, lineage: null };
   }
 
-  /** Yields the records whose key starts with `prefix`. */
-  async *export(prefix: Key): AsyncGenerator<FoundKey> {
+  /** Yields the records whose key starts with `prefix`. `onLost`: see `HashedPages`. */
+  async *export(prefix: Key, onLost?: (key: Key) => void): AsyncGenerator<FoundKey> {
     const start = plainKey(prefix);
     const scope = new TokenScope('', this.namespace);
     const position = new ScanPosition({ start, end: justAfter(start) }, {}, false, scope);
-    const pages = new HashedPages(this, position, start, REGROUP_WAIT_MS);
+    const pages = new HashedPages(this, position, start, REGROUP_WAIT_MS, onLost);
     for (let next: Promise<readonly FoundKey[]> | null = pages.fetch(); next !== null;) {
       const records = await next;
       next = position.isDone ? null : pages.fetch();
@@ -73,6 +73,7 @@ export class BucketReads {
       next?.catch(() => undefined);
       yield* records;
     }
+    pages.finish();
   }
 
   /**

@@ -265,7 +265,9 @@ export class CausalBucket {
 
   private merge(record: CausalRecord, store: StateStore, fresh: boolean): void {
     // A known write whose key is absent was removed. Skipping it keeps deleted values deleted.
-    if (this.hasRemoved(record) && this.held(record.key, store) === null) return;
+    // A new holder takes a lost record, because the key would otherwise be absent there (D7).
+    const isRemoved = isLost(record) ? this.whole : this.hasRemoved(record);
+    if (isRemoved && this.held(record.key, store) === null) return;
     if (!fresh) {
       this.write(record, store);
       return;

@@ -19,7 +19,7 @@ import type {
   CausalPush,
 } from '../protocol/causal-messages.js';
 import { causalHalf } from '../protocol/causal-record.js';
-import { DamagedBucket } from '../protocol/outbox.js';
+import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import { Mending } from './mending.js';
 import { CausalOperations } from './operations.js';
 import type { CausalReads } from './reads.js';
@@ -589,8 +589,8 @@ export class CausalServer {
   }
 
   /** Call when a record of a causal half is damaged. */
-  onDamage(error: DamagedBucket): void {
-    this.mending.onDamage(error);
+  onDamage(error: DamagedBucket): Outlook {
+    return this.mending.onDamage(error);
   }
 
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void {

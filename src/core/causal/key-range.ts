@@ -1,6 +1,6 @@
 import type { CausalBucket } from './bucket.js';
 import type { KeyStamp } from '../protocol/causal-messages.js';
-import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
+import { bytesOf, type CausalRecord, fromStored } from '../protocol/causal-record.js';
 import { murmur3 } from '../common/hash.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { SharedWalks } from './shared-walks.js';
@@ -92,7 +92,7 @@ export function recordsOf(
     if (bytes >= mostBytes) break;
     done += 1;
     const record = bucket.get(key, store);
-    if (record === null || isLost(record)) continue;
+    if (record === null) continue;
     records.push(record);
     bytes += bytesOf(record);
   }

@@ -1,12 +1,22 @@
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
-import { causalHalf, lostRecord, strongHalf, toStored } from '../protocol/causal-record.js';
-import { DamagedBucket } from '../protocol/outbox.js';
+import type { StoredRecord } from '../common/operation.js';
+import {
+  causalHalf,
+  fromStored,
+  isLost,
+  lostRecord,
+  strongHalf,
+  toStored,
+} from '../protocol/causal-record.js';
+import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { logOf } from '../view/log-layout.js';
 import { isGivenUp, isUp } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
 import type { RecordComparison } from './record-comparison.js';
 import { holdersOf } from './gossip.js';
+
+/** Most lost records of a bucket that are remembered. Their reads find the others again. */
+const MOST_KEYS = 65_536;
 
 /**
  * Fetches damaged records of causal halves from other holders (D7). Until then a lost record stands
@@ -15,6 +25,8 @@ import { holdersOf } from './gossip.js';
 export class Mending {
   /** Damaged buckets, and the holders whose records have been fetched since. */
   private readonly damaged = new Map<BucketId, Set<Ordinal>>();
+  /** The keys of lost records in each bucket. True: all other holders were asked in vain. */
+  private readonly keys = new Map<BucketId, Map<Key, boolean>>();
 
   constructor(
     private readonly host: Pick<ServerContext, 'self' | 'view' | 'store' | 'outbox' | 'parking'>,
@@ -22,12 +34,32 @@ export class Mending {
     private readonly sync: RecordComparison,
   ) {}
 
-  onDamage({ bucket: half, key, message }: DamagedBucket): void {
+  onDamage({ bucket: half, key, message }: DamagedBucket): Outlook {
     const { host } = this;
     const id = strongHalf(half);
-    if (key !== undefined && this.isDamaged(id, key)) {
-      host.store.put(half, toStored(lostRecord(key, host.self)));
+    const isAlone = this.others(id).length === 0;
+    if (key === undefined) {
+      this.begin(id, message);
+      return isAlone ? 'lost' : 'repairing';
     }
+    const keys = this.keys.get(id) ?? new Map<Key, boolean>();
+    this.keys.set(id, keys);
+    if (keys.size >= MOST_KEYS) keys.clear();
+    const held = this.held(id, key);
+    const wasLost = typeof held === 'object' && isLost(fromStored(held));
+    // The store may have an intact record only in memory.
+    if (held === 'damaged') host.store.put(half, toStored(lostRecord(key, host.self)));
+    else if (held !== undefined && !wasLost) host.store.put(half, held);
+    // Reads of one key must not keep the comparison from ending.
+    if (!wasLost || !keys.has(key) || !this.damaged.has(id)) this.begin(id, message);
+    const isInVain = wasLost && keys.get(key) === true;
+    keys.set(key, isInVain);
+    if (!wasLost) return 'replaced';
+    return isAlone || isInVain ? 'lost' : 'repairing';
+  }
+
+  private begin(id: BucketId, message: string): void {
+    const { host } = this;
     // A comparison that is under way may have passed the key.
     this.sync.stop(id);
     const bucket = this.buckets.get(id);
@@ -35,7 +67,7 @@ export class Mending {
     const isNews = !this.damaged.has(id);
     this.damaged.set(id, new Set());
     if (!isNews) return;
-    const where = { bucket: half, server: host.self, sequence: 0 };
+    const where = { bucket: causalHalf(id), server: host.self, sequence: 0 };
     host.outbox.alarm({ kind: 'damaged', ...where, detail: message });
   }
 
@@ -46,6 +78,7 @@ export class Mending {
       const [bucket, row] = [this.buckets.get(id), view.rows[id]];
       if (bucket === undefined || row === undefined) {
         this.damaged.delete(id);
+        this.keys.delete(id);
         continue;
       }
       const left = this.others(id).filter((one) => !asked.has(one));
@@ -64,13 +97,23 @@ export class Mending {
     const asked = this.damaged.get(bucket.id);
     if (asked === undefined) return;
     asked.add(from);
-    if (isWhole || this.others(bucket.id).every((one) => asked.has(one))) this.heal(bucket);
+    // The record may be lost on that holder, too.
+    const isDone = isWhole && this.stillLost(bucket.id).length === 0;
+    if (isDone || this.others(bucket.id).every((one) => asked.has(one))) this.heal(bucket);
+  }
+
+  private stillLost(id: BucketId): Key[] {
+    return Array.from(this.keys.get(id)?.keys() ?? []).filter((key) => {
+      const held = this.held(id, key);
+      return typeof held === 'object' && isLost(fromStored(held));
+    });
   }
 
   private heal(bucket: CausalBucket): void {
     bucket.isHurt = false;
     this.damaged.delete(bucket.id);
-    this.host.parking.retry(logOf(bucket.id, this.host.view));
+    this.keys.set(bucket.id, new Map(this.stillLost(bucket.id).map((key) => [key, true])));
+    this.host.parking.retryAll();
   }
 
   /** The other holders that are not given up. */
@@ -81,13 +124,11 @@ export class Mending {
     return holders.filter((one) => one !== self && !isGivenUp(view, one));
   }
 
-  /** False if a write has replaced the record since the damage was found. */
-  private isDamaged(id: BucketId, key: Key): boolean {
+  private held(id: BucketId, key: Key): StoredRecord | 'damaged' | undefined {
     try {
-      this.host.store.peek(causalHalf(id), key);
-      return false;
+      return this.host.store.get(causalHalf(id), key);
     } catch (error) {
-      if (error instanceof DamagedBucket) return true;
+      if (error instanceof DamagedBucket) return 'damaged';
       throw error;
     }
   }

@@ -3,7 +3,8 @@ import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
-import { type Completion, DamagedBucket } from '../protocol/outbox.js';
+import { bucketOf } from '../view/key-location.js';
+import { type Completion, DamagedBucket, damageMark } from '../protocol/outbox.js';
 import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -167,8 +168,11 @@ export class CausalReads {
     const buckets = isOfLog(operation) ? row.buckets : [id];
     const log = isOfLog(operation) ? row.log : 0;
     const onRead = (completion: Completion): void => {
-      if (completion.type === 'damaged') host.onDamaged(request, operation, id);
       if (completion.type !== 'scanned') return;
+      if (completion.damage !== undefined || !this.areLost(completion.records)) {
+        host.onDamaged(request, operation, id);
+        return;
+      }
       if (!this.servesAll(buckets)) {
         host.route(request, operation);
         return;
@@ -182,8 +186,8 @@ export class CausalReads {
         if (isCut) break;
         const record = fromStored(stored);
         if (isLost(record)) {
-          host.onDamaged(request, operation, id);
-          return;
+          records.push(damageMark(record.key));
+          continue;
         }
         next = this.clock.contextWith(next, record);
         if (!isLive(record, time)) continue;
@@ -206,7 +210,21 @@ export class CausalReads {
         next,
       );
     };
-    host.outbox.scan(host.expect(onRead), { ...step, buckets: causalHalves(buckets) });
+    host.outbox.scan(host.expect(onRead), {
+      ...step,
+      buckets: causalHalves(buckets),
+      passesDamage: true,
+    });
+  }
+
+  /** True if no other holder has the lost records of a page. All of them are asked for at once. */
+  private areLost(records: readonly StoredRecord[]): boolean {
+    const { host } = this;
+    const damage = records
+      .filter((record) => record.version === 0 && isLost(fromStored(record)))
+      .map(({ key }) => new DamagedBucket(causalHalf(bucketOf(key, host.view)), LOST, key));
+    for (const error of damage) host.noteDamage(error);
+    return host.areLost(damage);
   }
 
   private count(request: number, operation: Operation, row: LogRow, context: Context): void {

@@ -262,10 +262,10 @@ export class RecordComparison {
       const held = bucket.get(key, this.host.store);
       if (held === null) continue;
       // A server that lacks writes which this one has seen is no proof that the key was deleted.
-      if (isLost(held) && !covers(message.known, round.known)) continue;
+      const isProof = !isLost(held) || covers(message.known, round.known);
       // They saw this write or a later one, and then removed a tombstone that all had seen.
       const isKnown = held.number <= (message.known.get(held.writer) ?? 0);
-      if (isKnown && held.clock <= message.horizon) gone.push(held);
+      if (isProof && isKnown && held.clock <= message.horizon) gone.push(held);
       else work.given.push(key);
     }
     if (gone.length > 0) this.callbacks.change(bucket, { gone, horizon });
@@ -342,9 +342,9 @@ export class RecordComparison {
       const { key, writer, number } = stamp;
       const held = bucket.get(key, this.host.store);
       // Its server lost the record, and looks for it itself.
-      if (held === null && isLost(stamp)) continue;
+      if (held === null && isLost(stamp) && bucket.whole) continue;
       if (held === null) {
-        if (bucket.hasRemoved(stamp)) work.gone.push(stamp);
+        if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
         else work.wanted.push(key);
       } else if (isSameWrite(stamp, held)) {
         if (writer === held.writer && number === held.number) continue;

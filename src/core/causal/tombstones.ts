@@ -91,7 +91,10 @@ export class Tombstones {
   onRecords(bucket: CausalBucket, records: readonly CausalRecord[]): void {
     let need: Vector | null = null;
     for (const record of records) {
-      if (record.value === null) this.bury(bucket.id, record, (need ??= new Map(bucket.known)));
+      // The sweep reports a lost record, so that other holders are asked for it.
+      if (isLost(record)) this.due.set(bucket.id, -Infinity);
+      else if (record.value === null)
+        this.bury(bucket.id, record, (need ??= new Map(bucket.known)));
       this.note(bucket.id, record);
     }
   }

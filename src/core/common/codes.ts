@@ -164,7 +164,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'write the record again, or run `kvs-client restore FILE --existing keep`',
+    'write or delete the key, or run `kvs-client restore FILE --existing keep`',
   ),
   [Code.DiskFull]: row(
     'DISK_FULL',

@@ -1,3 +1,4 @@
+import { damageMark } from '../protocol/outbox.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation, StoredRecord } from '../common/operation.js';
@@ -33,6 +34,7 @@ interface ClearCallbacks {
   /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean;
   /** Parks the operation if the key is locked or `held`. Returns true if so. */
+  isLost(key: Key, isHead: boolean): boolean;
   awaitsKey(request: number, operation: Operation, key: Key): boolean;
   newest(key: Key, isHead: boolean): StoredRecord | undefined;
   logClear(request: number, operation: Operation, step: ClearStep): void;
@@ -70,9 +72,8 @@ export class Clears {
 
   private read(request: number, operation: Operation): void {
     const { host } = this;
-    const { id, buckets } = this.primary.state;
+    const { buckets } = this.primary.state;
     const token = host.expect((page) => {
-      if (page.type === 'damaged') host.onDamaged(request, operation, id);
       if (page.type !== 'scanned') return;
       this.found.set(request, { keys: page.records.map(({ key }) => key), hasMore: page.more });
       // The role, the permission and the request's number are checked again.
@@ -80,7 +81,13 @@ export class Clears {
     });
     const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES };
     const isHead = !logsPrevious(operation.key, host.view);
-    host.outbox.scan(token, { buckets, ...rangeOfOperation(operation), ...size, isHead });
+    host.outbox.scan(token, {
+      buckets,
+      ...rangeOfOperation(operation),
+      ...size,
+      isHead,
+      passesDamage: true,
+    });
   }
 
   /** Deletes the keys up to the first one that must wait. */
@@ -102,7 +109,7 @@ export class Clears {
       const isFull = keys.length === LIMITS.clearedKeys || bytes >= SCAN_BYTES;
       if (isFull || serving.participant.locks.holder(key) !== undefined || serving.held(key)) break;
       last = key;
-      const record = serving.newest(key, isHead);
+      const record = serving.isLost(key, isHead) ? damageMark(key) : serving.newest(key, isHead);
       if (record === undefined) continue;
       keys.push(key);
       bytes += key.length + (isHead ? 0 : record.value.length);

@@ -1,5 +1,5 @@
 import { Code } from '../common/codes.js';
-import type { BucketId, LogId } from '../common/ids.js';
+import type { LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type Operation, Result } from '../common/operation.js';
 import {
@@ -8,10 +8,11 @@ import {
   type SnapshotRequest,
   SnapshotStep,
 } from '../common/snapshot.js';
-import type { KeptWrite } from '../protocol/outbox.js';
+import type { DamagedBucket, KeptWrite } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { SCAN_BYTES } from '../records/scan-pages.js';
 import type { ReplicaState } from '../replication/replica-state.js';
+import { NO_LOG } from '../view/log-layout.js';
 import { isUp, type LogRow } from '../view/view.js';
 import type { ServedPrimary } from './serving.js';
 import { SnapshotTaker } from './snapshot-taker.js';
@@ -62,7 +63,7 @@ export class LogSnapshots {
       const mayReach = isUp(host.view, server) && operation.hops < LIMITS.hops;
       if (mayReach) host.forward(server, request, operation, row);
       else host.answer(request, Result.from(host, operation.bucket));
-    } else if (step === SnapshotStep.Read) this.read(request, operation, asked, []);
+    } else if (step === SnapshotStep.Read) this.read(request, operation, asked);
     else {
       for (const pause of this.pauses.values()) if (pause.id === id) pause.untilMs = host.now;
       host.outbox.release(id);
@@ -182,32 +183,28 @@ export class LogSnapshots {
     host.answer(request, result);
   }
 
-  /** `skipped`: see `KeptPageRequest`. */
-  private read(
-    request: number,
-    operation: Operation,
-    asked: SnapshotRequest,
-    skipped: readonly BucketId[],
-  ): void {
+  private read(request: number, operation: Operation, asked: SnapshotRequest): void {
     const { host } = this;
     const { bucket, limit } = operation;
     const token = host.expect((completion) => {
-      if (completion.type === 'scanned') {
+      const isAlone = (one: DamagedBucket): boolean =>
+        host.view.rows[one.bucket]?.replicas.join() === String(host.self);
+      const damage = completion.type === 'scanned' ? (completion.damage ?? []) : [];
+      const outlooks = damage.filter((one) => !isAlone(one)).map((one) => host.noteDamage(one));
+      const isHere = host.view.rows[bucket]?.replicas.includes(host.self) === true;
+      if (isHere && outlooks.includes('repairing')) {
+        const why = 'records of the snapshot are damaged, and are fetched from another replica';
+        host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
+      } else if (completion.type === 'scanned' && outlooks.every((one) => one === 'lost')) {
         const result = Result.page(host, bucket, completion.records);
         result.more = completion.more;
-        result.count = skipped.length;
         host.answer(request, result);
-        return;
       }
-      // A backup saves what is left, unless a new snapshot can come from another replica.
-      const damaged = completion.type === 'damaged' ? completion.error.bucket : -1;
-      const { replicas = [] } = host.view.rows[damaged] ?? {};
-      if (replicas.length === 1 && replicas[0] === host.self && !skipped.includes(damaged)) {
-        this.read(request, operation, asked, [...skipped, damaged]);
-      } else host.answer(request, Result.from(host, bucket));
+      // A repair does not change a snapshot, so the backup must take a new one.
+      else host.answer(request, Result.from(host, bucket));
     });
     const { id: snapshot, start, end, keys } = asked;
     const page = { start, end, keys, records: Math.max(1, limit), bytes: SCAN_BYTES };
-    host.outbox.scan(token, { ...page, snapshot, bucket, skipped, isBulk: true });
+    host.outbox.scan(token, { ...page, snapshot, bucket, isBulk: true, passesDamage: true });
   }
 }

@@ -109,13 +109,14 @@ export class Scans {
     const { host, primary } = this;
     const { bucket, kind } = operation;
     const token = host.expect((completion) => {
-      if (completion.type === 'damaged') host.onDamaged(request, operation, primary.state.id);
-      else if (completion.type !== 'scanned') return;
+      if (completion.type !== 'scanned') return;
+      // The client gets a `damageMark` for each lost record.
+      if (!host.areLost(completion.damage)) host.onDamaged(request, operation, primary.state.id);
       else if (this.serving.mayAnswer(request)) this.answer(request, operation, completion);
       else host.route(request, operation);
     });
     const buckets = kind === OperationKind.ScanLog ? primary.state.buckets : [bucket];
-    host.outbox.scan(token, { ...firstStep(operation, host.now), buckets });
+    host.outbox.scan(token, { ...firstStep(operation, host.now), buckets, passesDamage: true });
   }
 
   /** Answers with the records of a page that have not expired. */

@@ -56,6 +56,9 @@ import { placedPart } from '../view/namespace.js';
 import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
 
 const EMPTY = new Uint8Array(0);
+/** A lost record. Watches report only a delete that replaces a version, so it counts as 1. */
+const LOST: Current = { exists: true, version: 1, sequence: 0 };
+
 /** Bound of the uncommitted values that expires have logged again, because requests are small. */
 const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
 const UNCONFIRMED = 'a secondary does not answer the beacons of the primary';
@@ -105,7 +108,9 @@ export class Serving {
     this.expiry = new Expiry(primary, host);
     this.scans = new Scans(primary, this, host);
     this.clears = new Clears(primary, this, host);
-    this.replaced = new ReplacedValues(host, (key) => this.newest(key));
+    this.replaced = new ReplacedValues(host, (key) =>
+      this.isLost(key, false) ? undefined : this.newest(key),
+    );
     this.feed = new LogFeed(primary, this, host);
     this.ordered = new OrderedSpaces(new OrderedAccess(primary, this, host), host, bare);
   }
@@ -228,8 +233,12 @@ export class Serving {
       this.host.guarded(() => this.endWhatIsDue([operation.key]));
     }
     const deletes = operation.kind === OperationKind.Delete;
-    const isBlind = !deletes && operation.condition === ConditionKind.None;
-    const current = isBlind ? UNKNOWN : this.current(operation.key);
+    const isPlain = operation.condition === ConditionKind.None;
+    const current = isPlain
+      ? deletes
+        ? this.deleted(operation.key)
+        : UNKNOWN
+      : this.current(operation.key);
     if (!met(operation.condition, operation.ifVersion, current)) {
       const why =
         operation.condition === ConditionKind.IfAbsent
@@ -318,7 +327,7 @@ export class Serving {
   /** Returns the number of existing keys that the writes delete. */
   deletedBy(writes: readonly ConditionalWrite[]): number {
     let count = 0;
-    for (const { key, value } of writes) if (value === null && this.current(key).exists) count += 1;
+    for (const { key, value } of writes) if (value === null && this.deleted(key).exists) count += 1;
     return count;
   }
 
@@ -564,12 +573,22 @@ export class Serving {
     return { exists: record !== undefined, version: record?.version ?? 0, sequence: 0 };
   }
 
+  /** Like `current`, for a key that is to be deleted, which also works if it is lost. */
+  private deleted(key: Key): Current {
+    return this.isLost(key, true) ? LOST : this.current(key);
+  }
+
+  /** True if the newest record of the key is lost: see `ServerContext.isLost`. */
+  isLost(key: Key, isHead: boolean): boolean {
+    return this.host.isLost(key, isHead) && this.preparedOf(key) === undefined;
+  }
+
   /** Logs deletes for expired values of the keys, unless a prepared entry replaces them. */
   endWhatIsDue(keys: readonly Key[]): void {
     const { host, primary } = this;
     for (const key of keys) {
       if (!this.expiry.mayBeDue(key) || this.preparedOf(key) !== undefined) continue;
-      const record = primary.state.headOf(key, host.store);
+      const record = host.isLost(key, true) ? undefined : primary.state.headOf(key, host.store);
       if (record !== undefined && this.expiry.isDue(record)) this.endNow(record);
     }
   }
@@ -578,8 +597,11 @@ export class Serving {
   sweep(): boolean {
     return this.expiry.sweep((record) => {
       const { key, version } = record;
-      const newest = this.primary.state.headOf(key, this.host.store);
-      if (this.preparedOf(key) !== undefined || newest?.version !== version) return true;
+      if (this.preparedOf(key) !== undefined) return true;
+      let newest: Current | undefined;
+      this.host.guarded(() => (newest = this.deleted(key)));
+      if (newest === undefined) return false;
+      if (newest !== LOST && newest.version !== version) return true;
       if (this.participant.locks.holder(key) !== undefined || this.held(key)) return false;
       this.endNow(record);
       return true;

@@ -1,7 +1,7 @@
 import { Code } from '../common/codes.js';
 import { met } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
-import { type Operation, OperationKind, Result } from '../common/operation.js';
+import { ConditionKind, type Operation, OperationKind, Result } from '../common/operation.js';
 import {
   answerAt,
   type KeyVersion,
@@ -60,8 +60,10 @@ export class KeyOperations {
     const key = keyWithin(space.prefix, operation.key);
     const { condition, ifVersion } = operation;
     const { revision, sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null) spaces.sweep(space, [key]);
-    const former = spaces.rows.formerOf(space, newestRow(key));
+    // A write without a condition replaces a lost row, as if the key were new.
+    const isLost = condition === ConditionKind.None && spaces.forgetIfLost(space, key);
+    if (sweep !== null && !isLost) spaces.sweep(space, [key]);
+    const former = isLost ? null : spaces.rows.formerOf(space, newestRow(key));
     const exists = former !== null && former.created > 0;
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, ifVersion, current)) {
@@ -72,7 +74,7 @@ export class KeyOperations {
     const isSet = operation.kind === OperationKind.Set;
     const value = isSet ? (operation.value ?? NO_BYTES) : null;
     const entry =
-      isSet || exists
+      isSet || exists || isLost
         ? spaces.write(
             operation,
             space,

@@ -52,6 +52,8 @@ interface Table {
   clearedAt: Sequence;
   /** The number with which the namespace is reserved to end leases, if some are due. */
   ending: { readonly holder: number; isReading: boolean } | null;
+  /** Set if damage has stopped the loading of leases after this row. */
+  stoppedAfter: string | null;
 }
 
 /**
@@ -419,6 +421,7 @@ export class Leases {
   tick(spaces: readonly Space[]): void {
     for (const space of spaces) {
       const table = this.tableOf(space);
+      if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
       this.endNext(space, table);
       this.setCheckpoints(table);
       if (table.timers.any) this.log.keepTime();
@@ -472,6 +475,7 @@ export class Leases {
       unlogged: new LeaseTimers(this.host.now),
       clearedAt: 0,
       ending: null,
+      stoppedAfter: null,
     };
     this.tables.set(space.prefix, table);
     this.load(table.space, table, Row.lease);
@@ -480,9 +484,11 @@ export class Leases {
 
   /** Starts the timers of the leases that earlier primaries granted. */
   private load(space: Space, table: Table, after: string): void {
+    table.stoppedAfter = null;
     this.reader.page(space, after, (rows, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
+      if (rows === null) table.stoppedAfter = after;
       for (const { name } of rows ?? []) {
         if (!name.startsWith(Row.lease)) return;
         const lease = leaseIn(name);
@@ -493,7 +499,6 @@ export class Leases {
         // At once, so that primaries that fail in quick succession do not prolong the lease.
         if (row.endMs === 0) table.unlogged.start(lease, 0, this.host.now);
       }
-      // Damaged rows are mended from another replica, which then leads.
       const last = rows?.at(-1);
       if (hasMore && last !== undefined) this.load(space, table, last.name);
     });

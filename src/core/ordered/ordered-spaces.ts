@@ -408,6 +408,13 @@ export class OrderedSpaces implements SpaceWriter {
     return entry;
   }
 
+  forgetIfLost(space: Space, key: Key): boolean {
+    const name = newestRow(key);
+    const isLost = this.host.isLost(space.prefix + name) && this.rows.pendingAt(space, name) === 0;
+    if (isLost) this.counts.forget(space.prefix);
+    return isLost;
+  }
+
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
     const why = 'the keys of a large delete are still being removed';
     this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);

@@ -14,6 +14,14 @@ import {
 import { packed, Packer, Unpacker } from '../records/packing.js';
 import { justBefore } from '../records/scan-pages.js';
 import { covers, packRanges, type RangeList, unpackRanges } from '../records/range-lists.js';
+import {
+  DEFAULT_NAMESPACE,
+  isOrdered,
+  isUserKey,
+  namespaceOf,
+  plainKey,
+} from '../view/namespace.js';
+import type { View } from '../view/view.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 
 /**
@@ -460,4 +468,24 @@ function levelsOf(changes: number): number {
   let levels = 0;
   for (let step = SKIPPED; step < changes; step *= SKIPPED) levels += 1;
   return levels;
+}
+
+/** Describes a stored key of any namespace for users. `show` makes a key printable. */
+export function describeRecord(
+  stored: Key,
+  { namespaces }: Pick<View, 'namespaces'>,
+  show: (key: Key) => string = JSON.stringify,
+): string {
+  const number = namespaceOf(stored);
+  const space = number === 0 ? DEFAULT_NAMESPACE : namespaces.get(number);
+  return `${describeRow(stored, show)} of namespace ${space?.name ?? number}`;
+}
+
+function describeRow(stored: Key, show: (key: Key) => string): string {
+  const row = plainKey(stored);
+  if (!isOrdered(stored)) return `key ${show(row)}`;
+  if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
+  if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
+  if (row === Row.sweep) return 'the last large delete';
+  return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

@@ -270,7 +270,7 @@ export interface CopyPosition {
   readonly ballot: Ballot;
 }
 
-/** Learner to an in-sync replica: requests the first page of a range, see `backfill.ts`. */
+/** Requests the first page of a range from a donor: see `backfill.ts` and `server/repair.ts`. */
 export interface CopyRequest {
   readonly type: 'copyRequest';
   readonly id: number;
@@ -283,6 +283,10 @@ export interface CopyRequest {
   /** `recordHash` of each record that the learner has in the range. */
   readonly seed: number;
   readonly hashes: readonly number[];
+  /** The bucket of a repair. Empty for a backfill, which reads all buckets of the logs. */
+  readonly buckets: readonly BucketId[];
+  /** Ascending keys of that bucket, which are read instead of the range, unless it is empty. */
+  readonly keys: readonly Key[];
 }
 
 export interface CopyPage {
@@ -296,8 +300,12 @@ export interface CopyPage {
   readonly records: readonly StoredRecord[];
   /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   readonly matches: Uint8Array;
-  /** Number of the sender's records in the part (V4). */
+  /** Number of the sender's intact records in the part (V4). */
   readonly total: number;
+  /** Its damaged records in the part, without values. The version is 0 if it is unknown. */
+  readonly damaged: readonly StoredRecord[];
+  /** The page has no effect of an entry of the first log after this one. */
+  readonly sequence: Sequence;
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */

@@ -52,11 +52,11 @@ export interface Successor {
 /** A fault in the stored data, which must be reported to people (D7). */
 export interface Alarm {
   /**
-   * damaged: a record failed its checksum · mending: the bucket was dropped, and is copied again
-   * from another replica · differs: two replicas hold different records · agrees: they are equal
-   * again
+   * damaged: a record failed its checksum · lost: no replica has a copy of it · repaired: the
+   * bucket has no damage any more · differs: two replicas hold different records · agrees: they are
+   * equal again
    */
-  readonly kind: 'damaged' | 'mending' | 'differs' | 'agrees';
+  readonly kind: 'damaged' | 'lost' | 'repaired' | 'differs' | 'agrees';
   readonly bucket: BucketId;
   readonly server: Ordinal;
   /** Position in the log at which the replicas were compared; otherwise 0. */
@@ -91,6 +91,23 @@ export class DamagedBucket extends Error {
   }
 }
 
+/**
+ * The state of a damaged record. replaced: it can be read or written again · repairing: other
+ * replicas are asked for it · lost: none has it
+ */
+export type Outlook = 'replaced' | 'repairing' | 'lost';
+
+const NO_VALUE = new Uint8Array(0);
+
+/** Stands for a damaged record in a page. A store that is given one treats the key as damaged. */
+export function damageMark(key: Key): StoredRecord {
+  return { key, value: NO_VALUE, version: 0 };
+}
+
+export function isDamageMark({ version, value }: StoredRecord): boolean {
+  return version === 0 && value.length === 0;
+}
+
 /** Selects a page of the records with keys in a range. */
 export interface PageRequest extends KeyRange {
   /** Buckets that are read in one key order: either strong ones, or causal halves. */
@@ -106,6 +123,11 @@ export interface PageRequest extends KeyRange {
   readonly rows?: number;
   /** True for a pass over all records, most of which must come from the disk. */
   readonly isBulk?: boolean;
+  /**
+   * True: the page has a `damageMark` for each damaged record. Otherwise it may end before such a
+   * record, or the scan fails.
+   */
+  readonly passesDamage?: boolean;
 }
 
 /** Records in the order of a scan. `more`: there may be records after the last one. */
@@ -114,6 +136,8 @@ export interface ScanPage {
   readonly more: boolean;
   /** Set if `PageRequest.rows` ended the page: it has all records before this key. */
   readonly passed?: Key;
+  /** One for each `damageMark`; absent if there is none. */
+  readonly damage?: readonly DamagedBucket[];
 }
 
 /** Returns the end of the part of `range` that a forward page covers. */
@@ -129,8 +153,6 @@ export interface KeptPageRequest extends Omit<PageRequest, 'buckets' | 'isRevers
   readonly bucket: BucketId;
   /** Keys of that bucket, which are read in this order instead of the range, unless it is empty. */
   readonly keys: readonly Key[];
-  /** Damaged buckets. Each of their damaged records is returned empty, with version 0. */
-  readonly skipped: readonly BucketId[];
 }
 
 /** A write that a snapshot has, and the state store does not have yet. */
@@ -155,8 +177,13 @@ export type Completion =
       readonly token: number;
       readonly entries: readonly Entry[] | null;
     }
-  /** Answer to `digest`: one for each bucket, which is equal for equal records. */
-  | { readonly type: 'digested'; readonly token: number; readonly digests: readonly string[] }
+  /** Answer to `digest`: one for each bucket, which is equal for equal records; '' if damaged. */
+  | {
+      readonly type: 'digested';
+      readonly token: number;
+      readonly digests: readonly string[];
+      readonly damage?: readonly DamagedBucket[];
+    }
   /** Instead of any other answer: a record failed its checksum. */
   | {
       readonly type: 'damaged';
@@ -203,8 +230,11 @@ export interface Outbox {
    * held before.
    */
   readLog(token: number, log: LogId, from: Sequence, limitBytes: number, isFormer?: boolean): void;
-  /** Digests the keys, versions and values of these buckets, as they are at the call. */
-  digest(token: number, buckets: readonly BucketId[]): void;
+  /**
+   * Digests the keys, versions and values of these buckets, as they are at the call. A wrong number
+   * of records is damage, unless `recounts`: then the store corrects its counts.
+   */
+  digest(token: number, buckets: readonly BucketId[], recounts?: boolean): void;
   alarm(alarm: Alarm): void;
   /** Reports deleted keys for the audit log, when their entry is logged. */
   deleted(deletion: IndirectDeletion): void;
@@ -261,6 +291,9 @@ export interface StateStore {
   /** Hints that these records, at most `PREFETCHED`, are needed soon. Changes nothing. */
   prefetch(needed: readonly { readonly key: Key }[]): void;
 }
+
+/** The part of a store that applies entries. */
+export type RecordWriter = Pick<StateStore, 'put' | 'append' | 'remove'>;
 
 export interface RecordCounts {
   readonly records: number;

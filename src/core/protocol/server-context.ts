@@ -2,7 +2,7 @@ import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
-import type { Completion, Outbox, StateStore } from './outbox.js';
+import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -117,10 +117,14 @@ export interface ServerContext {
   isOpen(request: number): boolean;
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
-  /** Records of the log are damaged here, so another replica may serve the operation soon. */
+  /** The operation has met the damage that was noted last. It waits for the repair, or fails. */
   onDamaged(request: number, operation: Operation, at: PlaceId): void;
-  /** Records damage. Throws all other errors again. */
-  noteDamage(error: unknown): void;
+  /** Records damage, and begins its repair. Throws all other errors again. */
+  noteDamage(error: unknown): Outlook;
+  /** Returns true if all these records are lost. Otherwise one that is not was noted last. */
+  areLost(damage?: readonly DamagedBucket[]): boolean;
+  /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
+  isLost(key: Key, isHead?: boolean): boolean;
   /** Does work that no operation waits for. A damaged record must not end the process (D7). */
   guarded(work: () => void): void;
   refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;

@@ -3,7 +3,7 @@ import { LIMITS } from '../common/limits.js';
 import type { Revision } from '../common/ordered.js';
 import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
+import { DamagedBucket, type RecordWriter } from '../protocol/outbox.js';
 import { Packer, Unpacker } from './packing.js';
 import { STAMP_BYTES } from './stored-value.js';
 import { NO_RANGES, packRanges, type RangeList, unpackRanges } from './range-lists.js';
@@ -189,7 +189,7 @@ export function applyTransaction(
   write: TransactionWrite,
   version: Version,
   bucket: BucketId,
-  store: StateStore,
+  store: RecordWriter,
 ): void {
   const { key, value } = write;
   if (!isWhole(write)) throw new DamagedBucket(bucket, 'a logged transaction is malformed', key);

@@ -100,16 +100,17 @@ export function scanned(
 /**
  * Reads the records of some buckets in a range, a page at a time, in key order, with only the heads
  * of their values. `page` returns false to stop. `done` gets true if the end was reached.
+ * A lost record is a `damageMark`. Other damage ends the walk.
  */
 export function walk(
-  host: Pick<ServerContext, 'outbox' | 'expect'>,
+  host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost'>,
   buckets: readonly BucketId[],
   range: KeyRange,
   page: (records: readonly StoredRecord[]) => boolean,
   done: (whole: boolean) => void,
 ): void {
   const token = host.expect((completion) => {
-    if (completion.type !== 'scanned') {
+    if (completion.type !== 'scanned' || !host.areLost(completion.damage)) {
       done(false);
       return;
     }
@@ -123,6 +124,7 @@ export function walk(
     start: range.start,
     end: range.end,
     isHead: true,
+    passesDamage: true,
     ...WALK_PAGE,
   });
 }
@@ -136,7 +138,7 @@ interface Counted {
 
 /** Counts among the first records of the operation's range. `done` gets null if one is damaged. */
 export function countStep(
-  host: Pick<ServerContext, 'outbox' | 'expect'>,
+  host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost'>,
   buckets: readonly BucketId[],
   operation: Operation,
   isCounted: (record: StoredRecord) => boolean,

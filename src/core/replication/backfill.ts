@@ -1,12 +1,13 @@
 import { NOBODY, type BucketId, type Key, type Ordinal } from '../common/ids.js';
-import { type HashKey, keyedHash, recordHash } from '../common/keyed-hash.js';
+import { recordHash } from '../common/keyed-hash.js';
 import type { CopyPage, CopyPosition } from '../protocol/messages.js';
-import { endOfPage } from '../protocol/outbox.js';
+import { DamagedBucket, damageMark, endOfPage } from '../protocol/outbox.js';
+import { isBlock } from '../records/history-block.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
 import { isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
-import { PAGE_RECORDS } from './donor.js';
+import { PAGE_RECORDS, versionOf } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
 import type { ReplicationContext } from './replication-context.js';
 import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
@@ -49,6 +50,8 @@ class Pass {
    */
   own: { keys: Key[]; hashes: number[]; readonly end: Key } | null = null;
   pending: Pending | null = null;
+  /** The end of the last page until the cursor is there, and the records that its donor lacked. */
+  reached: { readonly end: Key; damage: readonly DamagedBucket[] } | null = null;
   waitsForDisk = false;
   /** Selects the donor. */
   turn = 0;
@@ -85,10 +88,12 @@ class Pass {
  * point or later. A page keeps that, because the donor has applied at least as much as the learner,
  * which applies nothing while it waits. An entry keeps it, because it states effects. So the copy
  * is exact once the cursor is at the end and the learner has caught up with the log.
+ *
+ * A record that is damaged on the donor is stored as damaged. The cursor passes it only after
+ * `Repair` has fetched it, or has asked all replicas, because these may then delete theirs (M2).
  */
 export class Backfill {
   private readonly passes = new Set<Pass>();
-  private numbers = 0;
   /** Since when partial copies wait for others to share a pass with, monotonic ms. */
   private gatheredMs = Infinity;
   private unwrittenBytes = 0;
@@ -97,14 +102,17 @@ export class Backfill {
   constructor(
     private readonly host: ReplicationContext,
     private readonly learning: ReadonlySet<Learning>,
-    private readonly secret: HashKey,
+    /** Returns a number that no client can predict, and no other start of this server draws. */
+    private readonly draw: () => number,
   ) {}
 
   tick(): void {
     if (this.learning.size === 0 && this.passes.size === 0) return;
     const { now, settings } = this.host;
     for (const pass of this.passes) {
-      if (!this.continues(pass) || pass.pending === null) continue;
+      if (!this.continues(pass)) continue;
+      this.moveCursor(pass);
+      if (pass.pending === null) continue;
       const { sentMs, donor } = pass.pending;
       const patienceMs = Math.min(MOST_PATIENCE_MS, Math.max(settings.resendMs, pass.patienceMs));
       if (now - sentMs < patienceMs && this.donorsOf(pass).includes(donor)) continue;
@@ -126,7 +134,7 @@ export class Backfill {
     else {
       this.apply(pass, page);
       this.release(pass);
-      if (page.end === '') this.finish(pass);
+      this.moveCursor(pass);
     }
     this.advanceAll();
   }
@@ -174,7 +182,7 @@ export class Backfill {
     let running = this.passes.size - idle.length;
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
-      if (now < pass.retryMs || !this.continues(pass)) continue;
+      if (now < pass.retryMs || pass.reached !== null || !this.continues(pass)) continue;
       if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
@@ -191,7 +199,6 @@ export class Backfill {
     pass.waitsForDisk = true;
     const token = host.expect((completion) => {
       pass.waitsForDisk = false;
-      // `Replicas` drops a damaged bucket.
       if (completion.type !== 'scanned') return;
       const keys = completion.records.map(({ key }) => key);
       const hashes = completion.records.map((record) => recordHash(pass.seed, record));
@@ -199,7 +206,7 @@ export class Backfill {
       this.advanceAll();
     });
     const bytes = Math.round(pass.growth * host.throttle.mostChunkBytes);
-    const limits = { records: PAGE_RECORDS, bytes, isBulk: true };
+    const limits = { records: PAGE_RECORDS, bytes, isBulk: true, passesDamage: true };
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 
@@ -227,7 +234,8 @@ export class Backfill {
       ? throttle.chunkBytes(view.parameters)
       : Math.round(pass.growth * throttle.mostChunkBytes);
     const start = first.cursor!;
-    host.send(donor, { type: 'copyRequest', id, positions, start, end, bytes, seed, hashes });
+    const range = { start, end, buckets: [], keys: [] };
+    host.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
     return true;
   }
 
@@ -254,7 +262,7 @@ export class Backfill {
     return kept.length + records.length === total && records.every(({ key }) => isWanted(key));
   }
 
-  private apply(pass: Pass, { end, records, matches }: CopyPage): void {
+  private apply(pass: Pass, { end, records, matches, damaged }: CopyPage): void {
     const { store, throttle, view, outbox } = this.host;
     const { first, byBucket } = pass;
     const own = pass.own!;
@@ -271,14 +279,23 @@ export class Backfill {
       received.bytes += size;
       bytes += size;
     }
+    const damage: DamagedBucket[] = [];
+    for (const { key, version } of damaged) {
+      const bucket = first.bucketInPool(key);
+      // A key that does not belong here is damaged itself, and names no record.
+      if (!byBucket.has(bucket) || key < first.cursor! || !isBefore(key, end)) continue;
+      gone.delete(key);
+      // The same version is the same record, except for a block with a gap.
+      if (version > 0 && !isBlock(key) && versionOf(store, bucket, key) === version) continue;
+      store.put(bucket, damageMark(key));
+      damage.push(new DamagedBucket(bucket, 'a record was damaged on its donor', key));
+    }
+    pass.reached = { end, damage };
     for (const key of gone) store.remove(first.bucketInPool(key), key);
     own.keys = own.keys.slice(covered.length);
     own.hashes = own.hashes.slice(covered.length);
     if (end === own.end) pass.own = null;
     for (const { state, learner } of pass.parts) {
-      // The next checkpoint stores the cursor after the records.
-      if (end !== '') state.cursor = end;
-      state.dirty = true;
       learner.pages += 1;
       // After a crash, the count still includes what came since the last checkpoint (V4).
       if (bytes > 0) outbox.persist({ type: 'received', log: state.id, ...state.received });
@@ -291,6 +308,21 @@ export class Backfill {
     if (this.isMove(first)) throttle.charge(bytes, records.length, view.parameters);
     this.unwrittenBytes += bytes + RECORD_BYTES * (records.length + gone.size);
     this.writeBack();
+  }
+
+  /** Moves the cursor to the end of the last page, unless records of it are being repaired. */
+  private moveCursor(pass: Pass): void {
+    const { reached } = pass;
+    if (reached === null) return;
+    reached.damage = reached.damage.filter((one) => this.host.noteDamage(one) === 'repairing');
+    if (reached.damage.length > 0) return;
+    pass.reached = null;
+    for (const { state } of pass.parts) {
+      // The next checkpoint stores the cursor after the records.
+      if (reached.end !== '') state.cursor = reached.end;
+      state.dirty = true;
+    }
+    if (reached.end === '') this.finish(pass);
   }
 
   private writeBack(): void {
@@ -355,12 +387,6 @@ export class Backfill {
 
   private rowOf({ id }: ReplicaState): LogRow {
     return rowOf(this.host.running, id)!;
-  }
-
-  /** Returns a number that no client can predict, and that no other start of this server draws. */
-  private draw(): number {
-    this.numbers += 1;
-    return keyedHash(this.secret, [this.numbers]);
   }
 }
 

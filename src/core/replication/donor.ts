@@ -1,7 +1,15 @@
-import type { BucketId, LogId, Ordinal } from '../common/ids.js';
+import type { BucketId, Key, LogId, Ordinal, Version } from '../common/ids.js';
 import { recordHash } from '../common/keyed-hash.js';
+import { sizeOf, type StoredRecord } from '../common/operation.js';
 import type { CopyPage, CopyPosition, CopyRequest } from '../protocol/messages.js';
-import { endOfPage, type ScanPage } from '../protocol/outbox.js';
+import {
+  DamagedBucket,
+  damageMark,
+  endOfPage,
+  isDamageMark,
+  type ScanPage,
+  type StateStore,
+} from '../protocol/outbox.js';
 import { rowOf } from '../view/log-layout.js';
 import type { ReplicaState } from './replica-state.js';
 import type { ReplicationContext } from './replication-context.js';
@@ -14,11 +22,12 @@ const PAGE_ROWS = 8 * PAGE_RECORDS;
 /** Pages that are read at a time. Further requests are refused, and go to another replica. */
 const READS_AT_ONCE = 32;
 
-const REFUSAL = { isRefused: true, end: '', records: [], matches: new Uint8Array(0), total: 0 };
+const NO_BYTES = new Uint8Array(0);
+const REFUSAL = { isRefused: true, end: '', records: [], matches: NO_BYTES, total: 0, damaged: [] };
 
 /**
- * Answers the requests of `backfill.ts`. Every in-sync replica can, in any epoch, because committed
- * records are the same on all of them. A donor keeps no state of a copy (M1).
+ * Answers the requests of `backfill.ts` and `server/repair.ts`. Every in-sync replica can, in any
+ * epoch, because committed records are the same on all of them. A donor keeps no state (M1).
  */
 export class Donor {
   private reads = 0;
@@ -27,37 +36,85 @@ export class Donor {
     private readonly host: ReplicationContext,
     /** Returns the log if it is held here. */
     private readonly heldLog: (log: LogId) => ReplicaState | undefined,
-    private readonly isDamaged: (bucket: BucketId) => boolean,
+    private readonly mayLackRows: (buckets: readonly BucketId[]) => boolean,
   ) {}
 
   onRequest(from: Ordinal, request: CopyRequest): void {
     const { host } = this;
-    const { id, positions, start, end, bytes } = request;
-    const states = new Set(positions.flatMap((position) => this.stateAt(position) ?? []));
-    if (states.size < positions.length || this.reads >= READS_AT_ONCE) {
-      host.send(from, { type: 'copyPage', id, ...REFUSAL });
-      return;
+    const { id, positions, start, end, bytes, keys } = request;
+    const [repaired] = request.buckets;
+    const isRepair = repaired !== undefined;
+    const states = new Set(positions.flatMap((position) => this.stateAt(position, isRepair) ?? []));
+    const all = Array.from(states).flatMap((state) => state.buckets);
+    // After a crash or a backfill, records may have effects of entries that are not applied yet.
+    const [{ last: sequence } = { last: 0 }] = states;
+    const answer = (page: ScanPage | null): void => {
+      const body = page === null ? REFUSAL : this.differenceOf(page, request);
+      host.send(from, { type: 'copyPage', id, sequence, ...body });
+    };
+    const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
+    if (!isHeld || this.reads >= READS_AT_ONCE) answer(null);
+    else if (isRepair && keys.length > 0) answer(this.read(repaired, keys, bytes));
+    else {
+      this.reads += 1;
+      const token = host.expect((completion) => {
+        this.reads -= 1;
+        answer(completion.type === 'scanned' ? completion : null);
+      });
+      const limits = { records: PAGE_RECORDS, bytes, rows: PAGE_ROWS };
+      const range = { buckets: isRepair ? [repaired] : all, start, end };
+      host.outbox.scan(token, { ...range, ...limits, isBulk: true, passesDamage: true });
     }
-    this.reads += 1;
-    const token = host.expect((completion) => {
-      this.reads -= 1;
-      const page = completion.type === 'scanned' ? differenceOf(completion, request) : REFUSAL;
-      host.send(from, { type: 'copyPage', id, ...page });
-    });
-    const buckets = Array.from(states).flatMap((state) => state.buckets);
-    const limits = { records: PAGE_RECORDS, bytes, rows: PAGE_ROWS };
-    host.outbox.scan(token, { buckets, start, end, ...limits, isBulk: true });
   }
 
-  /** Returns the replica if it is in sync, and has applied at least what the learner has. */
-  private stateAt({ log, founded, sequence, ballot }: CopyPosition): ReplicaState | undefined {
+  /** Reads the first keys, until their records have `bytes`. */
+  private read(bucket: BucketId, keys: readonly Key[], bytes: number): ScanPage {
+    const records: StoredRecord[] = [];
+    const damage: DamagedBucket[] = [];
+    for (const key of keys) {
+      if (sizeOf(records) > bytes) return { records, damage, more: true, passed: key };
+      try {
+        const record = this.host.store.get(bucket, key);
+        if (record !== undefined) records.push(record);
+      } catch (error) {
+        this.host.noteDamage(error);
+        records.push(damageMark(key));
+        damage.push(error as DamagedBucket);
+      }
+    }
+    return { records, damage, more: false };
+  }
+
+  /** Leaves out the records that the learner has. */
+  private differenceOf(page: ScanPage, request: CopyRequest): Difference {
+    const { hashes, seed } = request;
+    const places = new Map(hashes.map((hash, place) => [hash, place]));
+    const matches = new Uint8Array(hashes.length);
+    const intact = page.records.filter((record) => !isDamageMark(record));
+    const records = intact.filter((record) => {
+      const place = places.size === 0 ? undefined : places.get(recordHash(seed, record));
+      if (place !== undefined) matches[place] = 1;
+      return place === undefined;
+    });
+    const damaged = (page.damage ?? []).map(({ bucket, key = '' }) => {
+      return { key, value: NO_BYTES, version: versionOf(this.host.store, bucket, key, true) };
+    });
+    const end = endOfPage(page, request);
+    return { isRefused: false, end, records, matches, total: intact.length, damaged };
+  }
+
+  /** Returns the replica if it can be a donor, and has applied at least what the requester has. */
+  private stateAt(position: CopyPosition, isRepair: boolean): ReplicaState | undefined {
     const { host } = this;
+    const { log, founded, sequence, ballot } = position;
     const row = rowOf(host.running, log);
     const state = this.heldLog(log);
-    if (row?.founded !== founded || !row.replicas.includes(host.self)) return undefined;
-    if (state?.verified !== true) return undefined;
+    if (row?.founded !== founded || state?.verified !== true) return undefined;
+    // A learner that has caught up from the log alone may have the last intact copy of a record.
+    const isExact = isRepair && state.exact && state.followed > 0;
+    if (!isExact && !row.replicas.includes(host.self)) return undefined;
     // A scan does not notice lost rows, and the learner would delete its own.
-    if (row.replicas.length > 1 && state.buckets.some(this.isDamaged)) return undefined;
+    if (!isRepair && row.replicas.length > 1 && this.mayLackRows(state.buckets)) return undefined;
     // The learner may have received the commit point before this secondary.
     if (row.replicas[0] !== host.self && state.ballotAt(sequence) === ballot) {
       state.committed = Math.max(state.committed, Math.min(sequence, state.matched));
@@ -67,16 +124,14 @@ export class Donor {
   }
 }
 
-/** Leaves out the records that the learner has. */
-function differenceOf(page: ScanPage, request: CopyRequest): Omit<CopyPage, 'type' | 'id'> {
-  const { hashes, seed } = request;
-  const places = new Map(hashes.map((hash, place) => [hash, place]));
-  const matches = new Uint8Array(hashes.length);
-  const records = page.records.filter((record) => {
-    const place = places.size === 0 ? undefined : places.get(recordHash(seed, record));
-    if (place !== undefined) matches[place] = 1;
-    return place === undefined;
-  });
-  const end = endOfPage(page, request);
-  return { isRefused: false, end, records, matches, total: page.records.length };
+type Difference = Omit<CopyPage, 'type' | 'id' | 'sequence'>;
+
+/** Returns 0 if the record is absent or damaged. The head of a large value is stored apart. */
+export function versionOf(store: StateStore, bucket: BucketId, key: Key, isHead = false): Version {
+  try {
+    return store.peek(bucket, key, isHead)?.version ?? 0;
+  } catch (error) {
+    if (error instanceof DamagedBucket) return 0;
+    throw error;
+  }
 }

@@ -32,6 +32,7 @@ import {
   DamagedBucket,
   PREFETCHED,
   type RecordCounts,
+  type RecordWriter,
   type StateStore,
 } from '../protocol/outbox.js';
 import { bare, expiryOf } from '../records/stored-value.js';
@@ -115,6 +116,8 @@ export class ReplicaState {
   received = { records: 0, bytes: 0 };
   /** True while no entry is applied, because a requested page could overwrite its effects. */
   awaitsPage = false;
+  /** The keys that entries have written since a repair has set it; null after a snapshot. */
+  written: Set<Key> | null = null;
   /** Changed since the last checkpoint. */
   dirty = false;
   /** A damaged record to which an entry could not be applied, until it is reported. */
@@ -300,12 +303,12 @@ export class ReplicaState {
       this.committedMs = entry.atMs;
     }
     this.dirty = true;
-    this.apply(entry, store);
+    this.apply(entry, this.written === null ? store : noting(store, this.written));
     return entry;
   }
 
   /** Applies one committed entry. The effects are the same on every replica and in every replay. */
-  private apply(entry: Entry, store: StateStore): void {
+  private apply(entry: Entry, store: RecordWriter): void {
     const bucket = this.bucketOf(entry.key);
     switch (entry.kind) {
       case EntryKind.Set: {
@@ -361,12 +364,12 @@ export class ReplicaState {
   }
 
   /** Returns the version that the record replaces. */
-  private put(store: StateStore, bucket: BucketId, record: StoredRecord): Version {
+  private put(store: RecordWriter, bucket: BucketId, record: StoredRecord): Version {
     if (expiryOf(record) > 0 && !isNamed(record.key)) this.expiresInDefault = true;
     return store.put(bucket, record);
   }
 
-  private applyAdd(entry: Entry, bucket: BucketId, store: StateStore): void {
+  private applyAdd(entry: Entry, bucket: BucketId, store: RecordWriter): void {
     const { key, value, version, client, clientSequence, resolvedBelow, atMs } = entry;
     const record = { key, value: value ?? EMPTY, version };
     const sum = fromDecimal(bare(record)) ?? 0;
@@ -385,7 +388,7 @@ export class ReplicaState {
     return kind === EntryKind.Set ? this.replaced : previous;
   }
 
-  private resolve(entry: Entry, store: StateStore): void {
+  private resolve(entry: Entry, store: RecordWriter): void {
     const key = transactionKey(entry.client, entry.clientSequence);
     const intent = this.intents.get(key);
     this.intents.delete(key);
@@ -406,7 +409,7 @@ export class ReplicaState {
     write: TransactionWrite,
     version: Version,
     bucket: BucketId,
-    store: StateStore,
+    store: RecordWriter,
   ): void {
     try {
       applyTransaction(write, version, bucket, store);
@@ -416,7 +419,7 @@ export class ReplicaState {
     }
   }
 
-  private applyWrites(writes: readonly EntryWrite[], version: Version, store: StateStore): void {
+  private applyWrites(writes: readonly EntryWrite[], version: Version, store: RecordWriter): void {
     for (const write of writes) {
       const { key, value } = write;
       const bucket = this.bucketOf(key);
@@ -467,6 +470,7 @@ export class ReplicaState {
   /** Replaces the state by `meta` (null: empty) and drops the prepared entries. */
   load(meta: ReplicaMeta | null): void {
     this.runs = [];
+    this.written = null;
     this.list.reset(meta?.sequence ?? 0);
     this.commitBallot = meta?.ballot ?? 0;
     this.highest = meta?.version ?? 0;
@@ -494,6 +498,24 @@ export class ReplicaState {
     this.prepared.cutAfter(sequence);
     if (this.matched > sequence) this.matched = sequence;
   }
+}
+
+/** Returns a writer that adds the keys of all writes to `keys`, also of those that fail. */
+function noting(store: RecordWriter, keys: Set<Key>): RecordWriter {
+  return {
+    put(bucket, record) {
+      keys.add(record.key);
+      return store.put(bucket, record);
+    },
+    append(bucket, record) {
+      keys.add(record.key);
+      store.append(bucket, record);
+    },
+    remove(bucket, key) {
+      keys.add(key);
+      store.remove(bucket, key);
+    },
+  };
 }
 
 /** True if a log that takes part must still be told: with a lock, it may be the only one. */

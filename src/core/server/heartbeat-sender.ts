@@ -17,6 +17,7 @@ import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
 import { ROOT } from '../view/access.js';
+import type { Repair } from './repair.js';
 import type { Scrub } from './scrub.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
@@ -50,7 +51,7 @@ export class HeartbeatSender {
   constructor(
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
-    private readonly scrub: Scrub,
+    private readonly checks: { readonly scrub: Scrub; readonly repair: Repair },
     /** Returns the nearly full shares that belong to no log. */
     private readonly usages: () => readonly Usage[],
   ) {}
@@ -115,8 +116,8 @@ export class HeartbeatSender {
         transfers,
         leaving: this.leaving,
         unheard: this.unheard(replicas),
-        damaged: this.scrub.damaged,
-        differences: this.scrub.differences,
+        damaged: this.checks.repair.damaged,
+        differences: this.checks.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,

@@ -11,7 +11,7 @@ import type { ServedPrimary } from '../operations/serving.js';
 import type { SnapshotReads } from '../operations/snapshot-reads.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { denialOf } from './revocations.js';
-import type { Scrub } from './scrub.js';
+import type { Repair } from './repair.js';
 import { accessObjection } from '../view/access.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf, NO_LOG } from '../view/log-layout.js';
@@ -21,7 +21,7 @@ import { type LogRow, MemberState } from '../view/view.js';
 /** The parts of a server that operations go to. */
 interface Parts {
   readonly causal: CausalServer;
-  readonly scrub: Scrub;
+  readonly repair: Repair;
   readonly multiReads: SnapshotReads;
   readonly history: ChangeHistory;
   readonly snapshots: LogSnapshots;
@@ -89,10 +89,9 @@ export class OperationRouter {
     if (!primary) this.pass(request, operation, row);
     else if (primary.isEnding && needsMore(kind, row, primary)) {
       primary.serving.park(request, operation, ENDS);
-    }
-    // After one damaged record, others may have vanished, so absence proves nothing.
-    else if (this.isDamaged(operation, bucket, row) && row.replicas.length > 1) {
-      host.onDamaged(request, operation, log);
+    } else if (row.replicas.length > 1 && this.mayLackRows(operation, bucket, row)) {
+      const why = 'the primary has lost records, and fetches them from the other replicas';
+      host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (snapshot === null) primary.serving.submit(request, operation, bucket);
     else snapshots.submit(request, operation, primary);
   }
@@ -107,10 +106,10 @@ export class OperationRouter {
     return now - this.awaited.sinceMs < view.parameters.leaseMs;
   }
 
-  /** True if a bucket that the operation reads is damaged on this server. */
-  private isDamaged(operation: Operation, bucket: BucketId, row: LogRow): boolean {
-    const { scrub } = this.parts;
-    return isOfLog(operation) ? scrub.isAnyDamaged(row.buckets) : scrub.isDamaged(bucket);
+  /** True if rows may have vanished here from a bucket that the operation reads. */
+  private mayLackRows(operation: Operation, bucket: BucketId, row: LogRow): boolean {
+    const { repair } = this.parts;
+    return !repair.isIdle && repair.mayLackRows(isOfLog(operation) ? row.buckets : [bucket]);
   }
 
   /** Forwards to the primary, unless it is down or the operation has reached the hop limit. */

@@ -17,7 +17,6 @@ import {
 import { Serving, type ServedPrimary } from '../operations/serving.js';
 import { Primary } from '../replication/primary.js';
 import type { Recovered } from './log-replay.js';
-import type { Scrub } from './scrub.js';
 import {
   acknowledge,
   APPLIED_AT_ONCE,
@@ -96,7 +95,8 @@ export class Replicas {
     private readonly host: ReplicationContext,
     readonly incarnation: number,
     recovered: Recovered,
-    private readonly scrub: Scrub,
+    /** Called when the records of a bucket are deleted. */
+    private readonly onForgotten: (bucket: BucketId) => void,
   ) {
     this.recoveredEpoch = recovered.view?.epoch ?? 0;
     for (const state of recovered.logs.values()) {
@@ -335,7 +335,7 @@ export class Replicas {
     const { store } = this.host;
     const buckets = this.givingUp.get(id) ?? [];
     for (const bucket of buckets) store.clear(bucket);
-    for (const bucket of buckets) this.scrub.onForgotten(bucket);
+    for (const bucket of buckets) this.onForgotten(bucket);
     this.givingUp.delete(id);
     // Meanwhile the buckets may have got other logs.
     const rows = new Set(buckets.flatMap((bucket) => this.running.rows[bucket] ?? []));
@@ -655,9 +655,7 @@ export class Replicas {
       if (this.planDueMs !== null) return [];
       return state !== undefined || this.hasRecords(buckets) ? buckets : [];
     }
-    // A damaged bucket is fetched again (D7). In a complete copy it first gets a log of its own.
-    const damaged = buckets.filter((one) => this.scrub.isDamaged(one));
-    return isCopy && damaged.length < buckets.length ? [] : damaged;
+    return [];
   }
 
   /** Gives up the state of a log if it is void, or if records of it are to be deleted. */

@@ -18,7 +18,7 @@ interface Round {
   readonly others: Map<Ordinal, string>;
 }
 
-/** Maximum number of damaged buckets, and of differences, in a heartbeat. */
+/** Maximum number of differences in a heartbeat. */
 const REPORTED = 32;
 
 /**
@@ -47,12 +47,13 @@ const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
  * digest entry. Each replica that applies it reads all their records as of that entry, which
  * verifies every checksum, and digests each bucket. The primary compares the digests.
  *
- * A damaged bucket, found this way or by a read, is replaced as a whole. The view leader removes
- * the replica, which drops the bucket and fetches it again from an in-sync replica. A difference
- * only raises an alarm, because it is unknown which replica is right.
+ * Damaged records go to `Repair`. A difference only raises an alarm, because it is unknown which
+ * replica is right.
  */
 export class Scrub {
-  private readonly damage = new Map<BucketId, string>();
+  /** Buckets whose logs are to be searched for further damage. */
+  private readonly hurt = new Set<BucketId>();
+  private isSearching = false;
   /** The last token before the records of each bucket were deleted here. */
   private readonly forgottenAt = new Map<BucketId, number>();
   private readonly rounds = new Map<BucketId, Round>();
@@ -74,19 +75,6 @@ export class Scrub {
     this.lastMs = host.now;
   }
 
-  /** Buckets with a record that failed its checksum here, and that are not repaired yet. */
-  get damaged(): BucketId[] {
-    return Array.from(this.damage.keys()).slice(0, REPORTED);
-  }
-
-  isDamaged(bucket: BucketId): boolean {
-    return this.damage.has(bucket);
-  }
-
-  isAnyDamaged(buckets: readonly BucketId[]): boolean {
-    return Array.from(this.damage.keys()).some((bucket) => hasBucket(buckets, bucket));
-  }
-
   /** Differences found by the last comparisons of our buckets. */
   get differences(): Difference[] {
     const { rows } = this.host.view;
@@ -102,26 +90,32 @@ export class Scrub {
     return token <= (this.forgottenAt.get(bucket) ?? 0);
   }
 
-  /** Call when a record of the bucket failed its checksum. */
-  onDamage(bucket: BucketId, why: string): void {
-    if (this.damage.has(bucket)) return;
-    this.damage.set(bucket, why);
-    const { self } = this.host;
-    this.host.outbox.alarm({ kind: 'damaged', bucket, server: self, sequence: 0, detail: why });
+  /** Call when a record of the bucket is damaged. A bad file often damages thousands. */
+  searchNear(bucket: BucketId): void {
+    this.hurt.add(bucket);
   }
 
-  /** Call when the records of the bucket are deleted here. It is fetched again. */
+  /** Call when the records of the bucket are deleted here. */
   onForgotten(bucket: BucketId): void {
     this.rounds.delete(bucket);
     this.forgottenAt.set(bucket, this.awaited.lastToken);
-    if (!this.damage.delete(bucket)) return;
-    const detail = 'what was damaged is dropped, the bucket is copied again from another replica';
-    const { self, outbox } = this.host;
-    outbox.alarm({ kind: 'mending', bucket, server: self, sequence: 0, detail });
+  }
+
+  /** Verifies the checksums of all records in the logs of the `hurt` buckets, on this server. */
+  private search(): void {
+    const rows = new Set(Array.from(this.hurt).flatMap((one) => this.host.view.rows[one] ?? []));
+    const buckets = Array.from(rows).flatMap((row) => row.buckets);
+    this.hurt.clear();
+    this.isSearching = true;
+    this.digest(
+      buckets.toSorted((a, b) => a - b),
+      () => (this.isSearching = false),
+    );
   }
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
+    if (this.hurt.size > 0 && !this.isSearching) this.search();
     const pauseMs = settings.digestEveryMs * this.intervals;
     if (now - this.lastMs < pauseMs) return;
     if (now - this.lastMs < pauseMs * WHILE_BUSY && (this.running > 0 || this.isMoving)) return;
@@ -176,13 +170,12 @@ export class Scrub {
     const { host } = this;
     if (sequence <= state.blurredUpTo || state.isPartial || this.running >= MOST_RUNNING) return;
     const bucket: number = previous;
-    // Known damage would end the check of the other buckets.
-    const group = this.groupOf(bucket, state).filter((one) => !this.isDamaged(one));
+    const group = this.groupOf(bucket, state);
     this.digest(group, (digests) => {
       for (const [at, digest] of digests.entries()) this.onDigested(group[at]!, sequence, digest);
     });
     // Causal records may differ between replicas, so only their checksums are verified.
-    const halves = this.groupOf(bucket, state).map(causalHalf);
+    const halves = group.map(causalHalf);
     if (halves.every((half) => host.store.counts(half).records === 0)) return;
     this.digest(halves, () => undefined);
   }
@@ -192,7 +185,7 @@ export class Scrub {
     this.running += 1;
     const token = host.expect((completion) => {
       this.running -= 1;
-      if (completion.type === 'digested') done(completion.digests);
+      done(completion.type === 'digested' ? completion.digests : []);
     });
     host.outbox.digest(token, buckets);
   }
@@ -209,7 +202,7 @@ export class Scrub {
   private onDigested(bucket: BucketId, sequence: Sequence, digest: string): void {
     const { host } = this;
     const replicas = host.view.rows[bucket]?.replicas ?? [];
-    if (!replicas.includes(host.self)) return;
+    if (digest === '' || !replicas.includes(host.self)) return;
     if (replicas[0] !== host.self) {
       host.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
       return;

@@ -11,8 +11,15 @@ import { FullDisks } from '../common/full-disks.js';
 import { type Entry, EntryTooLarge } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { PlaceId, ServerSettings } from '../protocol/server-context.js';
-import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
-import type { HashKey } from '../common/keyed-hash.js';
+import {
+  ballotEpoch,
+  type BucketId,
+  type Epoch,
+  type Key,
+  type LogId,
+  type Ordinal,
+} from '../common/ids.js';
+import { type HashKey, keyedHash } from '../common/keyed-hash.js';
 import { PrimaryLease, UNNOTICED } from '../replication/primary-lease.js';
 import { PaceMonitor } from '../replication/pace-monitor.js';
 import type { CatchUpReceiver } from '../replication/catch-up-receiver.js';
@@ -37,6 +44,7 @@ import {
   type Completion,
   DamagedBucket,
   type Outbox,
+  type Outlook,
   type SelfMessage,
   type StateStore,
 } from '../protocol/outbox.js';
@@ -60,6 +68,9 @@ import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespac
 import { Replicas } from './replicas.js';
 import { CommitStalls } from './commit-stalls.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
+import { lossOf, Repair } from './repair.js';
+import { describeRecord } from '../ordered/rows.js';
+import { mayRead } from '../view/access.js';
 import { Scrub } from './scrub.js';
 import { ViewExchange } from './view-exchange.js';
 import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
@@ -110,7 +121,7 @@ export class StorageServer implements ReplicationContext {
   private readonly donor = new Donor(
     this,
     (log) => this.replicas.get(log)?.state,
-    (bucket) => this.scrub.isDamaged(bucket),
+    (buckets) => this.repair.mayLackRows(buckets),
   );
   readonly parking: ParkedOperations;
   readonly stalls: CommitStalls;
@@ -120,6 +131,11 @@ export class StorageServer implements ReplicationContext {
   private readonly snapshots: LogSnapshots;
   private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
   readonly scrub: Scrub;
+  readonly repair: Repair;
+  /** The damage that was noted last. */
+  private damage: { readonly error: DamagedBucket; readonly outlook: Outlook } | null = null;
+  /** True if operations wait whose damaged records are replaced already. */
+  private isRetryDue = false;
   readonly causal: CausalServer;
   private readonly router: OperationRouter;
   private readonly views: ViewExchange;
@@ -169,9 +185,19 @@ export class StorageServer implements ReplicationContext {
       (one) => this.primaryOf(logOf(one, this.running)),
       this.awaited,
     );
-    this.replicas = new Replicas(this, this.incarnation, recovered, this.scrub);
-    this.backfill = new Backfill(this, this.replicas.learning, identity.secret);
-    this.reporter = new HeartbeatSender(this, this.incarnation, this.scrub, () => [
+    let drawn = 0;
+    const draw = (): number => keyedHash(identity.secret, [++drawn]);
+    this.repair = new Repair(this, {
+      heldLog: (log) => this.replicas.get(log)?.state,
+      draw,
+      onFound: (bucket) => this.scrub.searchNear(bucket),
+    });
+    this.replicas = new Replicas(this, this.incarnation, recovered, (bucket) => {
+      this.scrub.onForgotten(bucket);
+      this.repair.onForgotten(bucket);
+    });
+    this.backfill = new Backfill(this, this.replicas.learning, draw);
+    this.reporter = new HeartbeatSender(this, this.incarnation, this, () => [
       ...this.open.nearlyFull(),
       ...this.outerUsages(),
     ]);
@@ -182,9 +208,9 @@ export class StorageServer implements ReplicationContext {
     // After a start from an old copy of the disk, the incarnation may have a used number.
     const name = `${this.self}-${this.incarnation}-${Math.round(this.wallMs)}`;
     this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
-    const { causal, scrub, multiReads, history, snapshots } = this;
+    const { causal, repair, multiReads, history, snapshots } = this;
     const primaryOf = (log: LogId) => this.primaryOf(log);
-    const parts = { causal, scrub, multiReads, history, snapshots, primaryOf };
+    const parts = { causal, repair, multiReads, history, snapshots, primaryOf };
     this.router = new OperationRouter(this, parts);
   }
 
@@ -259,8 +285,10 @@ export class StorageServer implements ReplicationContext {
 
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    const error = completion.type === 'damaged' ? completion.error : null;
-    if (error && !this.scrub.isOutdated(error.bucket, completion.token)) this.noteDamage(error);
+    this.damage = null;
+    for (const error of damageIn(completion)) {
+      if (!this.scrub.isOutdated(error.bucket, completion.token)) this.noteDamage(error);
+    }
     // If a record is damaged, the client gets no answer and tries again.
     this.guarded(() => this.awaited.complete(completion));
     this.leave();
@@ -288,6 +316,11 @@ export class StorageServer implements ReplicationContext {
     this.revocations.tick();
     this.multiReads.tick();
     this.guarded(() => this.causal.tick());
+    if (this.isRetryDue) {
+      this.isRetryDue = false;
+      this.parking.retryAll();
+    }
+    this.repair.tick();
     this.scrub.tick(this.replicas.primaries);
     this.quotas.tick();
     this.reporter.tick();
@@ -327,6 +360,7 @@ export class StorageServer implements ReplicationContext {
   /** Call at the end of a batch of inputs. */
   flush(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.repair.flush();
     this.snapshots.flush();
     this.quotas.flush();
     this.replicas.flush();
@@ -411,10 +445,25 @@ export class StorageServer implements ReplicationContext {
   }
 
   onDamaged(request: number, operation: Operation, at: PlaceId): void {
-    const why = 'records of the bucket are damaged on this server';
-    const alone = (this.rowAt(at)?.replicas.length ?? 0) < 2;
-    if (alone) this.refuse(request, at, Code.Damaged, `${why}, which has the only copy`);
-    else this.parking.add(request, operation, at, Code.Unavailable, `${why}: another takes over`);
+    const { error, outlook = 'replaced' } = this.damage ?? {};
+    if (outlook !== 'lost') {
+      this.isRetryDue ||= outlook === 'replaced';
+      const why = 'a record is damaged on this server, and is fetched from another replica';
+      this.parking.add(request, operation, at, Code.Unavailable, why);
+      return;
+    }
+    const key = error?.key;
+    const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
+    const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
+    this.refuse(request, at, Code.Damaged, lossOf(what));
+  }
+
+  areLost(damage: readonly DamagedBucket[] = []): boolean {
+    return damage.every((error) => this.noteDamage(error) === 'lost');
+  }
+
+  isLost(key: Key, isHead?: boolean): boolean {
+    return this.repair.isLost(key, isHead);
   }
 
   applyLater(state: ReplicaState): void {
@@ -574,6 +623,7 @@ export class StorageServer implements ReplicationContext {
         break;
       case 'copyPage':
         this.backfill.onPage(from, message);
+        this.repair.onPage(from, message);
         break;
       case 'voteRequest':
       case 'vote':
@@ -596,10 +646,11 @@ export class StorageServer implements ReplicationContext {
   }
 
   /** Records damage. The failed step has changed nothing, because it reads before it writes. */
-  noteDamage(error: unknown): void {
+  noteDamage(error: unknown): Outlook {
     if (!(error instanceof DamagedBucket)) throw error;
-    if (isCausalHalf(error.bucket)) this.causal.onDamage(error);
-    else this.scrub.onDamage(error.bucket, error.message);
+    const outlook = (isCausalHalf(error.bucket) ? this.causal : this.repair).onDamage(error);
+    this.damage = { error, outlook };
+    return outlook;
   }
 
   guarded(work: () => void): void {
@@ -676,4 +727,9 @@ export class StorageServer implements ReplicationContext {
     this.parking.retryAll();
     for (const { from, message } of this.early.takeAll()) this.dispatch(from, message);
   }
+}
+
+function damageIn(completion: Completion): readonly DamagedBucket[] {
+  if (completion.type === 'damaged') return [completion.error];
+  return ('damage' in completion && completion.damage) || [];
 }

@@ -41,7 +41,7 @@ export class Planner {
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
     private readonly guard: Pick<FoundingGuard, 'objection'>,
   ) {
-    this.regrouping = new Regrouping(draft, reports);
+    this.regrouping = new Regrouping(draft);
     this.homes = new HomeTables(draft);
   }
 

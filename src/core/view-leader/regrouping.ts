@@ -1,8 +1,7 @@
 import type { NewLog, NextView } from './next-view.js';
 import { LeavingReplicas } from './leaving-replicas.js';
-import type { BucketId, Ordinal } from '../common/ids.js';
+import type { Ordinal } from '../common/ids.js';
 import type { PlacementTable } from '../placement/placement.js';
-import type { Heartbeat } from '../protocol/messages.js';
 import { isHeldBack, isSlow } from '../view/slow-members.js';
 import { learnersOf, type LogRow, onlyMoves } from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
@@ -14,33 +13,15 @@ type Part = Pick<LogRow, 'buckets' | 'target'>;
  * buckets are to go to different servers is divided before they move. Logs that have come to the
  * same servers are joined. Both take one view, which gives the buckets to new logs and names
  * the former ones (`LogRow.ending`). The replicas do the rest without the view leader (V3).
- *
- * A bucket with a damaged record gets a log of its own until the record is repaired. So a server
- * drops and copies only that bucket, and keeps its copies of the others, which may be the only good
- * ones (D7).
  */
 export class Regrouping {
   /** Where the last plan wants each bucket. Buckets that it lacks stay where they are. */
   private table: PlacementTable = [];
 
-  /** Buckets with damaged records, by the server that has reported them. */
-  private readonly reported = new Map<Ordinal, readonly BucketId[]>();
-  private damaged: ReadonlySet<BucketId> = new Set();
   readonly leaving: LeavingReplicas;
 
-  constructor(
-    private readonly draft: NextView,
-    private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
-  ) {
+  constructor(private readonly draft: NextView) {
     this.leaving = new LeavingReplicas(draft);
-  }
-
-  /** Takes the buckets with damaged records on a server. Returns true if they have changed. */
-  onDamaged(server: Ordinal, buckets: readonly BucketId[]): boolean {
-    if (buckets.join() === (this.reported.get(server) ?? []).join()) return false;
-    this.reported.set(server, buckets);
-    this.damaged = new Set(Array.from(this.reported.values()).flat());
-    return true;
   }
 
   /** Number of replicas that will have to move once their logs are divided. */
@@ -82,7 +63,7 @@ export class Regrouping {
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
       if (row.ending !== null || !this.parts(row)) continue;
-      const waits = this.isMending(row) && (this.awaitHealthyLearner(row) || this.isDamaged(row));
+      const waits = this.isMending(row) && this.awaitHealthyLearner(row);
       if (!waits) parting.push(row);
     }
     // After a loss, one server ends all former logs of a group. Their best copies may be on
@@ -98,37 +79,26 @@ export class Regrouping {
 
   /** True if `partsOf` has several parts. Runs at each tick, so it builds none. */
   private parts({ buckets, target }: LogRow): boolean {
-    const { table, damaged } = this;
-    if (buckets.length < 2 || (table.length === 0 && damaged.size === 0)) return false;
+    const { table } = this;
+    if (buckets.length < 2 || table.length === 0) return false;
     const first = table[buckets[0]!] ?? target;
     return buckets.some((bucket) => {
       const own = table[bucket] ?? target;
-      return (
-        damaged.has(bucket) ||
-        own.length !== first.length ||
-        own.some((one, at) => one !== first[at])
-      );
+      return own.length !== first.length || own.some((one, at) => one !== first[at]);
     });
   }
 
   /**
    * True when the log lacks a replica, and a learner can become one. The learner may have the only
-   * other copy, and would have to give it up if the log was divided (D6). One without a copy may
-   * never get it, because the primary's copy is damaged.
+   * other copy, and would have to give it up if the log was divided (D6).
    */
   private isMending(row: LogRow): boolean {
     if (onlyMoves(row)) return false;
-    const isDamaged = this.isDamaged(row);
     return learnersOf(row).some((learner) => {
       // A probation may last for ever, and a move may be meant to relieve the slow server.
       if (row.replicas.length > 1 && isHeldBack(this.draft.membership, row, learner)) return false;
-      const copies = this.reports.get(learner)?.copies ?? [];
-      return this.draft.isUp(learner) && (!isDamaged || copies.some(({ log }) => log === row.log));
+      return this.draft.isUp(learner);
     });
-  }
-
-  private isDamaged({ buckets }: LogRow): boolean {
-    return buckets.some((bucket) => this.damaged.has(bucket));
   }
 
   /**
@@ -196,17 +166,13 @@ export class Regrouping {
   /** Buckets with the same one can share a log. */
   private placeOf({ replicas }: LogRow, { buckets: [first = 0], target }: Part): string {
     const pool = Math.floor(first / this.draft.parameters.bucketCount);
-    const apart = this.damaged.has(first) ? first : '';
-    return `${pool}/${setOf(replicas)}/${target.join()}/${apart}`;
+    return `${pool}/${setOf(replicas)}/${target.join()}`;
   }
 
   /** Buckets of a log that are to stay together, and their target in the table. */
   private partsOf({ buckets, target }: LogRow): Part[] {
     const { table } = this;
-    const groups = groupsOf(buckets, (bucket) => {
-      const apart = this.damaged.has(bucket) ? bucket : '';
-      return `${(table[bucket] ?? target).join()}/${apart}`;
-    });
+    const groups = groupsOf(buckets, (bucket) => (table[bucket] ?? target).join());
     return Array.from(groups.values(), (group) => {
       return { buckets: group, target: table[group[0]!] ?? target };
     });

@@ -389,7 +389,8 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
     ...damaged.map((bucket) => {
       const where = `records of bucket ${bucket} on server ${server} are damaged`;
       const alone = (view.rows[bucket]?.replicas.length ?? 0) < 2;
-      return `${where}: ${alone ? 'it has the only in-sync copy' : 'it copies the bucket again'}`;
+      const next = alone ? 'it has the only in-sync copy' : 'it asks the other replicas for them';
+      return `${where}: ${next}; its log names the keys that are lost`;
     }),
     ...differences.map(({ bucket, sequence, server: other }) => {
       const who = `server ${other} and its primary, server ${server}`;

@@ -416,7 +416,6 @@ export class ViewLeader {
     this.sizes.onReport(from, beat.sizes, this.draft.view);
     this.reachability.heard(from, beat.unheard, now);
     this.change.onTransfers(beat.transfers);
-    this.takeDamaged(from, beat);
     if (this.draft.noteRoom(from, beat.isFull)) this.planSoon(now);
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
     const notice = this.reachability.notice(member, now);
@@ -611,25 +610,6 @@ export class ViewLeader {
       if (draft.holders().has(server)) draft.markFault();
       this.setState(server, MemberState.Replaced, `server ${server} is replaced`);
       this.planner.planAt(now);
-    }
-  }
-
-  /**
-   * Takes damaged replicas out of the set, but not the last one; they learn again (D7). A damaged
-   * bucket has a log of its own before that.
-   */
-  private takeDamaged(from: Ordinal, { damaged, epoch }: Heartbeat): void {
-    if (this.planner.regrouping.onDamaged(from, damaged)) this.settledAt = -1;
-    if (damaged.length === 0) return;
-    const alone = this.draft.rows().filter((row) => row.buckets.length === 1 && !row.ending);
-    for (const row of alone.filter(({ buckets: [bucket = 0] }) => damaged.includes(bucket))) {
-      // The report is older than this row.
-      if (epoch < row.epoch || !row.replicas.includes(from)) continue;
-      const isSound = (other: Ordinal): boolean => other !== from && this.draft.isUp(other);
-      const change = this.shrunk(row, withoutDown(row, isSound));
-      if (change === null || change.replicas.includes(from)) continue;
-      this.draft.setRow(row, change, `server ${from} has damaged records`);
-      this.draft.markFault();
     }
   }
 

@@ -43,6 +43,18 @@ export class BucketCounts {
     return counts;
   }
 
+  /** Adds `found` and subtracts `expected`. `withBytes`: false if the sizes found are not right. */
+  correct(expected: BucketCounts, found: BucketCounts, withBytes: boolean): void {
+    const shift = (counts: Counts, from: Counts, to: Counts): void => {
+      counts.records += to.records - from.records;
+      if (withBytes) counts.bytes += to.bytes - from.bytes;
+    };
+    shift(this.total, expected.total, found.total);
+    for (const space of new Set([...expected.spaces.keys(), ...found.spaces.keys()])) {
+      shift(this.of(space), expected.of(space), found.of(space));
+    }
+  }
+
   copy(): BucketCounts {
     const copy = new BucketCounts(this.edition);
     Object.assign(copy.total, this.total);

@@ -3,13 +3,15 @@ import { Buffer } from 'node:buffer';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
-import type {
-  KeptPageRequest,
-  KeptWrite,
-  PageRequest,
-  RecordCounts,
-  ScanPage,
-  StateStore,
+import {
+  DamagedBucket,
+  isDamageMark,
+  type KeptPageRequest,
+  type KeptWrite,
+  type PageRequest,
+  type RecordCounts,
+  type ScanPage,
+  type StateStore,
 } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
@@ -22,7 +24,7 @@ import {
   type StoredCounts,
   tableBytesOf,
 } from './open.js';
-import { BUCKETS, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
+import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
 import { digestsOf, Merge, pageOf } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { Housekeeping } from './pace.js';
@@ -222,7 +224,7 @@ export class Engine implements StateStore {
   peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const { memory } = this;
     const place = memory.find(bucket, key);
-    if (place !== NOWHERE) return memory.peek(place, key);
+    if (place !== NOWHERE) return unmarked(bucket, memory.peek(place, key));
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     const record = row === undefined ? undefined : this.values.decode(rowKey, row, isHead);
@@ -230,7 +232,7 @@ export class Engine implements StateStore {
     if (isHead && row !== undefined && linkIn(rowKey, row) !== null) return record;
     const { value = null, version = 0 } = record ?? {};
     memory.add(bucket, key, value, version, record === undefined ? null : sizeOf([record]));
-    return record;
+    return unmarked(bucket, record);
   }
 
   put(bucket: BucketId, { key, value, version }: StoredRecord): Version {
@@ -246,6 +248,7 @@ export class Engine implements StateStore {
       place = memory.find(bucket, key);
     }
     if (memory.version(place) >= version) return;
+    if (memory.version(place) === 0) unmarked(bucket, memory.peek(place, key));
     const before = memory.size(place);
     const { active } = this;
     if (memory.list(place)) active.add(bucket, place, memory.memoryOf(place));
@@ -339,10 +342,30 @@ export class Engine implements StateStore {
     return this.snapshots.read(request);
   }
 
-  /** Computes a digest of the records of each bucket as of the call. Rejects with DamagedBucket. */
-  digest(buckets: readonly BucketId[]): Promise<string[]> {
-    const expected = new Map(buckets.map((bucket) => [bucket, this.counts(bucket).records]));
-    return digestsOf(this.merge({ ...WHOLE, buckets }), expected, this.housekeeping.pauseAfter);
+  /** See `Outbox.digest`. */
+  async digest(
+    buckets: readonly BucketId[],
+    recounts = false,
+  ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[] }> {
+    const live = buckets.map((bucket) => this.countsOf(bucket));
+    const expected = live.map((counts) => counts.copy());
+    const damage: DamagedBucket[] = [];
+    const merge = this.merge({ ...WHOLE, buckets });
+    const all = await digestsOf(merge, buckets, damage, this.housekeeping.pauseAfter);
+    const digests = all.map(({ digest, counts }, at) => {
+      const [bucket, found, written] = [buckets[at]!, counts.total, expected[at]!.total];
+      if (found.records === written.records) return digest;
+      const what = `holds ${found.records} records where ${written.records} were written`;
+      if (!recounts) damage.push(new DamagedBucket(bucket, `bucket ${bucket} ${what}`));
+      // A bucket that was cleared meanwhile has other counts.
+      else if (this.current[bucket] === live[at]) {
+        for (const one of [live[at]!, this.stored.countsToCorrect(bucket)]) {
+          one.correct(expected[at]!, counts, digest !== '');
+        }
+      }
+      return '';
+    });
+    return { digests, damage };
   }
 
   private merge(request: PageRequest, mostDeletes?: number): Merge {
@@ -543,4 +566,10 @@ export class Engine implements StateStore {
     this.ports.onFatal(this.failure);
     return this.failure;
   }
+}
+
+/** Throws DamagedBucket for a `damageMark`. */
+function unmarked(bucket: BucketId, record: StoredRecord | undefined): StoredRecord | undefined {
+  if (record !== undefined && isDamageMark(record)) throw damagedKey(bucket, record.key);
+  return record;
 }

@@ -267,6 +267,10 @@ export function damagedRecord(rowKey: Buffer): DamagedBucket {
   return new DamagedBucket(bucketOf(rowKey), damageOf(describe(rowKey)), keyOf(rowKey));
 }
 
+export function damagedKey(bucket: BucketId, key: Key): DamagedBucket {
+  return damagedRecord(recordKey(bucket, 0, key));
+}
+
 /** Throws DamagedBucket. */
 export function decodeRecord(rowKey: Buffer, row: Buffer): StoredRecord {
   if (!isIntact(rowKey, row)) throw damagedRecord(rowKey);

@@ -3,12 +3,19 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { DamagedBucket, type PageRequest, type ScanPage } from '../../core/protocol/outbox.js';
+import {
+  DamagedBucket,
+  damageMark,
+  isDamageMark,
+  type PageRequest,
+  type ScanPage,
+} from '../../core/protocol/outbox.js';
 import type { ValueFiles } from './value-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
 import { Pace, type PauseAfter } from './pace.js';
-import { bucketOf, editionOf, keyOf, rowRange } from './rows.js';
+import { BucketCounts } from './bucket-counts.js';
+import { bucketOf, damagedKey, editionOf, keyOf, rowRange } from './rows.js';
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
@@ -25,6 +32,8 @@ export type RowDecoder = Pick<ValueFiles, 'decode' | 'prefetch'>;
 
 type Row = readonly [rowKey: Buffer, row: Buffer];
 
+/** Most damaged records that a digest names. */
+const MOST_DAMAGED = 16_384;
 const ROWS_AT_ONCE = 512;
 /** A bulk page begins with a short read, because this many large values may fill it. */
 const FIRST_BULK_RECORDS = 64;
@@ -71,7 +80,7 @@ export class Merge {
     return isCut && this.nextWrite === writes.length;
   }
 
-  /** Returns the next record; null if `read` is due. Throws DamagedBucket. */
+  /** Returns the next record, which may be a `damageMark`; null if `read` is due. */
   next(): StoredRecord | null {
     while (!this.isCut) {
       const row = this.rows[this.nextRow];
@@ -83,7 +92,7 @@ export class Merge {
         if (!isReplaced && (write === undefined || key < write.key !== this.isReverse)) {
           this.nextRow += 1;
           this.bucket = bucketOf(row[0]);
-          return this.values.decode(row[0], row[1], this.isHead);
+          return decoded(this.values, row[0], row[1], this.isHead);
         }
         if (isReplaced) this.nextRow += 1;
       }
@@ -123,10 +132,35 @@ export class Merge {
   }
 }
 
+/** Returns the record of a row, or a `damageMark`. */
+export function decoded(
+  values: RowDecoder,
+  rowKey: Buffer,
+  row: Buffer,
+  isHead: boolean,
+): StoredRecord {
+  try {
+    return values.decode(rowKey, row, isHead);
+  } catch (error) {
+    if (error instanceof DamagedBucket) return damageMark(keyOf(rowKey));
+    throw error;
+  }
+}
+
 /** Reads a page, and closes the merge. A page of a merge that was cut may be empty with `more`. */
 export async function pageOf(
   merge: Merge,
-  limits: Pick<PageRequest, 'records' | 'bytes' | 'rows' | 'isBulk'>,
+  limits: Pick<PageRequest, 'records' | 'bytes' | 'rows' | 'isBulk' | 'passesDamage'>,
+): Promise<ScanPage> {
+  const damage: DamagedBucket[] = [];
+  const page = await fill(merge, limits, damage);
+  return damage.length === 0 ? page : { ...page, damage };
+}
+
+async function fill(
+  merge: Merge,
+  limits: Parameters<typeof pageOf>[1],
+  damage: DamagedBucket[],
 ): Promise<ScanPage> {
   const records: StoredRecord[] = [];
   let bytes = 0;
@@ -137,6 +171,13 @@ export async function pageOf(
       for (let record = merge.next(); record !== null; record = merge.next()) {
         if (records.length >= limits.records || (records.length > 0 && bytes >= limits.bytes)) {
           return { records, more: true };
+        }
+        if (isDamageMark(record)) {
+          const error = damagedKey(merge.bucket, record.key);
+          if (limits.passesDamage === true) damage.push(error);
+          // The reader may not need the rest.
+          else if (records.length > 0) return { records, more: true };
+          else throw error;
         }
         records.push(record);
         bytes += record.key.length + record.value.length;
@@ -152,17 +193,27 @@ export async function pageOf(
   }
 }
 
+/** What a digest has found in one bucket. */
+export interface Digested {
+  /** '' if a record is damaged. */
+  readonly digest: string;
+  readonly counts: BucketCounts;
+}
+
 /**
- * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge.
- * `expected` has the number of records that each bucket must have.
+ * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge. Adds
+ * damaged records to `damage`.
  */
 export async function digestsOf(
   merge: Merge,
-  expected: ReadonlyMap<BucketId, number>,
+  buckets: readonly BucketId[],
+  damage: DamagedBucket[],
   pauseAfter: PauseAfter,
-): Promise<string[]> {
+): Promise<Digested[]> {
   const sums = new Map(
-    Array.from(expected.keys(), (bucket) => [bucket, { hash: createHash('sha256'), found: 0 }]),
+    buckets.map((bucket) => {
+      return [bucket, { hash: createHash('sha256'), counts: new BucketCounts(), isIntact: true }];
+    }),
   );
   const head = Buffer.alloc(16);
   const pace = new Pace(pauseAfter);
@@ -175,7 +226,11 @@ export async function digestsOf(
         head.writeUInt32BE(value.length, 4);
         head.writeDoubleBE(version, 8);
         sum.hash.update(head).update(key, 'latin1').update(value);
-        sum.found += 1;
+        sum.counts.change(key, null, key.length + value.length);
+        if (isDamageMark(record)) {
+          sum.isIntact = false;
+          if (damage.length < MOST_DAMAGED) damage.push(damagedKey(merge.bucket, key));
+        }
         if (pace.isOver) await pace.rest();
       }
       if (pace.isOver) await pace.rest();
@@ -183,10 +238,7 @@ export async function digestsOf(
   } finally {
     await merge.close();
   }
-  return Array.from(sums, ([bucket, { hash, found }]) => {
-    if (found === expected.get(bucket)) return hash.digest('hex');
-    const written = expected.get(bucket);
-    const what = `bucket ${bucket} holds ${found} records where ${written} were written`;
-    throw new DamagedBucket(bucket, what);
+  return Array.from(sums.values(), ({ hash, counts, isIntact }) => {
+    return { digest: isIntact ? hash.digest('hex') : '', counts };
   });
 }

@@ -1,15 +1,15 @@
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import {
-  DamagedBucket,
+  isDamageMark,
   type KeptPageRequest,
   type KeptWrite,
   type ScanPage,
 } from '../../core/protocol/outbox.js';
 import { beyond } from './layer.js';
 import type { Database } from './open.js';
-import { keyOf, recordKey } from './rows.js';
-import { Merge, pageOf, type RowDecoder, type Source } from './scan.js';
+import { damagedKey, recordKey } from './rows.js';
+import { decoded, Merge, pageOf, type Source } from './scan.js';
 import type { ValueFiles } from './value-files.js';
 
 /** Most snapshots at once, because each may hold the newest writes in memory a second time. */
@@ -110,16 +110,15 @@ export class Snapshots {
 
   /** Resolves to null if the part is not kept. Rejects with DamagedBucket. */
   async read(request: KeptPageRequest): Promise<ScanPage | null> {
-    const { snapshot: id, bucket, skipped, start, end, keys } = request;
+    const { snapshot: id, bucket, start, end, keys } = request;
     const snapshot = this.kept.get(id);
     const part = snapshot?.partOf(bucket);
     if (snapshot === undefined || part === undefined) return null;
     this.use(id, snapshot);
-    const values = skipping(this.values, skipped);
     const release = snapshot.hold();
     if (keys.length > 0) {
       try {
-        return this.recordsAt(part, values, request);
+        return this.recordsAt(part, request);
       } finally {
         await release();
       }
@@ -129,7 +128,7 @@ export class Snapshots {
     const within = writes.slice(placeOf(start), end === '' ? writes.length : placeOf(end));
     const newer = { writes: within, isCut: false };
     const source = { editions: part.editions, newer, snapshot: part.rows, release };
-    return pageOf(new Merge(this.database, values, source, request), request);
+    return pageOf(new Merge(this.database, this.values, source, request), request);
   }
 
   release(id: string): void {
@@ -141,26 +140,22 @@ export class Snapshots {
     for (const id of Array.from(this.kept.keys())) this.release(id);
   }
 
-  private recordsAt(part: Part, values: RowDecoder, request: KeptPageRequest): ScanPage {
+  private recordsAt(part: Part, request: KeptPageRequest): ScanPage {
     const { bucket, keys, bytes: most } = request;
     const records: StoredRecord[] = [];
-    let bytes = 0;
-    for (const key of keys) {
-      if (bytes >= most) return { records, more: true };
-      const record = this.recordAt(part, values, bucket, key);
+    let [bytes, read] = [0, 0];
+    for (; read < keys.length && bytes < most; read += 1) {
+      const record = this.recordAt(part, bucket, keys[read]!);
       if (record === null) continue;
       records.push(record);
       bytes += sizeOf([record]);
     }
-    return { records, more: false };
+    const damage = records.filter(isDamageMark).map(({ key }) => damagedKey(bucket, key));
+    if (damage.length > 0 && request.passesDamage !== true) throw damage[0]!;
+    return { records, more: read < keys.length, ...(damage.length > 0 && { damage }) };
   }
 
-  private recordAt(
-    part: Part,
-    values: RowDecoder,
-    bucket: BucketId,
-    key: Key,
-  ): StoredRecord | null {
+  private recordAt(part: Part, bucket: BucketId, key: Key): StoredRecord | null {
     const { writes } = part.newer;
     const write = writes[beyond(writes, (one) => one.key >= key)];
     if (write?.key === key) return write.record;
@@ -168,7 +163,7 @@ export class Snapshots {
     if (edition === undefined) return null;
     const rowKey = recordKey(bucket, edition, key);
     const row = this.database.getSync(rowKey, { snapshot: part.rows });
-    return row === undefined ? null : values.decode(rowKey, row, false);
+    return row === undefined ? null : decoded(this.values, rowKey, row, false);
   }
 
   private use(id: string, snapshot: Snapshot): void {
@@ -179,19 +174,4 @@ export class Snapshots {
   private get bytes(): number {
     return Array.from(this.kept.values()).reduce((sum, { bytes }) => sum + bytes, 0);
   }
-}
-
-/** Returns a decoder that passes damaged records of `buckets`: see `KeptPageRequest`. */
-function skipping(values: ValueFiles, buckets: readonly BucketId[]): RowDecoder {
-  return {
-    prefetch: (rows, bytes) => values.prefetch(rows, bytes),
-    decode(rowKey, row, isHead) {
-      try {
-        return values.decode(rowKey, row, isHead);
-      } catch (error) {
-        if (!(error instanceof DamagedBucket && buckets.includes(error.bucket))) throw error;
-        return { key: keyOf(rowKey), value: new Uint8Array(0), version: 0 };
-      }
-    },
-  };
 }

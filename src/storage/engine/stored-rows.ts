@@ -22,6 +22,7 @@ export class StoredRows {
   private readonly counts: Map<BucketId, BucketCounts>;
   /** Buckets whose counts this process has written. */
   private readonly witnessed = new Set<BucketId>();
+  private readonly corrected = new Set<BucketId>();
   /** Returns how far the log is durable. */
   logEnd: () => number = () => 0;
   /** Rows of buckets that were cleared. */
@@ -66,6 +67,12 @@ export class StoredRows {
   /** Returns the edition of the bucket's rows. Those of any other one must be ignored. */
   edition(bucket: BucketId): number {
     return this.counts.get(bucket)?.edition ?? 0;
+  }
+
+  /** Returns the counts for a correction, which the next batch of the bucket stores. */
+  countsToCorrect(bucket: BucketId): BucketCounts {
+    this.corrected.add(bucket);
+    return this.countsOf(bucket);
   }
 
   /** Stops deleting void rows. */
@@ -130,7 +137,9 @@ export class StoredRows {
   }
 
   private putCounts(batch: RowBatch, bucket: BucketId, namespaces: Iterable<number>): void {
-    batch.putCounts(bucket, this.countsOf(bucket), namespaces, !this.witnessed.has(bucket));
+    const counts = this.countsOf(bucket);
+    const changed = this.corrected.delete(bucket) ? counts.spaces.keys() : namespaces;
+    batch.putCounts(bucket, counts, changed, !this.witnessed.has(bucket));
     this.witnessed.add(bucket);
   }
 

@@ -63,6 +63,7 @@ import {
   Values,
   work,
 } from './clients/workload.js';
+import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
 import { LongMove } from './long-move.js';
 import { World } from './world.js';
 
@@ -309,7 +310,7 @@ class Run {
     causal.isTimeRight = () => !world.clock.wallsWereSet;
     const forger = new ContextForger(world, drawn.fork('forger'), isOver);
     world.onCausal = (server, { records }) => {
-      for (const record of records.filter(({ writer }) => writer === server)) {
+      for (const record of records.filter((one) => one.writer === server && !isLost(one))) {
         causal.took(record, world.wallMs);
         forger.took(record);
       }
@@ -585,7 +586,27 @@ class Run {
     if (this.owners.some(({ idle }) => !idle)) {
       violations.push({ promise: 'liveness', what: 'an owner of keys is not answered', keys: [] });
     }
-    violations.push(...checkReplicas(world.view, recordsOf));
+    violations.push(...checkReplicas(world.view, recordsOf), ...this.checkRepairs());
+  }
+
+  /** D7, M2: checks that known damage is repaired, and that each record has an intact copy. */
+  private checkRepairs(): Violation[] {
+    const { world } = this;
+    const found = world.running.flatMap(({ machine: { repair, self } }) => {
+      return repair.isIdle ? [] : `server ${self} has not repaired ${repair.damaged.join()}`;
+    });
+    for (const bucket of world.damaged) {
+      const hosts = world.view.rows[bucket]!.replicas.flatMap((one) => world.host(one) ?? []);
+      for (const half of [bucket, causalHalf(bucket)]) {
+        for (const { key } of hosts[0]?.disk.store.records(half) ?? []) {
+          const hasNone = hosts.every(({ disk: { store } }) => {
+            return store.isDamaged(half, key) || store.get(half, key)?.version === 0;
+          });
+          if (hasNone) found.push(`no replica has an intact copy of ${key}`);
+        }
+      }
+    }
+    return found.map((what) => ({ promise: 'D7', what, keys: [] }));
   }
 
   /** B1: checks each backup, and that one succeeds after the last fault. */
@@ -627,7 +648,7 @@ class Run {
       const bucket = bucketInPool(key, settings.view);
       const primary = primaryOf(world.view, bucket);
       const host = primary === undefined ? undefined : world.host(primary);
-      const record = host?.disk.store.get(bucket, key);
+      const record = host?.disk.store.records(bucket).find((one) => one.key === key);
       if (record !== undefined) rest.set(key, record);
     }
     return rest;

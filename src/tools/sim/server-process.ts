@@ -305,7 +305,7 @@ export class ServerProcess implements Outbox {
       }
       const part = this.keptPart(request.snapshot, request.bucket);
       if (part === undefined) return { type: 'released', token };
-      const buckets = part.buckets.filter((bucket) => !request.skipped.includes(bucket));
+      const { buckets } = part;
       return { type: 'scanned', token, ...part.store.scan({ ...request, buckets, records }) };
     });
     this.completes(token, () => completion);
@@ -321,12 +321,9 @@ export class ServerProcess implements Outbox {
   }
 
   digest(token: number, buckets: readonly BucketId[]): void {
-    const reads = buckets.map((bucket) => this.disk.store.digest(bucket));
-    this.completes(token, () => ({
-      type: 'digested',
-      token,
-      digests: reads.map((read) => read()),
-    }));
+    const damage: DamagedBucket[] = [];
+    const digests = buckets.map((bucket) => this.disk.store.digest(bucket, damage));
+    this.completes(token, () => ({ type: 'digested', token, digests, damage }));
   }
 
   alarm(alarm: Alarm): void {

@@ -5,9 +5,12 @@ import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import {
   DamagedBucket,
+  damageMark,
+  isDamageMark,
   type KeptWrite,
   type PageRequest,
   type RecordCounts,
+  type ScanPage,
   type StateStore,
 } from '../../core/protocol/outbox.js';
 import { headOfValue } from '../../core/records/value-head.js';
@@ -73,6 +76,31 @@ export function countsIn(held: Iterable<StoredRecord>, namespace: number): Recor
   return { records, bytes };
 }
 
+/** Reads these keys as a page: see `PageRequest.passesDamage`. Throws DamagedBucket. */
+export function pageOf(
+  store: StateStore,
+  places: readonly { readonly bucket: BucketId; readonly key: Key }[],
+  request: Pick<PageRequest, 'records' | 'isHead' | 'passesDamage'>,
+): ScanPage {
+  const records: StoredRecord[] = [];
+  const damage: DamagedBucket[] = [];
+  for (const { bucket, key } of places.slice(0, request.records)) {
+    try {
+      const record = store.get(bucket, key)!;
+      records.push(
+        request.isHead ? { ...record, value: headOfValue(bucket, record.value) } : record,
+      );
+    } catch (error) {
+      if (!(error instanceof DamagedBucket)) throw error;
+      if (request.passesDamage !== true && records.length === 0) throw error;
+      if (request.passesDamage !== true) break;
+      records.push(damageMark(key));
+      damage.push(error);
+    }
+  }
+  return { records, more: places.length > records.length, ...(damage.length > 0 && { damage }) };
+}
+
 function copyAll(records: Records): Records {
   return new Map(Array.from(records, ([bucket, held]) => [bucket, new Map(held)]));
 }
@@ -113,22 +141,26 @@ export class SimulatedStore implements StateStore {
     this.damaged.add(`${bucket}/${key}`);
   }
 
-  /** Captures the state of a bucket for its digest. The result throws if a record was damaged. */
-  digest(bucket: BucketId): () => string {
+  isDamaged(bucket: BucketId, key: Key): boolean {
+    const record = this.live.get(bucket)?.get(key);
+    if (record === undefined) return false;
+    return isDamageMark(record) || (this.damaged.size > 0 && this.damaged.has(`${bucket}/${key}`));
+  }
+
+  /** See `Outbox.digest`. Adds the damaged records to `damage`. */
+  digest(bucket: BucketId, damage: DamagedBucket[]): string {
     const records = this.records(bucket);
-    const hurt = records.find(({ key }) => this.damaged.has(`${bucket}/${key}`));
+    const hurt = records.filter(({ key }) => this.isDamaged(bucket, key));
+    damage.push(...hurt.map(({ key }) => new DamagedBucket(bucket, `${key} is damaged`, key)));
+    if (hurt.length > 0) return '';
     const text = records.map(({ key, value, version }) => `${key}@${version}=${value.join()}`);
-    return () => {
-      if (hurt !== undefined) throw new DamagedBucket(bucket, `${hurt.key} is damaged`, hurt.key);
-      const whole = text.join(';');
-      return whole.length <= DIGEST_CHARACTERS ? whole : sha256(whole);
-    };
+    const whole = `${text.join(';')}.`;
+    return whole.length <= DIGEST_CHARACTERS ? whole : sha256(whole);
   }
 
   /** Throws DamagedBucket. */
   private verify(bucket: BucketId, key: Key): void {
-    if (this.damaged.size === 0 || !this.damaged.has(`${bucket}/${key}`)) return;
-    throw new DamagedBucket(bucket, `${key} is damaged`, key);
+    if (this.isDamaged(bucket, key)) throw new DamagedBucket(bucket, `${key} is damaged`, key);
   }
 
   put(bucket: BucketId, record: StoredRecord): Version {
@@ -170,7 +202,7 @@ export class SimulatedStore implements StateStore {
   }
 
   /** See `Outbox.scan`. Ignores the limit in bytes. Throws DamagedBucket. */
-  scan(request: PageRequest): { records: StoredRecord[]; more: boolean } {
+  scan(request: PageRequest): ScanPage {
     const { buckets, start, end, isReverse = false, records: limit } = request;
     const found = buckets.flatMap((bucket) => {
       const keys = this.keysOf(bucket);
@@ -181,11 +213,7 @@ export class SimulatedStore implements StateStore {
       return near.map((key) => ({ bucket, key }));
     });
     found.sort((left, right) => inOrder(left.key, right.key) * (isReverse ? -1 : 1));
-    const records = found.slice(0, limit).map(({ bucket, key }) => {
-      const record = this.get(bucket, key)!;
-      return request.isHead ? { ...record, value: headOfValue(bucket, record.value) } : record;
-    });
-    return { records, more: found.length > limit };
+    return pageOf(this, found, request);
   }
 
   /** Returns a store with these buckets as they are now, and with `writes`. */

@@ -361,9 +361,9 @@ export class World implements ServerWorld, LeaderWorld {
     return from !== FORGER_NODE && (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
   }
 
-  /** Reports an alarm as a violation, because nothing in the simulation makes replicas differ. */
+  /** Nothing in the simulation makes replicas differ, or damages all copies of a record (D7). */
   onAlarm({ kind, bucket, sequence, detail }: Alarm): void {
-    if (kind !== 'differs') return;
+    if (kind !== 'differs' && kind !== 'lost') return;
     const what = `a false alarm: bucket ${bucket} at entry ${sequence}: ${detail}`;
     this.watch.violations.push({ promise: 'D7', what, keys: [] });
   }

@@ -1389,6 +1389,8 @@ export const FIELDS = {
     bytes: [5, 'uint32'],
     seed: [6, 'uint64'],
     hashes: [7, 'uint64', 'repeated'],
+    buckets: [8, 'uint32', 'repeated'],
+    keys: [9, 'bytes', 'repeated'],
   },
   CopyPage: {
     id: [1, 'uint64'],
@@ -1397,6 +1399,8 @@ export const FIELDS = {
     matches: [4, 'bytes'],
     total: [5, 'uint64'],
     records: [6, 'Record', 'repeated'],
+    damaged: [7, 'Record', 'repeated'],
+    sequence: [8, 'uint64'],
   },
   VoteRequest: {
     client: [1, 'bytes'],

@@ -1,9 +1,10 @@
 // Damaged and lost records of causal namespaces (D5, D7).
 import { expect, test } from '@jest/globals';
 
+import { Code } from '../../../src/core/common/codes.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { MapStore, recover } from '../cluster.js';
-import { Carts, Session } from './carts.js';
+import { Carts, Session, viewOfCarts } from './carts.js';
 import { causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { metaOf } from '../../../src/core/causal/bucket.js';
 
@@ -159,4 +160,39 @@ test('a record that is damaged on two replicas comes back from the third', () =>
   carts.held('k');
   cluster.pass(10_000);
   expect(carts.held('k')).toEqual(['v', 'v', 'v']);
+});
+
+test('a record without an intact copy fails by its name, and a write heals it', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  for (const key of ['k', 'other']) new Session(carts, 'one').set(1, key, 'v');
+  cluster.pass(1000);
+  for (const server of carts.servers) cluster.node(server).store.damaged.add(KEY);
+  // The first read waits while the other replicas are asked.
+  expect(new Session(carts, 'r').ask(1, 'k')).toBeUndefined();
+  cluster.pass(10_000);
+  const { code, detail } = new Session(carts, 'r').ask(1, 'k')!;
+  expect(code).toBe(Code.Damaged);
+  expect(detail).toMatch('key "k" of namespace carts is damaged');
+  expect(carts.held('other')).toEqual(['v', 'v', 'v']);
+  new Session(carts, 'two').set(1, 'k', 'new');
+  cluster.pass(10_000);
+  expect(carts.held('k')).toEqual(['new', 'new', 'new']);
+});
+
+test('a record without an intact copy is not absent on a new replica', () => {
+  const carts = new Carts([1, 2], [3]);
+  const { cluster } = carts;
+  new Session(carts, 'one').set(1, 'k', 'v');
+  cluster.pass(1000);
+  for (const server of [1, 2]) cluster.node(server).store.damaged.add(KEY);
+  carts.held('k');
+  cluster.pass(10_000);
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2, 3]));
+  cluster.pass(10_000);
+  cluster.adopt(viewOfCarts(3, [1, 2, 3]));
+  cluster.pass(20_000);
+  for (const server of [3, 1, 2]) {
+    expect(new Session(carts, 'r').ask(server, 'k')?.code).toBe(Code.Damaged);
+  }
 });

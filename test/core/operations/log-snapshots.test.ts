@@ -11,7 +11,6 @@ import {
   snapshotRequest,
   SnapshotStep,
 } from '../../../src/core/common/snapshot.js';
-import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { RESERVED } from '../../../src/core/view/namespace.js';
 import { Cluster, threeServers } from '../cluster.js';
 import { answerOf, asked, PREFIX, put, transaction } from '../ordered/namespace.js';
@@ -168,14 +167,25 @@ describe('a snapshot', () => {
     const cluster = new Cluster([1]);
     cluster.adopt(viewOf(1, rowOf(1, [1]), [1]));
     cluster.pass(300);
+    for (const key of 'abc') cluster.run(1, cluster.set(key, key));
+    cluster.node(1).store.damaged.add('b');
     const { id } = take(cluster, 1);
-    const node = cluster.node(1);
-    const scanPage = node.scan.bind(node);
-    node.scan = (token, request) => {
-      if ('skipped' in request && request.skipped.includes(0)) scanPage(token, request);
-      else node['completes'](() => ({ type: 'damaged', token, error: new DamagedBucket(0, '') }));
-    };
-    expect(cluster.run(1, step(Read, { id, server: 1 }))).toMatchObject({ found: true, count: 1 });
+    const { records } = cluster.run(1, step(Read, { id, server: 1 }))!;
+    expect(records.map(({ key, version }) => `${key} ${version > 0}`)).toEqual([
+      'a true',
+      'b false',
+      'c true',
+    ]);
+  });
+
+  test('is given up if another replica has a damaged record, and the next one has it', () => {
+    const cluster = threeServers();
+    cluster.run(1, cluster.set('a', 'x'));
+    cluster.node(1).store.damaged.add('a');
+    const read = () => answerOf(cluster, 1, step(Read, { id: take(cluster, 1).id, server: 1 }));
+    expect(read()).toMatchObject({ code: Code.Ok, found: false });
+    cluster.pass(1000);
+    expect(read()?.records).toMatchObject([{ key: 'a', value: { length: 1 } }]);
   });
 });
 

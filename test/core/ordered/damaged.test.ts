@@ -12,7 +12,7 @@ function damage(cluster: Cluster, row: string): void {
 }
 
 function alarms(cluster: Cluster): unknown[] {
-  return cluster.node(1).alarms.map(({ kind }) => kind);
+  return cluster.node(1).alarms.flatMap(({ kind }) => (kind === 'repaired' ? [] : kind));
 }
 
 test('a damaged block of the history is reported', () => {
@@ -45,16 +45,20 @@ test('a damaged version that a write replaces, and a watch wants, is reported', 
 test.each<[string, OrderedRequest]>([
   ['read', read(only('a'), 2)],
   ['watch', { type: 'changes', range: ALL, after: 2, waitMs: 1000, previous: false }],
-])('a %s reports a block that the store has lost, and gives no wrong answer', (_, request) => {
+])('a %s waits for a block that the store has lost, and gives the right answer', (_, request) => {
   const cluster = ordered();
   // Each large value begins a block.
   for (const text of 'xyz') cluster.run(1, asked(transaction([put('a', text.repeat(2000))])));
   cluster.node(1).store.remove(0, PREFIX + blockRow(3));
-  expect(answerOf(cluster, 1, asked(request))?.code).not.toBe(Code.Ok);
+  const { code, ordered: answer } = answerOf(cluster, 1, asked(request))!;
+  expect(code).toBe(Code.Ok);
+  const parts = [...answer!.results, ...answer!.changes];
+  const texts = parts.map(({ versions }) => String.fromCharCode(versions[0]!.value![0]!));
+  expect(texts.join('')).toMatch(request.type === 'changes' ? /^yz?$/ : /^x$/);
   expect(alarms(cluster)).toEqual(['damaged']);
 });
 
-test('a watch from the store is passed on if a previous version is damaged', () => {
+test('a watch from the store waits for the repair of a previous version', () => {
   const cluster = ordered();
   cluster.run(1, asked(transaction([put('a', 'x'.repeat(2000))])));
   cluster.run(1, asked(transaction([put('a', '2')])));
@@ -63,5 +67,5 @@ test('a watch from the store is passed on if a previous version is damaged', () 
   const request = cluster.submit(1, watch);
   cluster.pass(6000);
   expect(alarms(cluster)).toEqual(['damaged']);
-  expect(cluster.results.get(request)?.code).toBe(Code.Unavailable);
+  expect(cluster.results.get(request)?.code).toBe(Code.Ok);
 });

@@ -13,7 +13,7 @@ import {
 } from '../../../src/core/view/view.js';
 import type { BucketId } from '../../../src/core/common/ids.js';
 import { isCausalHalf } from '../../../src/core/protocol/causal-record.js';
-import { DamagedBucket, type RecordCounts } from '../../../src/core/protocol/outbox.js';
+import type { RecordCounts } from '../../../src/core/protocol/outbox.js';
 import { Cluster, text } from '../cluster.js';
 import { LOG, rowOf, viewOf } from '../views.js';
 
@@ -148,53 +148,6 @@ describe('the pace of comparisons', () => {
 });
 
 describe('a damaged record', () => {
-  test('is not served; another replica takes over and the bucket is learned again (D7)', () => {
-    const cluster = three();
-    cluster.node(1).store.damaged.add('b');
-    const read = cluster.submit(1, cluster.get('b'));
-    cluster.pass(600);
-    expect(cluster.results.get(read)).toBeUndefined();
-    expect(cluster.node(1).alarms).toMatchObject([{ kind: 'damaged', bucket: 0, server: 1 }]);
-    expect(lastBeat(cluster, 1)?.damaged).toEqual([0]);
-    // Of a bucket with damage nothing is served: a record that is absent may have vanished.
-    const other = cluster.submit(1, cluster.get('a'));
-    cluster.pass(100);
-    expect(cluster.results.get(other)).toBeUndefined();
-    // As the view leader answers to that.
-    const row = rowOf(2, [2, 3]);
-    cluster.adopt(viewOf(2, { ...row, target: [1, 2, 3] }, [1, 2, 3]));
-    cluster.node(1).store.damaged.clear();
-    cluster.pass(2000);
-    expect(text(cluster.results.get(read))).toBe('b');
-    expect(text(cluster.results.get(other))).toBe('a');
-    expect(lastBeat(cluster, 1)?.damaged).toEqual([]);
-    expect(cluster.node(1).store.buckets.get(0)?.size).toBe(3);
-    expect(cluster.node(1).alarms.map(({ kind }) => kind)).toEqual(['damaged', 'mending']);
-  });
-
-  test('that a slow digest finds in a former copy does not discard the new one (M2)', () => {
-    const cluster = three();
-    const node = cluster.node(3);
-    const digest = jest.spyOn(node, 'digest').mockImplementation(() => undefined);
-    cluster.pass(40_000);
-    const [first, second] = digest.mock.calls.map(([token]) => token);
-    const finds = (token: number): void => {
-      const error = new DamagedBucket(0, 'a record is damaged');
-      node.machine.complete({ type: 'damaged', token, error }, cluster.now, node);
-      cluster.pass(600);
-    };
-    finds(first!);
-    cluster.adopt(viewOf(2, { ...rowOf(2, [1, 2]), target: [1, 2, 3] }, [1, 2, 3]));
-    cluster.pass(2000);
-    finds(second!);
-    expect(node.alarms.map(({ kind }) => kind)).toEqual(['damaged', 'mending']);
-    // A digest of the new copy still counts.
-    cluster.adopt(viewOf(3, rowOf(3, [1, 2, 3]), [1, 2, 3]));
-    cluster.pass(40_000);
-    finds(digest.mock.calls.at(-1)![0]);
-    expect(lastBeat(cluster, 3)?.damaged).toEqual([0]);
-  });
-
   test('of which there is no other copy is replaced by a set, also in a namespace', () => {
     const cluster = new Cluster([1]);
     const settings = { mode: Mode.Strong, ttlMs: 0, replicas: 0, pool: 0, deleted: false };

@@ -152,13 +152,14 @@ describe('setr', () => {
     expect(cluster.results.get(request)?.code).toBe(Code.Ok);
   });
 
-  test('a damaged record that a commit of one bucket meets is noted, and nothing ends (D7)', () => {
+  test('a damaged record that a commit of one bucket meets is repaired, and the commit is judged (D7)', () => {
     const cluster = two();
     expect(cluster.run(1, cluster.set('a', 'x'))?.code).toBe(Code.Ok);
     cluster.node(1).store.damaged.add('a');
     const request = cluster.submit(1, cluster.setr([write('a', ConditionKind.IfVersion, 1)]));
     cluster.settle();
-    expect(cluster.results.has(request)).toBe(false);
+    expect(text(cluster.run(1, cluster.get('a')))).toBe('x');
+    expect(cluster.results.get(request)?.code).toBe(Code.Ok);
     expect(cluster.node(1).alarms).toMatchObject([{ kind: 'damaged', bucket: 0, server: 1 }]);
   });
 
@@ -250,7 +251,10 @@ describe('setr', () => {
     cluster.node(2).store.damaged.add(other);
     cluster.lost = () => false;
     cluster.pass(1000);
-    expect(cluster.node(2).alarms).toMatchObject([{ kind: 'damaged', bucket: 1, server: 2 }]);
+    expect(cluster.node(2).alarms).toMatchObject([
+      { kind: 'damaged', bucket: 1, server: 2 },
+      { kind: 'repaired' },
+    ]);
   });
 
   test('a vote that waits is dropped when its commit is aborted', () => {

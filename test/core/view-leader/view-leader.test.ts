@@ -333,55 +333,13 @@ describe('a link that is cut', () => {
 });
 
 describe('damage', () => {
-  test('a server copies only the damaged bucket again, and keeps its others (D7)', () => {
+  test('is reported, and takes no copy out of a replica set (M2)', () => {
     const harness = founded(3);
-    harness.damaged.set(2, [5]);
-    harness.pass(500);
-    const { rows } = harness.view;
-    expect(rows[5]?.buckets).toEqual([5]);
-    expect(rows[5]?.replicas).toHaveLength(2);
-    expect(rows[5]?.replicas).not.toContain(2);
-    expect(rows[5]?.target).toContain(2);
-    const others = rows.filter((row) => row !== rows[5]);
-    expect(others.every(({ replicas }) => replicas.includes(2))).toBe(true);
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/bucket 5 on server 2/);
-    // It says so until it has adopted that view.
     const { epoch } = harness.view;
-    harness.pass(500);
-    expect(harness.view.epoch).toBe(epoch);
-  });
-
-  test('damage in different buckets of two servers is repaired on both', () => {
-    const harness = founded(2);
-    harness.damaged.set(1, [5]).set(2, [6]);
-    harness.pass(500);
-    const { rows } = harness.view;
-    expect([rows[5]?.replicas, rows[6]?.replicas]).toEqual([[2], [1]]);
-  });
-
-  test('a repaired bucket joins the log of the others again', () => {
-    const harness = founded(3);
-    harness.damaged.set(2, [5]);
-    harness.pass(500);
-    // The primary is quicker than the next heartbeat of the repaired server.
-    harness.admitAll();
-    harness.pass(500);
-    harness.damaged.clear();
-    harness.finish();
-    expect(harness.logs()).toHaveLength(1);
-  });
-
-  test('a damaged bucket does not keep the others from a new replica', () => {
-    const harness = founded(1);
-    harness.damaged.set(1, [5]);
-    harness.pass(500);
-    harness.register(2);
+    harness.damaged.set(1, [5]).set(2, [5]).set(3, [5, 6]);
     harness.pass(1000);
-    expect(harness.view.rows[5]?.buckets).toEqual([5]);
-    for (const row of harness.logs()) if (!row.buckets.includes(5)) harness.admit(row);
-    harness.pass(500);
-    const copied = harness.view.rows.filter(({ replicas }) => replicas.length === 2);
-    expect(copied).toHaveLength(31);
+    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/bucket 5 on server 2/);
+    expect(harness.view.epoch).toBe(epoch);
   });
 
   test('the last copy is never taken out (D6)', () => {

@@ -25,7 +25,6 @@ import {
   startCluster,
   temporaryDirectory,
   THROUGH_FAULTS_MS,
-  untilLogs,
 } from '../support.js';
 
 jest.setTimeout(120_000);
@@ -50,6 +49,77 @@ async function withRows<T>(directory: string, use: (rows: Rows) => Promise<T>): 
     await rows.close();
   }
 }
+
+/** Damages a large value in its file. */
+function flipBitIn(directory: string, value: Buffer): void {
+  const engine = join(directory, 'data', 'engine');
+  const names = readdirSync(engine, { recursive: true, encoding: 'utf8' });
+  const files = names.filter((name) => /values.\d+$/.test(name)).map((name) => join(engine, name));
+  const part = value.subarray(100, 132);
+  const file = files.find((one) => readFileSync(one).includes(part))!;
+  const bytes = readFileSync(file);
+  bytes[bytes.indexOf(part)]! ^= 1;
+  writeFileSync(file, bytes);
+}
+
+test('with damage on every replica, only a key without an intact copy fails, also after a move', async () => {
+  // A server that is taken out as slow may have the only intact copy of a key.
+  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off']);
+  await cluster.start(3);
+  await cluster.settled(3);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const kinds = ['hashed', 'ordered', 'causal'] as const;
+  const values = new Map<string, Buffer>();
+  for (const kind of kinds) {
+    await client.admin.namespaces.create(kind, { kind });
+    for (const key of ['k0', 'k1', 'k2', 'lost', 'z']) {
+      values.set(`${kind} ${key}`, randomBytes(4096));
+      await client.namespace(kind).set(key, values.get(`${kind} ${key}`)!);
+    }
+  }
+  const servers = [...cluster.servers];
+  const addresses = servers.map(({ listen }) => listen);
+  // A server that stops hands over its causal writes first.
+  await Promise.all(servers.map((server) => server.stop()));
+  for (const [at, server] of servers.entries()) {
+    for (const kind of kinds) {
+      for (const key of [`k${at}`, `k${(at + 1) % 3}`, 'lost']) {
+        flipBitIn(server.directory, values.get(`${kind} ${key}`)!);
+      }
+    }
+    server.spawn(['--listen', addresses[at]!]);
+  }
+  await Promise.all(servers.map((server) => server.ready()));
+  await cluster.settled(3);
+
+  const check = async (kind: (typeof kinds)[number]): Promise<void> => {
+    const space = client.namespace(kind);
+    for (const key of ['k0', 'k1', 'k2', 'z']) {
+      expect((await space.get(key))?.value).toEqual(values.get(`${kind} ${key}`));
+    }
+    await expect(space.get('lost')).rejects.toMatchObject({
+      code: 'DAMAGED',
+      message: expect.stringContaining(`key "lost" of namespace ${kind}`),
+    });
+    // A page of an ordered namespace is of one revision, so it cannot leave a key out.
+    if (kind === 'ordered') return;
+    const found: string[] = [];
+    const scan = async (): Promise<void> => {
+      for await (const { key } of space.scan()) found.push(String(key));
+    };
+    await expect(scan()).rejects.toThrow(/left out damaged keys .*"lost"/);
+    expect(found).toEqual(['k0', 'k1', 'k2', 'z']);
+  };
+  await Promise.all(kinds.map(check));
+  await cluster.addServer();
+  await cluster.settled(4);
+  await Promise.all(kinds.map(check));
+
+  for (const kind of kinds) {
+    await client.namespace(kind).set('lost', 'new');
+    expect(await client.namespace(kind).scan().toArray()).toHaveLength(5);
+  }
+});
 
 test('damaged and lost rows are copied again from another replica; other differences alarm', async () => {
   // The copy that a slow server gets at its return would replace the rows before the scrub does.
@@ -89,14 +159,11 @@ test('damaged and lost rows are copied again from another replica; other differe
 
   await waitFor('the three repairs', 60_000, () => {
     const log = readFileSync(join(victim.directory, 'log'), 'utf8');
-    const told = log.match(/copied again from another replica/g);
+    const told = log.match(/resolved: the damaged records are replaced/g);
     return (told?.length ?? 0) >= 3;
   });
 
-  // A copy of the log would replace a forged record, too. So it is forged after the repairs, when
-  // the repaired buckets have joined the log of the others.
   await cluster.settled(3);
-  await untilLogs(cluster, 1);
   expect(await victim.stop()).toBe(0);
   await withRows(victim.directory, async (rows) => {
     const version = (await client.get(forged))?.version ?? 0;
@@ -119,8 +186,7 @@ test('damaged and lost rows are copied again from another replica; other differe
 
   expect(await victim.stop()).toBe(0);
   await withRows(victim.directory, async (rows) => {
-    // The checksum covers the row key, which has another edition now.
-    expect((await rows.get(block(rows)))?.subarray(4)).toEqual(history?.subarray(4));
+    expect(await rows.get(block(rows))).toEqual(history);
     for (const key of [hurt, lost]) {
       expect((await rows.get(rowOf(rows, key)))?.toString('latin1')).toMatch(`value of ${key}`);
     }
@@ -196,14 +262,7 @@ test('a backup lacks only the damaged records of the only copy, and names them',
     await rows.put(rowOf(rows, hurt), Buffer.from('damaged'));
     await rows.put(rowOf(rows, keyIn(small.number, hurt), buckets[1]), Buffer.from('damaged'));
   });
-  const engine = join(server.directory, 'data', 'engine');
-  for (const name of readdirSync(engine, { recursive: true, encoding: 'utf8' })) {
-    if (!/values.\d+$/.test(name)) continue;
-    const bytes = readFileSync(join(engine, name));
-    const at = bytes.indexOf(large.subarray(100, 132));
-    if (at >= 0) bytes[at]! ^= 1;
-    writeFileSync(join(engine, name), bytes);
-  }
+  flipBitIn(server.directory, large);
   server.spawn(['--listen', listen]);
   await server.ready();
 

@@ -5,7 +5,7 @@ import { describe, expect, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
-import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
+import { DamagedBucket, damageMark } from '../../../src/core/protocol/outbox.js';
 import { OPEN_KEY, countsKey, countsRow, recordKey } from '../../../src/storage/engine/rows.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import { countsIn } from '../../../src/tools/sim/store.js';
@@ -408,8 +408,10 @@ describe('the engine', () => {
     expect(plain(again.get(1, 'good') ?? record('', ''))).toBe(plain(record('good', 'value')));
     expect(() => again.get(1, 'hurt')).toThrow(DamagedBucket);
     expect(() => again.get(1, 'lost')).toThrow(DamagedBucket);
-    await expect(again.digest([1])).rejects.toThrow(DamagedBucket);
-    await expect(again.scan(pageAfter(1, '', 10, 1e6))).rejects.toThrow(
+    const { digests, damage } = await again.digest([1]);
+    expect(digests).toEqual(['']);
+    expect(damage.map((one) => one.key)).toEqual(['hurt', 'lost', undefined]);
+    await expect(again.scan(pageAfter(1, 'good', 10, 1e6))).rejects.toThrow(
       /"hurt" in bucket 1.*not served/s,
     );
     // What is written over it is sound again; which version it had nobody knows.
@@ -434,8 +436,32 @@ describe('the engine', () => {
     await engine.close();
     await raw(directory, (rows) => rows.del(recordKey(1, 0, 'key500')));
     const again = await open(directory);
-    await expect(again.digest([1])).rejects.toThrow(/999 records where 1000/);
+    expect((await again.digest([1])).damage.join()).toMatch(/999 records where 1000/);
+    // A repair counts the record a second time.
+    again.put(1, records[500]!);
+    await again.digest([1], true);
     await again.close();
+    const repaired = await open(directory);
+    expect(await repaired.digest([1])).toEqual({ digests: [expect.any(String)], damage: [] });
+    const size = records.reduce((sum, one) => sum + one.key.length + one.value.length, 0);
+    expect(repaired.countsIn(1, 0)).toEqual({ records: 1000, bytes: size });
+    await repaired.close();
+  });
+
+  test('a record that was copied as damaged stays so until it is written', async () => {
+    const directory = await temporaryDirectory();
+    let engine = await open(directory);
+    engine.put(1, damageMark('key'));
+    for (let start = 0; start < 2; start += 1) {
+      expect(() => engine.get(1, 'key')).toThrow(DamagedBucket);
+      expect(() => engine.append(1, record('key', 'more', 5))).toThrow(DamagedBucket);
+      await expect(engine.scan(pageAfter(1, '', 10, 1e6))).rejects.toThrow(DamagedBucket);
+      await engine.close();
+      engine = await open(directory);
+    }
+    engine.put(1, record('key', 'value', 6));
+    expect(engine.get(1, 'key')?.version).toBe(6);
+    await engine.close();
   });
 
   test('a checkpoint is durable without the write-ahead file', async () => {

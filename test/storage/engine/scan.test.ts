@@ -89,7 +89,9 @@ test('the engine and the simulated store return the same pages', async () => {
       }
       // A digest of a bucket does not depend on the buckets that are read with it.
       const alone = await Promise.all(BUCKETS.map((bucket) => engine.digest([bucket])));
-      expect(await engine.digest(BUCKETS)).toEqual(alone.flat());
+      expect((await engine.digest(BUCKETS)).digests).toEqual(
+        alone.flatMap(({ digests }) => digests),
+      );
       await engine.close();
     },
   );
@@ -138,12 +140,19 @@ test('a snapshot can be read past a damaged record', async () => {
   await rows.close();
   const engine = await open(directory);
   engine.keep('1', BUCKETS);
-  await expect(engine.scanKept(keptAfter('1', BUCKETS[0]!, '', 10))).rejects.toMatchObject({
+  // A page ends before the damaged record, and the next one fails.
+  const first = await engine.scanKept(keptAfter('1', BUCKETS[0]!, '', 10));
+  expect(first).toMatchObject({ records: { length: 7 }, more: true });
+  await expect(engine.scanKept(keptAfter('1', BUCKETS[0]!, MANY[6]!, 10))).rejects.toMatchObject({
     bucket,
   });
-  const rest = await engine.scanKept({ ...keptAfter('1', BUCKETS[0]!, '', 10), skipped: [bucket] });
+  const rest = await engine.scanKept({
+    ...keptAfter('1', BUCKETS[0]!, '', 10),
+    passesDamage: true,
+  });
   expect(rest?.records.map((one) => one.key)).toEqual(MANY.slice(0, 10));
   expect(rest?.records.filter(({ version }) => version === 0)).toMatchObject([{ key: MANY[7] }]);
+  expect(rest?.damage).toMatchObject([{ bucket, key: MANY[7] }]);
   await engine.close();
 });
 

@@ -112,7 +112,7 @@ describe('values in files', () => {
     for (const record of records) engine.put(4, record);
     await refill(engine, 5, records);
     const digests = await Promise.all([BUCKET, 4, 5].map((bucket) => engine.digest([bucket])));
-    expect(new Set(digests.flat()).size).toBe(1);
+    expect(new Set(digests.flatMap((one) => one.digests)).size).toBe(1);
     // A replay appends what the block has already.
     engine.append(BUCKET, block(2));
     engine.remove(BUCKET, block(1).key);
@@ -370,7 +370,7 @@ describe('damage (D7)', () => {
     const engine = await open(directory);
     await remove(engine, 1, 2, 3, 4, 5);
     expect(() => engine.get(BUCKET, '0')).toThrow(DamagedBucket);
-    await expect(engine.digest([BUCKET])).rejects.toThrow(DamagedBucket);
+    expect((await engine.digest([BUCKET])).damage[0]).toBeInstanceOf(DamagedBucket);
     await write(engine, large(0, 2));
     await engine.values.collect();
     expect(await all(engine)).toEqual(plain([large(0, 2), large(6), large(7)]));

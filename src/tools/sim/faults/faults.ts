@@ -200,26 +200,33 @@ const reshard: Injector = (world, random) => {
   return world.settings.view.policy === 'shards' ? `reshard to ${shardCount}` : null;
 };
 
-/** Damages a record on one disk while another replica is in sync and intact. */
-const damageRecord: Injector = (world, random) => {
+/**
+ * Damages a record on each replica of a bucket, often a different one. Another replica that stays
+ * keeps an intact copy of each.
+ */
+export const damageRecord: Injector = (world, random) => {
+  const { rows, parameters } = world.view;
   const bucket = random.whole(0, world.settings.view.bucketCount - 1);
-  const replicas = world.view.rows[bucket]?.replicas ?? [];
+  const { replicas = [], target = [] } = rows[bucket] ?? {};
   const hosts = replicas.flatMap((ordinal) => world.host(ordinal) ?? []);
-  // One damaged record per bucket, because a second one before the repair may hit the last copy.
-  const isSafe = hosts.length > 1 && !world.damaged.has(bucket);
-  // The intact replica may be taken out as slow, if one copy is enough for writes.
-  const { slowAfterMs, minInSync } = world.view.parameters;
-  const host = isSafe && (slowAfterMs === 0 || minInSync > 1) ? random.pick(hosts) : undefined;
-  const halves = [bucket, causalHalf(bucket)].filter((half) => {
-    return (host?.disk.store.records(half).length ?? 0) > 0;
+  // The intact replica may be taken out as slow, if the others are enough for writes.
+  const mayLeave = parameters.slowAfterMs === 0 ? 0 : hosts.length - parameters.minInSync;
+  const hurt = hosts.flatMap((host) => {
+    const { store } = host.disk;
+    const halves = [bucket, causalHalf(bucket)].filter((one) => store.records(one).length > 0);
+    if (halves.length === 0) return [];
+    const half = random.pick(halves);
+    const { key, version } = random.pick(store.records(half));
+    const intact = hosts.filter(({ disk }) => {
+      if (disk === host.disk || !target.includes(disk.ordinal)) return false;
+      return !disk.store.isDamaged(half, key) && disk.store.get(half, key)?.version === version;
+    });
+    if (version === 0 || intact.length <= Math.max(0, mayLeave)) return [];
+    world.damaged.add(bucket);
+    store.damage(half, key);
+    return `${key} rots on host ${host.node}`;
   });
-  if (host === undefined || halves.length === 0) return null;
-  const half = random.pick(halves);
-  const records = host.disk.store.records(half);
-  const { key } = random.pick(records);
-  world.damaged.add(bucket);
-  host.disk.store.damage(half, key);
-  return `${key} rots on host ${host.node}`;
+  return hurt.length === 0 ? null : hurt.join(', ');
 };
 
 /**

@@ -2,9 +2,9 @@ import { toBytes } from '../../checkers/history.js';
 import { BeaconSender } from '../../../core/replication/beacon-sender.js';
 import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
-import { Scrub } from '../../../core/server/scrub.js';
+import { Repair } from '../../../core/server/repair.js';
 import { SimulatedStore } from '../store.js';
-import { changeView } from '../faults/faults.js';
+import { changeView, damageRecord } from '../faults/faults.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
@@ -50,7 +50,20 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'keep-damaged',
-    breaks: 'D7: damage is not reported, so that no other replica takes over',
-    install: () => wrap(Scrub.prototype, 'onDamage', () => undefined),
+    breaks: 'D7: a damaged record is not fetched from another replica',
+    faults: [damageRecord],
+    install: () => wrap(Repair.prototype, 'onDamage', () => 'repairing' as const),
+  },
+  {
+    name: 'repair-from-one',
+    breaks: 'D7: a record counts as lost although only one other replica was asked',
+    faults: [damageRecord],
+    install: () =>
+      wrap(Repair.prototype, 'onPage', (original, self, args) => {
+        original(...args);
+        for (const { asked } of self['works'].values()) {
+          for (const server of self['host'].view.members.keys()) asked.add(server);
+        }
+      }),
   },
 ];

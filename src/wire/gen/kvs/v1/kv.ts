@@ -181,8 +181,8 @@ export enum SnapshotStep {
   SNAPSHOT_STEP_KEEP = 5,
   /**
    * SNAPSHOT_STEP_READ - Reads a page of the part that has the bucket, with keys and values as they are stored. The result
-   * has `found` false if the part is gone, and in `count` the number of damaged buckets. A record
-   * whose only copy is damaged has version 0 and no value.
+   * has `found` false if the part is gone. A damaged record of which no replica has a copy has
+   * version 0 and no value.
    */
   SNAPSHOT_STEP_READ = 6,
   /** SNAPSHOT_STEP_RELEASE - Drops all parts that a server keeps of the snapshot. */

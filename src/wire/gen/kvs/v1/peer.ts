@@ -348,7 +348,7 @@ export interface CopyPosition {
   ballot: number;
 }
 
-/** From a learner to an in-sync replica: requests the first page of a key range of some logs. */
+/** From a learner or a damaged replica to another one: requests the first page of a key range. */
 export interface CopyRequest {
   id: number;
   /** The page must not be older than these positions. */
@@ -361,6 +361,10 @@ export interface CopyRequest {
   /** Key of the hash function, and the hash of each record that the learner has in the range. */
   seed: number;
   hashes: number[];
+  /** The bucket of a repair. Empty: all buckets of the logs are read. */
+  buckets: number[];
+  /** Ascending keys of that bucket, which are read instead of the range, unless it is empty. */
+  keys: Buffer[];
 }
 
 export interface CopyPage {
@@ -372,10 +376,14 @@ export interface CopyPage {
   end: Buffer;
   /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   matches: Buffer;
-  /** Number of the sender's records in the part. */
+  /** Number of the sender's intact records in the part. */
   total: number;
   /** The records in the part that the learner lacks. */
   records: Record[];
+  /** The sender's damaged records in the part, without values. The version is 0 if it is unknown. */
+  damaged: Record[];
+  /** The page has no effect of an entry of the first log after this one. */
+  sequence: number;
 }
 
 export interface VoteRequest {
@@ -3899,7 +3907,17 @@ export const CopyPosition: MessageFns<CopyPosition> = {
 };
 
 function createBaseCopyRequest(): CopyRequest {
-  return { id: 0, positions: [], start: Buffer.alloc(0), end: Buffer.alloc(0), bytes: 0, seed: 0, hashes: [] };
+  return {
+    id: 0,
+    positions: [],
+    start: Buffer.alloc(0),
+    end: Buffer.alloc(0),
+    bytes: 0,
+    seed: 0,
+    hashes: [],
+    buckets: [],
+    keys: [],
+  };
 }
 
 export const CopyRequest: MessageFns<CopyRequest> = {
@@ -3928,6 +3946,16 @@ export const CopyRequest: MessageFns<CopyRequest> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.buckets.length !== 0) {
+      writer.uint32(66).fork();
+      for (const v of message.buckets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    for (const v of message.keys) {
+      writer.uint32(74).bytes(v!);
     }
     return writer;
   },
@@ -4011,6 +4039,32 @@ export const CopyRequest: MessageFns<CopyRequest> = {
 
             break;
           }
+          case 8: {
+            if (tag === 64) {
+              message.buckets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 66) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.buckets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.keys.push(Buffer.from(reader.bytes()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4035,12 +4089,23 @@ export const CopyRequest: MessageFns<CopyRequest> = {
     message.bytes = object.bytes ?? 0;
     message.seed = object.seed ?? 0;
     message.hashes = object.hashes?.map((e) => e) || [];
+    message.buckets = object.buckets?.map((e) => e) || [];
+    message.keys = object.keys?.map((e) => e) || [];
     return message;
   },
 };
 
 function createBaseCopyPage(): CopyPage {
-  return { id: 0, isRefused: false, end: Buffer.alloc(0), matches: Buffer.alloc(0), total: 0, records: [] };
+  return {
+    id: 0,
+    isRefused: false,
+    end: Buffer.alloc(0),
+    matches: Buffer.alloc(0),
+    total: 0,
+    records: [],
+    damaged: [],
+    sequence: 0,
+  };
 }
 
 export const CopyPage: MessageFns<CopyPage> = {
@@ -4062,6 +4127,12 @@ export const CopyPage: MessageFns<CopyPage> = {
     }
     for (const v of message.records) {
       Record.encode(v!, writer.uint32(50).fork()).join();
+    }
+    for (const v of message.damaged) {
+      Record.encode(v!, writer.uint32(58).fork()).join();
+    }
+    if (message.sequence !== 0) {
+      writer.uint32(64).uint64(message.sequence);
     }
     return writer;
   },
@@ -4127,6 +4198,22 @@ export const CopyPage: MessageFns<CopyPage> = {
             message.records.push(Record.decode(reader, reader.uint32()));
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.damaged.push(Record.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.sequence = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4150,6 +4237,8 @@ export const CopyPage: MessageFns<CopyPage> = {
     message.matches = object.matches ?? Buffer.alloc(0);
     message.total = object.total ?? 0;
     message.records = object.records?.map((e) => Record.fromPartial(e)) || [];
+    message.damaged = object.damaged?.map((e) => Record.fromPartial(e)) || [];
+    message.sequence = object.sequence ?? 0;
     return message;
   },
 };

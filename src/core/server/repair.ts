@@ -1,0 +1,404 @@
+import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
+import type { StoredRecord } from '../common/operation.js';
+import { describeRecord } from '../ordered/rows.js';
+import type { CopyPage } from '../protocol/messages.js';
+import { type Alarm, DamagedBucket, damageMark, type Outlook } from '../protocol/outbox.js';
+import { isBlock } from '../records/history-block.js';
+import type { ReplicaState } from '../replication/replica-state.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import { isUp, learnersOf, type LogRow } from '../view/view.js';
+
+/** Keys of one request. The donor reads them on its event loop. */
+const BATCH_KEYS = 64;
+/** Most keys that wait in one bucket, and most lost keys. Others are found again by their reads. */
+const MOST_KEYS = 65_536;
+/** Every 5 s, the replicas are asked again for up to 256 lost keys. */
+const AGAIN = { ms: 5000, keys: 256 } as const;
+/** Least time between two comparisons of a bucket, ms, because its operations wait meanwhile. */
+const COMPARISON_PAUSE_MS = 60_000;
+/** Longest wait for a page, ms. */
+const MOST_PATIENCE_MS = 10_000;
+/** Most damaged buckets in a heartbeat. */
+const REPORTED = 32;
+
+/** The repairs of one bucket. */
+class Work {
+  /** Damaged keys that wait for the next batch. */
+  readonly waiting = new Set<Key>();
+  /** The keys that are being fetched. True: an in-sync replica has no such key. */
+  readonly batch = new Map<Key, boolean>();
+  /** Donors that have answered for the batch, in `epoch` of the row. */
+  readonly asked = new Set<Ordinal>();
+  epoch: Epoch = 0;
+  /** Set while rows may have vanished: the next key to compare with each donor; null at the end. */
+  cursors: Map<Ordinal, Key | null> | null = null;
+  /** Number of failed requests. It selects the donor, and the time to wait for a page. */
+  failures = 0;
+  /** No request is sent before this time, monotonic ms. */
+  retryMs = -Infinity;
+
+  constructor(readonly bucket: BucketId) {}
+}
+
+/** A request whose page is not installed yet. */
+interface Fetch {
+  readonly id: number;
+  readonly work: Work;
+  readonly donor: Ordinal;
+  /** Ascending. Empty for a page of a comparison. */
+  readonly keys: readonly Key[];
+  /** `ReplicaState.written` since the request. */
+  readonly written: ReadonlySet<Key>;
+  readonly untilMs: number;
+  page: CopyPage | null;
+}
+
+/**
+ * Replaces damaged records of strong namespaces by the copies of other replicas (D7, M2;
+ * docs/decisions/0017). The replica keeps its role and all other records.
+ *
+ * 1. A fetched record is installed only if it is the one that the log has at the commit point here.
+ *    This replica asks at position P. The donor has applied P, and names a position Q that its
+ *    records are not beyond. The page is installed at a position R >= Q, without the keys that an
+ *    entry in (P, R] has written. The other keys have the same record from P to R.
+ * 2. An intact record is never deleted, and never replaced by an older one.
+ * 3. A key is *lost* only after every in-sync replica that is up has answered without a copy, in
+ *    the present epoch of its row. It then fails, until a write replaces it or a copy appears.
+ * 4. Nothing is logged. After a crash, reads and the scrub find the remaining damage again.
+ */
+export class Repair {
+  private readonly works = new Map<BucketId, Work>();
+  /** Lost keys, the one that was asked for last at the end. */
+  private readonly lost = new Map<Key, { readonly bucket: BucketId; readonly epoch: Epoch }>();
+  /** Buckets with an alarm that is not resolved. */
+  private readonly alarmed = new Set<BucketId>();
+  private readonly fetches = new Map<ReplicaState, Fetch>();
+  /** When the last comparison of each bucket ended, monotonic ms. */
+  private readonly comparedMs = new Map<BucketId, number>();
+  private askedAgainMs = -Infinity;
+  /** True if operations that wait for a repair may go on. */
+  private hasNews = false;
+
+  constructor(
+    private readonly host: ReplicationContext,
+    private readonly callbacks: {
+      /** Returns the log if it is held here. */
+      heldLog(log: LogId): ReplicaState | undefined;
+      /** Returns a request id that no other start of this server has used. */
+      draw(): number;
+      /** Called for each record that is found damaged for the first time. */
+      onFound(bucket: BucketId): void;
+    },
+  ) {}
+
+  /** Buckets with damage that is not repaired yet. */
+  get damaged(): BucketId[] {
+    return Array.from(this.alarmed).slice(0, REPORTED);
+  }
+
+  get isIdle(): boolean {
+    return this.works.size === 0;
+  }
+
+  /** True if rows of one of the buckets may have vanished here, so that absence proves nothing. */
+  mayLackRows(buckets: readonly BucketId[]): boolean {
+    return buckets.some((one) => Boolean(this.works.get(one)?.cursors));
+  }
+
+  /** See `ServerContext.isLost`. */
+  isLost(key: Key, isHead = false): boolean {
+    const lost = this.lost.size === 0 ? undefined : this.lost.get(key);
+    if (lost === undefined || lost.epoch !== this.rowOf(lost.bucket)?.epoch) return false;
+    return this.own(lost.bucket, key, isHead) === 'damaged';
+  }
+
+  /** Begins the repair, unless it is under way. */
+  onDamage({ bucket, key, message }: DamagedBucket): Outlook {
+    if (!this.alarmed.has(bucket)) this.alarm('damaged', bucket, message);
+    this.alarmed.add(bucket);
+    if (key === undefined) {
+      const isAlone = (this.rowOf(bucket)?.replicas.length ?? 0) < 2;
+      return this.compare(bucket) && !isAlone ? 'repairing' : 'lost';
+    }
+    if (this.isLost(key)) return 'lost';
+    const own = this.own(bucket, key);
+    if (own !== 'damaged') {
+      // A write has replaced the record, or the store has a copy in memory, which is written back.
+      if (own !== undefined) this.host.store.put(bucket, own);
+      return 'replaced';
+    }
+    const { waiting, batch } = this.workFor(bucket);
+    if (waiting.has(key) || batch.has(key) || waiting.size >= MOST_KEYS) return 'repairing';
+    waiting.add(key);
+    if (!this.lost.has(key)) this.callbacks.onFound(bucket);
+    return 'repairing';
+  }
+
+  /** Call when the records of the bucket are deleted here. */
+  onForgotten(bucket: BucketId): void {
+    this.works.delete(bucket);
+    for (const [key, one] of this.lost) if (one.bucket === bucket) this.lost.delete(key);
+  }
+
+  onPage(from: Ordinal, page: CopyPage): void {
+    for (const [state, fetch] of this.fetches) {
+      if (fetch.id !== page.id || fetch.donor !== from) continue;
+      const isWhole = !page.isRefused && page.records.length === page.total;
+      if (isWhole) fetch.page = page;
+      else this.fail(state, fetch);
+    }
+  }
+
+  tick(): void {
+    const { now } = this.host;
+    if (this.alarmed.size === 0) return;
+    const { lost } = this;
+    if (lost.size > 0 && now - this.askedAgainMs < AGAIN.ms) return;
+    this.askedAgainMs = now;
+    for (const [key, { bucket }] of Array.from(lost).slice(0, AGAIN.keys)) {
+      this.workFor(bucket).waiting.add(key);
+    }
+    const open = new Set([...this.works.keys(), ...Array.from(lost.values(), (one) => one.bucket)]);
+    for (const bucket of this.alarmed) {
+      if (open.has(bucket)) continue;
+      this.alarmed.delete(bucket);
+      this.alarm('repaired', bucket, 'the damaged records are replaced');
+    }
+  }
+
+  /** Call at the end of a batch of inputs. */
+  flush(): void {
+    const { host, fetches, works } = this;
+    if (works.size === 0 && fetches.size === 0) return;
+    for (const [state, fetch] of fetches) {
+      const { work, written, page } = fetch;
+      const isVoid = state.written !== written || works.get(work.bucket) !== work;
+      if (isVoid || this.stateOf(work.bucket) !== state) this.end(state);
+      else if (page !== null && state.commitPoint >= page.sequence) {
+        this.end(state);
+        if (fetch.keys.length > 0) this.installKeys(fetch, page);
+        else this.installPage(fetch, page);
+      } else if (host.now >= fetch.untilMs) this.fail(state, fetch);
+    }
+    for (const work of Array.from(works.values())) {
+      const state = this.stateOf(work.bucket);
+      if (fetches.size >= host.settings.transfersAtOnce) break;
+      if (state === undefined || fetches.has(state) || host.now < work.retryMs) continue;
+      // Buckets take turns.
+      works.delete(work.bucket);
+      works.set(work.bucket, work);
+      if (!this.askForKeys(work, state) && !this.askForPage(work, state)) works.delete(work.bucket);
+    }
+    if (!this.hasNews) return;
+    this.hasNews = false;
+    host.parking.retryAll();
+  }
+
+  /** Returns false if the bucket was just compared, so that no replica has the missing rows. */
+  private compare(bucket: BucketId): boolean {
+    const sinceMs = this.host.now - (this.comparedMs.get(bucket) ?? -Infinity);
+    if (sinceMs >= COMPARISON_PAUSE_MS) this.workFor(bucket).cursors ??= new Map();
+    return this.mayLackRows([bucket]);
+  }
+
+  /** Requests the batch from its next donor. Returns false if no key waits. */
+  private askForKeys(work: Work, state: ReplicaState): boolean {
+    const { bucket, waiting, batch, asked } = work;
+    const row = this.rowOf(bucket)!;
+    if (batch.size === 0 || work.epoch !== row.epoch) {
+      asked.clear();
+      work.epoch = row.epoch;
+      for (const key of waiting) {
+        if (batch.size >= BATCH_KEYS) break;
+        waiting.delete(key);
+        batch.set(key, false);
+      }
+      this.dropReplaced(work);
+    }
+    // A learner may be a replica that was slow or away, and still has all records.
+    const donors = this.others([...row.replicas, ...learnersOf(row)]);
+    const left = donors.filter((one) => !asked.has(one));
+    if (batch.size > 0 && left.length > 0) {
+      const keys = Array.from(batch.keys()).toSorted();
+      this.request(work, state, left[work.failures % left.length]!, keys, '');
+      return true;
+    }
+    this.giveUp(work, row);
+    if (waiting.size > 0) this.host.outbox.flushIn(0);
+    return waiting.size > 0;
+  }
+
+  private installKeys({ work, donor, keys, written }: Fetch, page: CopyPage): void {
+    const { bucket, batch, waiting } = work;
+    const isInSync = this.rowOf(bucket)!.replicas.includes(donor);
+    const copies = new Map(page.records.map((record) => [record.key, record]));
+    const damaged = new Set(page.damaged.map(({ key }) => key));
+    for (const key of keys) {
+      const copy = copies.get(key);
+      if (written.has(key) || (page.end !== '' && key >= page.end)) {
+        // A block of the history stays damaged when an entry appends to it.
+        batch.delete(key);
+        waiting.add(key);
+      } else if (copy !== undefined) this.install(bucket, copy);
+      else if (isInSync && !damaged.has(key)) batch.set(key, true);
+    }
+    work.asked.add(donor);
+    this.dropReplaced(work);
+  }
+
+  /** Takes the keys out of the batch that are not damaged any more. */
+  private dropReplaced({ bucket, batch }: Work): void {
+    for (const key of batch.keys()) {
+      if (this.own(bucket, key) === 'damaged') continue;
+      batch.delete(key);
+      this.lost.delete(key);
+      this.hasNews = true;
+    }
+  }
+
+  /** Ends a batch of which no donor has a copy. */
+  private giveUp(work: Work, { epoch }: LogRow): void {
+    const { bucket, batch } = work;
+    const { lost, host } = this;
+    this.dropReplaced(work);
+    for (const [key, isAbsent] of batch) {
+      this.hasNews ||= !this.isLost(key);
+      const isKnown = lost.delete(key);
+      if (isAbsent) {
+        // The damage is in the key, so the row has vanished under its real one.
+        host.store.remove(bucket, key);
+        work.cursors ??= new Map();
+        continue;
+      }
+      lost.set(key, { bucket, epoch });
+      if (lost.size > MOST_KEYS) lost.delete(lost.keys().next().value!);
+      if (!isKnown) this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)));
+    }
+    batch.clear();
+  }
+
+  /** Requests the next page of the comparison. Returns false if there is none to make. */
+  private askForPage(work: Work, state: ReplicaState): boolean {
+    const { host } = this;
+    const { bucket, cursors } = work;
+    if (cursors === null) return false;
+    const donors = this.others(this.rowOf(bucket)!.replicas);
+    if (donors.length === 0 || state.isPartial) return true;
+    const left = donors.filter((one) => cursors.get(one) !== null);
+    const donor = left[work.failures % left.length];
+    if (donor !== undefined) {
+      this.request(work, state, donor, [], cursors.get(donor) ?? '');
+      return true;
+    }
+    this.hasNews = true;
+    this.comparedMs.set(bucket, Infinity);
+    const token = host.expect(() => this.comparedMs.set(bucket, host.now));
+    host.outbox.digest(token, [bucket], true);
+    return false;
+  }
+
+  private installPage({ work, donor, written }: Fetch, page: CopyPage): void {
+    const { bucket } = work;
+    let next = page.end === '' ? null : page.end;
+    for (const record of page.records) {
+      const { key } = record;
+      if (!written.has(key)) this.install(bucket, record);
+      // An append to a block that has vanished leaves only its end.
+      else if (isBlock(key) && (next === null || key < next)) next = key;
+    }
+    for (const { key } of page.damaged) {
+      if (written.has(key) || this.own(bucket, key) !== undefined) continue;
+      this.host.store.put(bucket, damageMark(key));
+      work.waiting.add(key);
+    }
+    work.cursors!.set(donor, next);
+  }
+
+  /** Writes an intact record again, because the store may have it only in memory. */
+  private install(bucket: BucketId, copy: StoredRecord): void {
+    const own = this.own(bucket, copy.key);
+    this.host.store.put(bucket, typeof own === 'object' && !isBehind(own, copy) ? own : copy);
+  }
+
+  private request(work: Work, state: ReplicaState, donor: Ordinal, keys: Key[], start: Key): void {
+    const { host } = this;
+    const { id: log, commitPoint: sequence, commitBallot: ballot } = state;
+    const positions = [{ log, founded: this.rowOf(work.bucket)!.founded, sequence, ballot }];
+    const id = this.callbacks.draw();
+    const written = (state.written = new Set());
+    const patienceMs = Math.min(
+      MOST_PATIENCE_MS,
+      host.settings.resendMs * 2 ** (work.failures + 1),
+    );
+    const untilMs = host.now + patienceMs;
+    this.fetches.set(state, { id, work, donor, keys, written, untilMs, page: null });
+    const range = { buckets: [work.bucket], keys, start, end: '' };
+    const rest = { bytes: host.throttle.mostChunkBytes, seed: 0, hashes: [] };
+    host.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
+  }
+
+  private fail(state: ReplicaState, { work, donor }: Fetch): void {
+    const { now, settings } = this.host;
+    this.end(state);
+    // A learner may never be able to answer.
+    if (this.rowOf(work.bucket)?.replicas.includes(donor) === false) work.asked.add(donor);
+    else {
+      work.failures += 1;
+      work.retryMs = now + settings.resendMs;
+    }
+  }
+
+  private end(state: ReplicaState): void {
+    state.written = null;
+    this.fetches.delete(state);
+  }
+
+  private own(bucket: BucketId, key: Key, isHead = false): StoredRecord | 'damaged' | undefined {
+    const { store } = this.host;
+    try {
+      return isHead ? store.peek(bucket, key, true) : store.get(bucket, key);
+    } catch (error) {
+      if (error instanceof DamagedBucket) return 'damaged';
+      throw error;
+    }
+  }
+
+  private others(servers: readonly Ordinal[]): Ordinal[] {
+    const { self, view } = this.host;
+    return servers.filter((one) => one !== self && isUp(view, one));
+  }
+
+  /** Returns the replica that has the bucket, if it follows the log. */
+  private stateOf(bucket: BucketId): ReplicaState | undefined {
+    const row = this.rowOf(bucket);
+    const { self } = this.host;
+    if (!row?.replicas.includes(self) && !row?.target.includes(self)) return undefined;
+    const state = this.callbacks.heldLog(row.log);
+    return state?.verified === true ? state : undefined;
+  }
+
+  private rowOf(bucket: BucketId): LogRow | undefined {
+    return this.host.running.rows[bucket];
+  }
+
+  private workFor(bucket: BucketId): Work {
+    const work = this.works.get(bucket) ?? new Work(bucket);
+    this.works.set(bucket, work);
+    return work;
+  }
+
+  private alarm(kind: Alarm['kind'], bucket: BucketId, detail: string): void {
+    this.host.outbox.alarm({ kind, bucket, server: this.host.self, sequence: 0, detail });
+  }
+}
+
+/** Returns the sentence for something that is lost. */
+export function lossOf(what: string): string {
+  return `${what} is damaged, and no replica that is up has an intact copy`;
+}
+
+/** A block of the history that lacks its beginning has the version of the whole one. */
+function isBehind(own: StoredRecord, copy: StoredRecord): boolean {
+  if (own.version !== copy.version) return own.version < copy.version;
+  return isBlock(own.key) && own.value.length < copy.value.length;
+}

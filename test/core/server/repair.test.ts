@@ -1,0 +1,263 @@
+// Damage is handled by the record (D7, M2).
+import { describe, expect, jest, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import { blockRow, leaseRow } from '../../../src/core/ordered/rows.js';
+import { DamagedBucket, isDamageMark } from '../../../src/core/protocol/outbox.js';
+import { type Cluster, Node, text, threeServers } from '../cluster.js';
+import { asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
+import { rowOf, viewOf } from '../views.js';
+
+const ALL = [1, 2, 3];
+
+/** Three servers on which each key has itself as its value. `damaged`: the keys on each server. */
+function withDamage(...damaged: string[]): Cluster {
+  const cluster = threeServers();
+  for (const key of 'abcd') cluster.run(1, cluster.set(key, key));
+  cluster.pass(300);
+  for (const [at, keys] of damaged.entries()) {
+    for (const key of keys) cluster.node(at + 1).store.damaged.add(key);
+  }
+  return cluster;
+}
+
+function answer(cluster: Cluster, operation: Operation, at = 1): Result | undefined {
+  const request = cluster.submit(at, operation);
+  cluster.pass(1500);
+  return cluster.results.get(request);
+}
+
+/** The values of a server, with `?` for a damaged one. */
+function held(cluster: Cluster, server: number): string {
+  const { records } = cluster.node(server).store.page(0, '', Infinity);
+  return records.map((one) => (isDamageMark(one) ? '?' : Buffer.from(one.value))).join('');
+}
+
+function finds(cluster: Cluster, server: number, key?: string): void {
+  cluster.node(server).machine.noteDamage(new DamagedBucket(0, 'damaged', key));
+}
+
+/** Keeps the pages that are sent from now on. The result delivers them. */
+function delayPages(cluster: Cluster): () => void {
+  const pages: Cluster['packets'] = [];
+  cluster.lost = (packet) => packet.message.type === 'copyPage' && pages.push(packet) > 0;
+  return () => {
+    expect(pages).not.toEqual([]);
+    cluster.lost = () => false;
+    cluster.packets.push(...pages);
+    cluster.pass(1000);
+  };
+}
+
+/** Server 4 begins to replace server 3. The logs keep nothing, so it needs the records. */
+function beginMove(cluster: Cluster): void {
+  if (!cluster.nodes.has(4)) cluster.nodes.set(4, new Node(cluster, 4, 1));
+  for (const node of cluster.nodes.values()) node.forgets = true;
+  cluster.adopt(viewOf(5, rowOf(5, ALL, [1, 2, 4]), [...ALL, 4]));
+  cluster.pass(2000);
+}
+
+function isProposed(cluster: Cluster, learner: number): boolean {
+  const sent = cluster.node(1).toLeaderMessages;
+  return sent.some((message) => message.type === 'reconfigure' && message.admit === learner);
+}
+
+describe('a record with one intact copy', () => {
+  test('is served, and the scrub repairs all replicas', () => {
+    const cluster = withDamage('ab', 'bc', 'ac');
+    for (const key of 'abc') expect(text(answer(cluster, cluster.get(key)))).toBe(key);
+    cluster.pass(20_000);
+    for (const server of ALL) {
+      expect(held(cluster, server)).toBe('abcd');
+      const kinds = cluster.node(server).alarms.map(({ kind }) => kind);
+      expect(new Set(kinds)).toEqual(new Set(['damaged', 'repaired']));
+      expect(cluster.node(server).machine.repair.damaged).toEqual([]);
+    }
+  });
+
+  test('leads to the repair of the others that no read has met', () => {
+    const cluster = withDamage('abcd');
+    answer(cluster, cluster.get('a'));
+    expect(held(cluster, 1)).toBe('abcd');
+  });
+
+  test('waits for its replica, while other keys are served, and is served after a failover', () => {
+    const cluster = withDamage('a', 'a');
+    cluster.lost = ({ from, message }) => from === 3 && message.type === 'copyPage';
+    const read = cluster.submit(1, cluster.get('a'));
+    expect(text(answer(cluster, cluster.get('b')))).toBe('b');
+    expect(cluster.results.has(read)).toBe(false);
+    cluster.lost = () => false;
+    cluster.adopt(viewOf(2, rowOf(2, [2, 3, 1]), ALL));
+    cluster.pass(3000);
+    expect(text(cluster.results.get(read))).toBe('a');
+  });
+
+  test('comes from a learner that follows the log', () => {
+    const cluster = withDamage('a', 'a');
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2], ALL), ALL));
+    cluster.pass(1000);
+    expect(text(answer(cluster, cluster.get('a')))).toBe('a');
+  });
+
+  test('does not undo a delete that was committed while the copy was under way', () => {
+    const cluster = withDamage('', 'a');
+    const deliver = delayPages(cluster);
+    finds(cluster, 2, 'a');
+    cluster.settle();
+    cluster.run(1, cluster.delete('a'));
+    cluster.pass(240);
+    deliver();
+    expect(held(cluster, 2)).toBe('bcd');
+  });
+
+  test('is not installed before the entries that its donor has applied', () => {
+    const cluster = withDamage('', 'a');
+    cluster.run(1, cluster.set('a', 'A'));
+    finds(cluster, 2, 'a');
+    cluster.settle();
+    expect(held(cluster, 2)).toBe('?bcd');
+    cluster.pass(1000);
+    expect(held(cluster, 2)).toBe('Abcd');
+  });
+
+  test('is fetched again if it is a block of the history that has grown meanwhile', () => {
+    const cluster = ordered();
+    const block = PREFIX + blockRow(2);
+    cluster.run(1, asked(transaction([put('a', '1')])));
+    cluster.pass(300);
+    cluster.node(1).store.damaged.add(block);
+    const deliver = delayPages(cluster);
+    finds(cluster, 1, block);
+    cluster.settle();
+    expect(cluster.run(1, asked(transaction([put('a', '2')])))?.code).toBe(Code.Ok);
+    deliver();
+    expect(cluster.node(1).store.get(0, block)).toEqual(cluster.node(2).store.get(0, block));
+  });
+
+  test('that is a lease still ends after a failover', () => {
+    const cluster = ordered();
+    cluster.run(1, asked({ type: 'grant', lease: 7, ttlMs: 2000 }));
+    cluster.pass(300);
+    const { store, machine } = cluster.node(2);
+    store.damaged.add(PREFIX + leaseRow(7));
+    cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), ALL), namespaces: machine.view.namespaces });
+    cluster.pass(5000);
+    expect(store.get(0, PREFIX + leaseRow(7))).toBeUndefined();
+  });
+});
+
+describe('a record without an intact copy', () => {
+  test('fails by its name; a scan marks it, and a count has it', () => {
+    const cluster = withDamage('b', 'b', 'b');
+    const { code, detail } = answer(cluster, cluster.get('b'))!;
+    expect(code).toBe(Code.Damaged);
+    expect(detail).toMatch(/^key "b" of namespace default is damaged/);
+    expect(cluster.node(1).alarms).toMatchObject([{ kind: 'damaged' }, { kind: 'lost', detail }]);
+    const { records } = answer(cluster, cluster.scan(0))!;
+    expect(records.map(isDamageMark)).toEqual([false, true, false, false]);
+    const count = Object.assign(cluster.scan(0), { kind: OperationKind.Count });
+    expect(answer(cluster, count)?.count).toBe(4);
+    expect(answer(cluster, cluster.setIf('b', 'B', 1))?.code).toBe(Code.Damaged);
+  });
+
+  test.each<[string, (cluster: Cluster) => Operation, string]>([
+    ['set', (cluster) => cluster.set('b', 'B'), 'aBcd'],
+    ['delete', (cluster) => cluster.delete('b'), 'acd'],
+    ['clear', (cluster) => Object.assign(cluster.delete(''), { kind: OperationKind.Clear }), ''],
+  ])('is healed by a %s', (_, operation, values) => {
+    const cluster = withDamage('b', 'b', 'b');
+    expect(answer(cluster, operation(cluster))?.code).toBe(Code.Ok);
+    cluster.pass(11_000);
+    for (const server of ALL) {
+      expect(held(cluster, server)).toBe(values);
+      expect(cluster.node(server).machine.repair.damaged).toEqual([]);
+    }
+  });
+
+  test.each(['new', null])('of an ordered namespace is healed by writing %s', (value) => {
+    const cluster = ordered();
+    const key = `${PREFIX}a`;
+    const { context } = asked(transaction([]));
+    const send = (operation: Operation) => answer(cluster, Object.assign(operation, { context }));
+    send(cluster.set(key, 'old', 1001));
+    for (const server of ALL) cluster.node(server).store.damaged.add(key);
+    expect(send(cluster.get(key))?.detail).toMatch('key "a" of namespace ordered is damaged');
+    const write = value === null ? cluster.delete(key, 1002) : cluster.set(key, value, 1002);
+    expect(send(write)?.code).toBe(Code.Ok);
+    const read = send(cluster.get(key));
+    expect([read?.code, text(read)]).toEqual([Code.Ok, value]);
+  });
+
+  test('comes back with a replica that returns', () => {
+    const cluster = withDamage('a', 'a');
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2], ALL), ALL));
+    cluster.lost = ({ to }) => to === 3;
+    expect(answer(cluster, cluster.get('a'))?.code).toBe(Code.Damaged);
+    cluster.lost = () => false;
+    cluster.pass(6000);
+    expect(held(cluster, 1)).toBe('abcd');
+  });
+});
+
+describe('a move', () => {
+  test('ends although each donor has damage, and a lost record does not become absent', () => {
+    const cluster = withDamage('abd', 'bcd', 'acd');
+    beginMove(cluster);
+    expect(held(cluster, 4)).toBe('abc?');
+    expect(isProposed(cluster, 4)).toBe(true);
+  });
+
+  test('does not end before the only intact copy is asked for, also after a restart', () => {
+    const cluster = withDamage('', 'a', 'a');
+    cluster.lost = ({ from, message }) => from === 1 && message.type === 'copyPage';
+    beginMove(cluster);
+    expect(held(cluster, 4)).toBe('?bcd');
+    cluster.restart(4, 2);
+    cluster.register();
+    cluster.pass(2000);
+    expect(isProposed(cluster, 4)).toBe(false);
+    cluster.lost = () => false;
+    cluster.pass(15_000);
+    expect(held(cluster, 4)).toBe('abcd');
+    expect(isProposed(cluster, 4)).toBe(true);
+  });
+
+  test("keeps the learner's record if the damaged one is known to have its version", () => {
+    const cluster = withDamage();
+    const learner = new Node(cluster, 4, 1);
+    cluster.nodes.set(4, learner);
+    learner.store.put(0, cluster.node(1).store.get(0, 'a')!);
+    learner.store.put(0, { ...cluster.node(1).store.get(0, 'b')!, version: 0.5 });
+    for (const { store } of ALL.map((server) => cluster.node(server))) {
+      // As for large values, whose heads are stored apart.
+      jest.spyOn(store, 'peek').mockImplementation((_, key) => store.buckets.get(0)!.get(key));
+      store.damaged.add('a').add('b');
+    }
+    beginMove(cluster);
+    expect(held(cluster, 4)).toBe('a?cd');
+  });
+});
+
+describe('rows that have vanished', () => {
+  test('come back from any replica, and no replica loses one that only it has', () => {
+    const cluster = withDamage();
+    for (const [at, keys] of ['ab', 'bc', 'ac'].entries()) {
+      for (const key of keys) cluster.node(at + 1).store.remove(0, key);
+      finds(cluster, at + 1);
+    }
+    expect(text(answer(cluster, cluster.get('a')))).toBe('a');
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['abcd', 'abcd', 'abcd']);
+  });
+
+  test('because the damage is in the key come back, and the false key goes', () => {
+    const cluster = withDamage();
+    const { store } = cluster.node(2);
+    store.put(0, { ...store.get(0, 'a')!, key: 'q' });
+    store.remove(0, 'a');
+    store.damaged.add('q');
+    cluster.pass(20_000);
+    expect(held(cluster, 2)).toBe('abcd');
+  });
+});
