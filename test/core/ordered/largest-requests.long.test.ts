@@ -6,8 +6,18 @@ import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import type { OrderedRequest, Step } from '../../../src/core/common/ordered.js';
 import { COPIED_BYTES } from '../../../src/core/ordered/rows.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
+import type { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
+import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
+import { transact } from '../../../src/server/etcd/transactions.js';
 import { MESSAGE_BYTES, STREAM_LIMITS } from '../../../src/transport/limits.js';
 import { encodedRun } from '../../../src/wire/entry-codec.js';
+import {
+  type DeepPartial,
+  type PutRequest,
+  type RequestOp,
+  TxnRequest,
+} from '../../../src/wire/gen/etcd/rpc.js';
 import * as fc from '../../support/properties.js';
 import { sweep } from '../../support/suite.js';
 import type { Cluster } from '../cluster.js';
@@ -66,13 +76,82 @@ const REQUESTS = {
   revoke: (): OrderedRequest => ({ type: 'revoke', lease: FIRST_LEASE }),
 } as const;
 const KEEPS = { keepsValue: true, countOnly: true } as const;
-type RequestName = keyof typeof REQUESTS;
+
+type EtcdStep = DeepPartial<RequestOp>;
+const EVERY_KEY = { key: Buffer.of(0), rangeEnd: Buffer.of(0) };
+/** Room for the fields of an etcd request beside its key and value. */
+const FIELD_BYTES = 40;
+
+function etcdPut(key: string, more: DeepPartial<PutRequest>): EtcdStep {
+  return {
+    request: { $case: 'requestPut', value: { key: Buffer.from(key), prevKv: true, ...more } },
+  };
+}
+
+/** Returns 360 puts to keys of the stock, each with a new lease. Only nested ones can be so many. */
+function etcdPuts(stock: Stock, cluster: Cluster, more: DeepPartial<PutRequest>): EtcdStep[] {
+  const puts = each({ ...stock, keys: 360 }, (at) => {
+    grant(cluster, SPARE_LEASE + at);
+    return etcdPut(nameOf(stock, at), { ...more, lease: String(SPARE_LEASE + at) });
+  });
+  cluster.settle();
+  return [0, 120, 240].map((from) => {
+    return { request: { $case: 'requestTxn', value: { success: puts.slice(from, from + 120) } } };
+  });
+}
+
+/** Returns a value for each of `count` puts that fill a request together. */
+function filling({ keyBytes }: Stock, count: number): Buffer {
+  return Buffer.alloc(Math.floor(ETCD_DEFAULTS.requestBytes / count) - keyBytes - FIELD_BYTES);
+}
+
+/** The steps of transactions. A put with options and a range delete run as such, too. */
+const ETCD_REQUESTS = {
+  'etcd put': (stock: Stock) => [etcdPut(nameOf(stock, 0), { value: filling(stock, 1) })],
+  'etcd puts': (stock: Stock, cluster: Cluster) =>
+    etcdPuts(stock, cluster, { value: filling(stock, 360) }),
+  'etcd other leases': (stock: Stock, cluster: Cluster) =>
+    etcdPuts(stock, cluster, { ignoreValue: true }),
+  'etcd delete': (): EtcdStep[] => [
+    { request: { $case: 'requestDeleteRange', value: { ...EVERY_KEY, prevKv: true } } },
+  ],
+} as const;
+type RequestName = keyof typeof REQUESTS | keyof typeof ETCD_REQUESTS;
+
+/** Sends a request through the translation of etcd's API. Returns the code of its transaction. */
+async function askEtcd(cluster: Cluster, success: EtcdStep[]): Promise<Code | undefined> {
+  const request = TxnRequest.create({ success });
+  expect(TxnRequest.encode(request).finish().length).toBeLessThanOrEqual(
+    ETCD_DEFAULTS.requestBytes,
+  );
+  const ask = (one: OrderedRequest): Promise<unknown> => {
+    const result = answerOf(cluster, 1, asked(one))!;
+    if (result.code === Code.Ok) return Promise.resolve(result);
+    return Promise.reject(KvsError.ofCode(result.code, result.detail));
+  };
+  const call = { sender: {}, ask, header: () => ({}), keep: () => undefined };
+  try {
+    await transact(call as unknown as EtcdCall, request);
+    return Code.Ok;
+  } catch (error) {
+    if (error instanceof KvsError && error.code === 'TOO_LARGE') return Code.TooLarge;
+    throw error;
+  }
+}
+
+async function send(cluster: Cluster, stock: Stock, name: RequestName): Promise<Code | undefined> {
+  if (name in ETCD_REQUESTS) {
+    return askEtcd(cluster, ETCD_REQUESTS[name as keyof typeof ETCD_REQUESTS](stock, cluster));
+  }
+  const request = REQUESTS[name as keyof typeof REQUESTS](stock, cluster);
+  return answerOf(cluster, 1, asked(request))?.code;
+}
 
 /** Returns the code of the answer. The history is removed afterwards, which logs entries, too. */
-function outcomeOf(stock: Stock, name: RequestName): Code | undefined {
+async function outcomeOf(stock: Stock, name: RequestName): Promise<Code | undefined> {
   const cluster = stocked(stock);
   const before = stateOf(cluster).revision;
-  const code = answerOf(cluster, 1, asked(REQUESTS[name](stock, cluster)))?.code;
+  const code = await send(cluster, stock, name);
   if (code !== Code.Ok) expect(stateOf(cluster).revision).toBe(before);
   const small = answerOf(cluster, 1, asked(transaction([put('small', '')])));
   expect(small?.code).toBe(Code.Ok);
@@ -93,20 +172,30 @@ test.each<[RequestName, Stock, Code]>([
   ['delete', { ...LONG, keys: 1024, leases: 'each' }, Code.Ok],
   ['delete', { ...LONG, keys: 1100, leases: 'each' }, Code.Ok],
   ['revoke', { ...LONG, keys: 1300, leases: 'one' }, Code.Ok],
-])('%s of %j', (name, stock, code) => {
-  expect(outcomeOf(stock, name)).toBe(code);
+  ['etcd put', { ...LONG, keys: 1, valueBytes: 24_000, leases: 'each' }, Code.Ok],
+  ['etcd puts', { ...LONG, keys: 360, leases: 'each' }, Code.Ok],
+  ['etcd other leases', { ...LONG, keys: 360, valueBytes: 24_000, leases: 'each' }, Code.TooLarge],
+  ['etcd other leases', { ...LONG, keys: 360, valueBytes: 12_000, leases: 'each' }, Code.Ok],
+  ['etcd delete', { ...LONG, keys: 1100, leases: 'each' }, Code.Ok],
+])('%s of %j', async (name, stock, code) => {
+  expect(await outcomeOf(stock, name)).toBe(code);
 });
 
-test('requests on drawn keys, values and leases', () => {
+test('requests on drawn keys, values and leases', async () => {
   const stocks = fc.record<Stock>({
     keys: fc.constantFrom(360, 512, 1024, 1025),
     keyBytes: fc.constantFrom(2000, LIMITS.keyBytes),
     valueBytes: fc.constantFrom(COPIED_BYTES, COPIED_BYTES + 1, 18_000),
     leases: fc.constantFrom('none', 'each'),
   });
-  const names = fc.constantFrom<RequestName>('other leases', 'delete', 'clear');
-  const property = fc.property(stocks, names, (stock, name) => {
-    expect([Code.Ok, Code.TooLarge]).toContain(outcomeOf(stock, name));
+  const names = fc.constantFrom<RequestName>(
+    'other leases',
+    'delete',
+    'clear',
+    ...(Object.keys(ETCD_REQUESTS) as RequestName[]),
+  );
+  const property = fc.asyncProperty(stocks, names, async (stock, name) => {
+    expect([Code.Ok, Code.TooLarge]).toContain(await outcomeOf(stock, name));
   });
-  fc.assert(property, { numRuns: sweep(4) });
+  await fc.assert(property, { numRuns: sweep(6) });
 });
