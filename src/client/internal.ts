@@ -109,8 +109,11 @@ export interface Internals {
   watchView(onView: (view: View) => void): () => void;
   /** Returns the view leader's whole report. */
   status(): Promise<GetStatusResponse>;
-  /** Yields the entries whose key starts with `prefix`, in no particular order. */
-  export(prefix?: Bytes): AsyncIterable<DetailedEntry>;
+  /**
+   * Yields the entries whose key starts with `prefix`, in no particular order. `onLost` gets the
+   * stored keys of hashed and causal records without an intact copy, which then are no error.
+   */
+  export(prefix?: Bytes, onLost?: (key: string) => void): AsyncIterable<DetailedEntry>;
   /** Carries out a step of a snapshot of the cluster. A read gets a page of the largest size. */
   snapshot(bucket: BucketId, request: SnapshotRequest): Promise<Result>;
   /** Returns a view with the users, of this epoch or a later one. Needs no view leader. */
@@ -161,12 +164,12 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     view: () => views.current(),
     watchView: (onView) => views.watch(onView),
     status: () => views.status(),
-    async *export(prefix = '') {
+    async *export(prefix = '', onLost) {
       const found = await store();
       if (found.kind === 'ordered') yield* detailed.scan({ prefix });
       else {
         const start = keyIn(found.space.number, format.key(prefix, 'prefix'));
-        const records = (found as HashedStore).reads(NO_OPTIONS).export(start);
+        const records = (found as HashedStore).reads(NO_OPTIONS).export(start, onLost);
         for await (const record of records) yield format.entry(record) as DetailedEntry;
       }
     },

@@ -5,6 +5,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Backup } from '../../src/cli/backup/backup.js';
 import { blocksOf } from '../../src/cli/backup/blocks.js';
+import { ClusterSnapshot } from '../../src/cli/backup/cluster-snapshot.js';
 import { type Contents, recordsIn, verify } from '../../src/cli/backup/contents.js';
 import { targetsOf, usersOf, versionFloorOf } from '../../src/cli/backup/restore-plan.js';
 import { partOf } from '../../src/cli/backup/restore.js';
@@ -15,6 +16,7 @@ import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { only, type OrderedRequest } from '../../src/core/common/ordered.js';
 import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
 import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
+import { DamagedBucket, damageMark } from '../../src/core/protocol/outbox.js';
 import { Right, type User } from '../../src/core/view/access.js';
 import { DEFAULT_NAMESPACE, FIRST_ORDERED } from '../../src/core/view/namespace.js';
 import { NO_VIEW, type View } from '../../src/core/view/view.js';
@@ -64,7 +66,11 @@ function sourceOf(bytes: Buffer): BackupSource {
 }
 
 /** Backs up into a pipe. `before` is called before each step. */
-async function save(cluster: Cluster, before?: (step: SnapshotStep) => void): Promise<Buffer> {
+async function save(
+  cluster: Cluster,
+  before?: (step: SnapshotStep) => void,
+  notes: string[] = [],
+): Promise<Buffer> {
   const view = (): Promise<View> => Promise.resolve(cluster.node(1).machine.view);
   const snapshot = (bucket: number, request: SnapshotRequest): unknown => {
     before?.(request.step);
@@ -76,7 +82,11 @@ async function save(cluster: Cluster, before?: (step: SnapshotStep) => void): Pr
   const pipe = new PassThrough();
   const chunks = pipe.toArray();
   const interrupted = new AbortController().signal;
-  const callbacks = { interrupted, onProgress: () => undefined, note: () => undefined };
+  const callbacks = {
+    interrupted,
+    onProgress: () => undefined,
+    note: (text: string) => void notes.push(text),
+  };
   await new Backup(client, streamSink('pipe', pipe), callbacks).run();
   return Buffer.concat(await chunks);
 }
@@ -271,6 +281,35 @@ test.each([blockRow(2), blockRow(14), blockRow(42), Row.state, valueRow('often',
     expect(keysOf((await restored(from, FLOOR)).run(1, asked(read())))).toEqual(keys);
   },
 );
+
+test('a backup says that it may have the keys of a large delete whose row is damaged', async () => {
+  const from = source();
+  for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + Row.sweep));
+  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + Row.sweep));
+  from.pass(100);
+  const notes: string[] = [];
+  await save(from, undefined, notes);
+  expect(notes).toContainEqual(expect.stringMatching(/last large delete .*may have its keys/));
+});
+
+test('a damaged key at the end of a page does not hide the keys before it', async () => {
+  // The row of `b` is at its place, but its key has become `x`.
+  const rows = [...'abcd'].map((place) => {
+    const intact = { key: place, value: Buffer.from(place), version: 1 };
+    return { place, record: place === 'b' ? damageMark('x') : intact };
+  });
+  const part = { buckets: [0], server: 1, sequence: 1, version: 1, clockMs: 0 };
+  const snapshot = (_: number, { start }: SnapshotRequest): unknown => {
+    const rest = rows.filter(({ place }) => place >= start).map(({ record }) => record);
+    const page = { found: true, records: rest.slice(0, 2), more: rest.length > 2 };
+    return Promise.resolve({ ...page, epoch: 1, snapshot: { id: 'id', parts: [part] } });
+  };
+  const taken = await ClusterSnapshot.take({ snapshot, view: () => NO_VIEW } as never);
+  const keys: string[] = [];
+  for await (const page of taken.pages(part, ALL)) keys.push(...page.map(({ key }) => key));
+  await taken.release();
+  expect([keys, [...taken.damaged]]).toEqual([['a', 'c', 'd'], ['x']]);
+});
 
 test('a namespace that is being restored is left out', async () => {
   const cluster = ordered();

@@ -217,8 +217,16 @@ export class Node implements Outbox {
       const { snapshot, bucket, keys } = request;
       const store = this.kept.get(`${snapshot} ${bucket}`);
       if (store === undefined) return { type: 'released', token };
-      const records = keys.flatMap((key) => store.get(bucket, key) ?? []);
-      if (keys.length > 0) return { type: 'scanned', token, records, more: false };
+      const places = keys.flatMap((key) =>
+        store.buckets.get(bucket)?.has(key) ? { bucket, key } : [],
+      );
+      if (keys.length > 0) {
+        return {
+          type: 'scanned',
+          token,
+          ...pageOf(store, places, { ...request, records: Infinity }),
+        };
+      }
       const buckets = Array.from(this.machine.view.rows.keys());
       return { type: 'scanned', token, ...store.scan({ ...request, buckets }) };
     });

@@ -97,7 +97,8 @@ export class Backup {
       await this.write({ header: { ...own, view: viewToWire(view), version } });
       const spaces = liveNamespaces(view);
       // They are in no snapshot, so they come first, nearest to its instant.
-      for (const space of spaces) if (space.mode === Mode.Causal) await this.writeCausal(space);
+      for (const space of spaces)
+        if (space.mode === Mode.Causal) await this.writeCausal(space, snapshot);
       for (const part of snapshot.parts) await this.writeHashed(snapshot, part, view);
       const omitted: number[] = [];
       for (const { number, name, history } of spaces) {
@@ -152,7 +153,10 @@ export class Backup {
   }
 
   /** Reads page by page, because the replicas of a causal namespace agree on no instant. */
-  private async writeCausal({ number: namespace, name }: Namespace): Promise<void> {
+  private async writeCausal(
+    { number: namespace, name }: Namespace,
+    { onLost }: ClusterSnapshot,
+  ): Promise<void> {
     const space = internals(this.client.namespace(name));
     const found = await space.space().catch((error: unknown) => {
       if (error instanceof KvsError && error.code === 'INVALID') return null;
@@ -161,7 +165,7 @@ export class Backup {
     if (found?.number !== namespace) throw new SnapshotGone(`namespace ${name} was deleted`);
     let records: BackupRecord[] = [];
     let bytes = 0;
-    for await (const { key, value, ttlMs } of space.export()) {
+    for await (const { key, value, ttlMs } of space.export('', onLost)) {
       records.push({ namespace, key, value, ttlMs });
       bytes += key.length + value.length;
       if (records.length < PAGE_RECORDS && bytes < PAGE_BYTES) continue;

@@ -114,6 +114,12 @@ export class ClusterSnapshot {
     return found;
   }
 
+  /** Notes a stored key that the backup lacks. */
+  readonly onLost = (key: Key): void => {
+    if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);
+    this.damagedSpaces.add(namespaceOf(key));
+  };
+
   partOf(bucket: BucketId): SnapshotPart {
     return this.parts.find(({ buckets }) => buckets.includes(bucket))!;
   }
@@ -141,9 +147,7 @@ export class ClusterSnapshot {
   private intact(records: readonly StoredRecord[]): StoredRecord[] {
     return records.filter((record) => {
       if (isIntact(record)) return true;
-      const { key } = record;
-      if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);
-      this.damagedSpaces.add(namespaceOf(key));
+      this.onLost(record.key);
       return false;
     });
   }

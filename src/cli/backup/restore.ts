@@ -252,11 +252,12 @@ export class Restore {
       await keys.set(key, value, replaces || readsFirst ? options : { ...options, ifAbsent: true });
     } catch (error) {
       const { code = '' } = error instanceof KvsError ? error : {};
-      if (code === 'CONDITION_NOT_MET') return false;
+      // A condition does not read a large value, which may be damaged.
+      if (code === 'CONDITION_NOT_MET' && !(await isDamaged(keys.get(key)))) return false;
       // An earlier attempt may have filled the namespace, and set its quota.
       if (code === 'QUOTA_EXCEEDED' && (await isThere())) return false;
       // The cluster has only a damaged record, which a write replaces (D7).
-      if (code !== 'DAMAGED') throw error;
+      if (code !== 'DAMAGED' && code !== 'CONDITION_NOT_MET') throw error;
       await keys.set(key, value, options);
     }
     return true;
@@ -307,6 +308,13 @@ function hasValueOf(entry: DetailedEntry | null, { value }: SavedRecord): entry 
 function nullIfDamaged(error: unknown): null {
   if (error instanceof KvsError && error.code === 'DAMAGED') return null;
   throw error;
+}
+
+function isDamaged(read: Promise<unknown>): Promise<boolean> {
+  return read.then(
+    () => false,
+    (error: unknown) => nullIfDamaged(error) === null,
+  );
 }
 
 function notEmpty(use: string): CommandError {

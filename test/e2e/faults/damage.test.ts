@@ -11,6 +11,7 @@ import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
+import { causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import {
   countsKey,
@@ -241,26 +242,31 @@ test('a backup lacks only the damaged records of the only copy, and names them',
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   const hurt = keys[100]!;
   const large = randomBytes(3000);
-  const names = ['default', 'small', 'large'];
+  const names = ['default', 'small', 'large', 'causal'];
   const buckets: number[] = [];
   for (const namespace of names) {
-    const space = client.namespace(namespace, { kind: 'ordered' });
-    const isOrdered = namespace !== 'default';
-    if (isOrdered) await client.admin.namespaces.create(namespace, { kind: 'ordered' });
-    const all = isOrdered ? space : client;
+    const isOrdered = namespace === 'small' || namespace === 'large';
+    const kind = isOrdered ? 'ordered' : 'causal';
+    if (namespace !== 'default') await client.admin.namespaces.create(namespace, { kind });
+    const all = client.namespace(namespace);
     await Promise.all(keys.map((key) => all.set(key, key)));
     // The damaged key is that of the oldest transaction in the history.
     const { version } = await all.set(hurt, namespace === 'large' ? large : 'small');
-    if (isOrdered) await space.compact(version);
+    if (isOrdered) await client.namespace(namespace, { kind: 'ordered' }).compact(version);
     buckets.push((await client.admin.locate(hurt, { namespace })).bucket);
   }
   const small = await internals(client.namespace('small')).space();
+  const causal = await internals(client.namespace('causal')).space();
+  const intact = join(temporaryDirectory(), 'intact.kvs');
+  expect(await cluster.client(['backup', intact, '--timeout', '30s'])).toMatchObject({ code: 0 });
   const server = cluster.servers[0]!;
   const { listen } = server;
   expect(await server.stop()).toBe(0);
   await withRows(server.directory, async (rows) => {
     await rows.put(rowOf(rows, hurt), Buffer.from('damaged'));
     await rows.put(rowOf(rows, keyIn(small.number, hurt), buckets[1]), Buffer.from('damaged'));
+    const half = causalHalf(buckets[3]!);
+    await rows.put(rowOf(rows, keyIn(causal.number, hurt), half), Buffer.from('damaged'));
   });
   flipBitIn(server.directory, large);
   server.spawn(['--listen', listen]);
@@ -276,5 +282,13 @@ test('a backup lacks only the damaged records of the only copy, and names them',
     const found: string[] = [];
     for await (const { value } of restored.namespace(name).scan()) found.push(String(value));
     expect(found.toSorted()).toEqual(keys.filter((key) => key !== hurt).toSorted());
+  }
+
+  expect(await cluster.client(['restore', intact, '--existing', 'keep'])).toMatchObject({
+    code: 0,
+  });
+  for (const name of names) {
+    const { value } = (await client.namespace(name).get(hurt))!;
+    expect(value).toEqual(name === 'large' ? large : Buffer.from('small'));
   }
 });
