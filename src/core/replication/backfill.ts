@@ -252,13 +252,17 @@ export class Backfill {
   }
 
   /** True if the page fits the request, and leaves as many records as the donor counted (V4). */
-  private isWhole({ own, first, byBucket }: Pass, page: CopyPage): boolean {
+  private isWhole(pass: Pass, page: CopyPage): boolean {
+    const { own, first, byBucket } = pass;
     const { end, records, matches, total } = page;
     const start = first.cursor!;
     if (end !== own!.end && !(start < end && isBefore(end, own!.end))) return false;
     const kept = own!.keys.filter((key, at) => matches[at] === 1 && isBefore(key, end));
     const isWanted = (key: Key): boolean =>
       key >= start && isBefore(key, end) && byBucket.has(first.bucketInPool(key));
+    // A record whose key is damaged is missing under its real one, which another donor may have.
+    if (page.damaged.some(({ key }) => !isWanted(key)) && this.donorsOf(pass).length > 1)
+      return false;
     return kept.length + records.length === total && records.every(({ key }) => isWanted(key));
   }
 

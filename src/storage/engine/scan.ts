@@ -154,7 +154,13 @@ export async function pageOf(
 ): Promise<ScanPage> {
   const damage: DamagedBucket[] = [];
   const page = await fill(merge, limits, damage);
-  return damage.length === 0 ? page : { ...page, damage };
+  if (damage.length === 0) return page;
+  // The next page begins after the last key, and the damage of a record may be in its key.
+  const end = page.more ? page.records.findLastIndex((one) => !isDamageMark(one)) + 1 : 0;
+  const trailing = end === 0 ? 0 : page.records.length - end;
+  if (trailing === 0) return { ...page, damage };
+  const rest = { records: page.records.slice(0, end), more: true };
+  return trailing < damage.length ? { ...rest, damage: damage.slice(0, -trailing) } : rest;
 }
 
 async function fill(

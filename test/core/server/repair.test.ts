@@ -4,7 +4,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import { blockRow, leaseRow } from '../../../src/core/ordered/rows.js';
-import { DamagedBucket, isDamageMark } from '../../../src/core/protocol/outbox.js';
+import { DamagedBucket, damageMark, isDamageMark } from '../../../src/core/protocol/outbox.js';
 import { type Cluster, Node, text, threeServers } from '../cluster.js';
 import { asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
 import { rowOf, viewOf } from '../views.js';
@@ -222,6 +222,24 @@ describe('a move', () => {
     cluster.pass(15_000);
     expect(held(cluster, 4)).toBe('abcd');
     expect(isProposed(cluster, 4)).toBe(true);
+  });
+
+  test('takes a page from another donor if a key in it is damaged', () => {
+    const cluster = withDamage();
+    for (const server of [2, 3]) {
+      // The key `b` has become one that is outside of the range.
+      const { store } = cluster.node(server);
+      const scan = store.scan.bind(store);
+      const damage = [new DamagedBucket(0, 'damaged', 'x')];
+      store.scan = (request) => {
+        const page = scan(request);
+        if (request.isBulk !== true || request.start !== '') return page;
+        const [a, , c] = page.records;
+        return { records: [a!, damageMark('x'), c!], more: true, damage };
+      };
+    }
+    beginMove(cluster);
+    expect(held(cluster, 4)).toBe('abcd');
   });
 
   test("keeps the learner's record if the damaged one is known to have its version", () => {

@@ -153,6 +153,9 @@ test('a snapshot can be read past a damaged record', async () => {
   expect(rest?.records.map((one) => one.key)).toEqual(MANY.slice(0, 10));
   expect(rest?.records.filter(({ version }) => version === 0)).toMatchObject([{ key: MANY[7] }]);
   expect(rest?.damage).toMatchObject([{ bucket, key: MANY[7] }]);
+  // No page ends with a damaged key, because the next one would begin after it.
+  const cut = await engine.scanKept({ ...keptAfter('1', BUCKETS[0]!, '', 8), passesDamage: true });
+  expect(cut).toEqual(first);
   await engine.close();
 });
 
