@@ -7,22 +7,29 @@ import type { LogRecord } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import { learnersOf, protocolOf, type View } from '../core/view/view.js';
-import { DataDirectory, ENGINE } from './data-directory.js';
+import { DataDirectory, ENGINE, LOG } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
+import { freeBytesAt } from './disk-space.js';
 import { BatchMark } from './engine/batch-mark.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
+import { TableScrub } from './engine/table-scrub.js';
 import type { LogFiles } from './log/files.js';
 import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
 import type { LogSettings } from './log/log.js';
 import { Reclaimer } from './reclaimer.js';
-import { StorageError } from './storage-error.js';
+import { releaseReserve, Reserve } from './reserve.js';
+import { damaged, type StorageError, typed } from './storage-error.js';
 
 export interface StorageSettings {
   readonly log: LogSettings;
   readonly engine: EngineSettings;
   /** True if no application shares the process, so compactions may get a lower priority. */
   readonly ownsProcess?: boolean;
+  /** True if damaged tables are used as they are, although reads may then return older values. */
+  readonly trustsTables?: boolean;
+  /** Determines the size of the `Reserve`. Default: there is none. */
+  readonly minFreeBytes?: number;
 }
 
 export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
@@ -33,7 +40,7 @@ export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
 export interface StoragePorts {
   /** Called once when the disk failed. The process must end (design: Replication, 6). */
   readonly onFatal: (error: StorageError) => void;
-  /** See `LogPorts`. */
+  /** Called for damage after which the server continues. */
   readonly onDamage?: (error: StorageError) => void;
   readonly files?: LogFiles;
 }
@@ -56,9 +63,6 @@ const LARGE_SHARE = 1 / 4;
  */
 const FOR_LEARNERS = { share: 1 / 2, mostBytes: 2 * 2 ** 30 } as const;
 
-/** Directory of the log. */
-const LOG = 'log';
-
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
@@ -75,10 +79,15 @@ export async function openStorage(
   };
   const opened: { close(): Promise<void> }[] = [];
   try {
+    const { minFreeBytes = 0 } = settings;
+    await releaseReserve(path, minFreeBytes);
     const directory = await DataDirectory.open(path, settings.ownsProcess);
     opened.push(directory);
     const mark = await BatchMark.open(join(path, ENGINE));
     opened.push(mark);
+    const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
+    if (settings.trustsTables !== true) await scrub.checkAll();
+    else if (mark.hasDamagedTable) mark.number = 0;
     const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal, mark });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
@@ -89,21 +98,26 @@ export async function openStorage(
     if (store.recordBytes === 0 && !store.saved.isKnown) await checkNew(path, log);
     await store.saved.makeKnown();
     const view = store.saved.loadView();
-    return new Storage(directory, mark, log, store, await store.saved.loadMetas(), view);
+    const metas = await store.saved.loadMetas();
+    const isShort = (await freeBytesAt(path)) < minFreeBytes;
+    if (settings.trustsTables !== true) scrub.start(store.housekeeping.pauseAfter);
+    const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
+    const storage = new Storage(directory, guards, log, store, metas, view);
+    // Before the first write, because the zeros ahead of the log would take the last space.
+    if (isShort) storage.isShort = true;
+    return storage;
   } catch (error) {
-    for (const part of opened.toReversed()) await part.close();
-    throw error;
+    for (const part of opened.toReversed()) await part.close().catch(() => undefined);
+    throw typed(error, path);
   }
 }
 
 /** Checks that the log has everything that the engine may lack, and is as new as the engine. */
 function checkSpan(path: string, log: Log, replayFrom: number, logEnd: number): void {
   if (replayFrom >= log.start && logEnd <= log.end) return;
-  throw new StorageError(
-    'DAMAGED',
+  throw damaged(
     `The log in ${path} spans ${log.start} to ${log.end}, but the state engine needs ` +
-      `${replayFrom} to ${logEnd}: log files are missing. Nothing was changed. Restore them, or ` +
-      'start with an empty data directory: the server copies from its replicas.',
+      `${replayFrom} to ${logEnd}: log files are missing. Nothing was changed.`,
   );
 }
 
@@ -119,11 +133,9 @@ async function checkNew(path: string, log: Log): Promise<void> {
     return undefined;
   });
   if (snapshots.size === 0) return;
-  throw new StorageError(
-    'DAMAGED',
+  throw damaged(
     `The state engine in ${path} is missing, with records that the log does not have. ` +
-      'Nothing was changed. Restore it, or start with an empty data directory: the server copies ' +
-      'from its replicas.',
+      'Nothing was changed.',
   );
 }
 
@@ -144,7 +156,7 @@ export class Storage {
 
   constructor(
     private readonly directory: DataDirectory,
-    private readonly mark: BatchMark,
+    private readonly guards: { mark: BatchMark; scrub: TableScrub; reserve: Reserve },
     private readonly log: Log,
     readonly store: Engine,
     /** As of the last checkpoint. */
@@ -210,6 +222,13 @@ export class Storage {
     this.saves = isShort;
     this.reclaimer.save(isShort);
     this.log.save(isShort);
+  }
+
+  /** Call it with each measurement of the free space: see `Reserve`. */
+  adjustReserve(freeBytes: number): void {
+    const { use, log } = this;
+    if (use === null) return;
+    void this.guards.reserve.adjust(freeBytes, use.dataBytes + log.end - log.start);
   }
 
   /** See `Log.onFlush`. */
@@ -310,7 +329,9 @@ export class Storage {
       await stopped;
       await this.store.close();
     } finally {
-      await this.mark.close();
+      await this.guards.reserve.close();
+      await this.guards.scrub.stop();
+      await this.guards.mark.close();
       await this.directory.close();
     }
   }

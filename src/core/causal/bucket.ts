@@ -12,7 +12,7 @@ import {
   type Stamp,
   toStored,
 } from '../protocol/causal-record.js';
-import type { BucketId, Key, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import {
@@ -51,6 +51,8 @@ export class CausalBucket {
   marked = NOTHING_SEEN;
   /** Servers that left the replica set and may still have writes that no other server has. */
   readonly former = new Set<Ordinal>();
+  /** Epoch of this server's view when each former holder reported that it has handed over all. */
+  readonly releasedIn = new Map<Ordinal, Epoch>();
   /**
    * No record removed here had a later clock. A write below the horizon is refused, because it may
    * be a late copy that would bring back a deleted value.
@@ -148,6 +150,14 @@ export class CausalBucket {
     // A replay must not end at a record that is damaged.
     const held = this.held(key, store);
     return held?.writer === writer && held.number === number;
+  }
+
+  /**
+   * True if the server has handed over all since the view of `epoch`. It is not taken back from
+   * what another holder knew then, or two holders could do that in turn, for ever.
+   */
+  isReleased(server: Ordinal, epoch: Epoch): boolean {
+    return epoch <= (this.releasedIn.get(server) ?? 0);
   }
 
   /** Own writes that are not in the store yet. */

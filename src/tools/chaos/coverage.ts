@@ -11,7 +11,16 @@ export const FAULTS = {
   gone: ['lost disk', 'power cut'],
   setr: ['kill before-decision', 'kill after-decision'],
   move: ['kill of the donor', 'kill of the receiver', 'kill of the view leader'],
-  growth: ['join', 'drain', 'replace', 'away', 'rolling', 'rough-join', 'kill or pause'],
+  growth: [
+    'cold-start',
+    'join',
+    'drain',
+    'replace',
+    'away',
+    'rolling',
+    'rough-join',
+    'kill or pause',
+  ],
   backup: ['kill', 'join'],
   watch: ['kill of a server', 'kill of watchers', 'join'],
   lock: ['kill of a holder', 'stop of a holder'],
@@ -19,6 +28,16 @@ export const FAULTS = {
   // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
   fuzz: [],
   cut: ['cut link'],
+  files: [
+    'flipped bit',
+    'zeroed block',
+    'truncated',
+    'missing',
+    'older version',
+    'read error',
+    'write error',
+    'no space',
+  ],
 } as const;
 
 type Fault = `fault ${(typeof FAULTS)[keyof typeof FAULTS][number]}`;

@@ -1,5 +1,7 @@
 import { expect, test } from '@jest/globals';
 
+import { STEPS } from '../../../src/core/common/session-context.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
 test('causal records count in previews, and as moved to a new replica only (V4)', () => {
@@ -53,4 +55,35 @@ test('two servers that leave an empty bucket together both forget it', () => {
   cluster.pass(5000);
   for (const server of [2, 3])
     expect(cluster.node(server).machine['causal']['buckets'].size).toBe(0);
+});
+
+test('a holder that has released a former one does not take it back from another holder (D5)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const former = (server: number) => [
+    ...cluster.node(server).machine['causal']['buckets'].get(0)!.former,
+  ];
+  carts.cut(3);
+  new Session(carts, 'anna').set(3, 'key', 'value');
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]));
+  cluster.isCut = (from, to) => from + to === 5;
+  cluster.pass(5000);
+  expect([former(1), former(2)]).toEqual([[], [3]]);
+  // Server 3 could not release it again.
+  cluster.isCut = (from, to) => from !== to && (from === 3 || to === 3);
+  new Session(carts, 'ben').set(1, 'other', 'value');
+  cluster.pass(3000);
+  expect([former(1), former(2)]).toEqual([[], [3]]);
+});
+
+test('a replica that returns advances its clock by 5 s, whatever the number of its buckets', () => {
+  const all = [1, 2, 3];
+  const viewWith = (epoch: number, replicas: readonly number[]) => ({
+    ...viewOf(epoch, withBuckets(rowOf(epoch, replicas, all), [0, 1, 2, 3, 4, 5, 6, 7]), all),
+    namespaces: viewOfCarts(epoch, all).namespaces,
+  });
+  const { cluster } = new Carts(all, [], viewWith(1, all));
+  cluster.deliver(viewWith(3, [1, 2]), 3);
+  const aheadMs = cluster.node(3).machine['causal']['clock'].latest / STEPS - cluster.now;
+  expect(Math.round(aheadMs / 1000)).toBe(5);
 });

@@ -53,6 +53,7 @@ describe('a counted view change (V4)', () => {
     const warnings = (): string => harness.leader.status(harness.now).warnings.join();
     harness.pass(61_000);
     expect(warnings()).toMatch(/the copy to server .*5.* has made no progress for 6\d s/);
+    expect(harness.leader.status(harness.now).viewChange.stalledMs).toBeGreaterThan(60_000);
     harness.vectors.set(1, [{ ...transferIn(harness), pages: 1 }]);
     harness.pass(500);
     expect(warnings()).not.toMatch(/no progress/);

@@ -223,6 +223,8 @@ export interface Beacon {
   sentMs: number;
   /** True if data moves, and the sender's commits take longer than before. Learners slow down. */
   isLate: boolean;
+  /** Only tests the link between two secondaries. It gets no answer, and has no part in any lease. */
+  isProbe: boolean;
 }
 
 export interface BeaconAnswer {
@@ -2523,7 +2525,7 @@ export const Tail: MessageFns<Tail> = {
 };
 
 function createBaseBeacon(): Beacon {
-  return { epoch: 0, sentMs: 0, isLate: false };
+  return { epoch: 0, sentMs: 0, isLate: false, isProbe: false };
 }
 
 export const Beacon: MessageFns<Beacon> = {
@@ -2536,6 +2538,9 @@ export const Beacon: MessageFns<Beacon> = {
     }
     if (message.isLate !== false) {
       writer.uint32(24).bool(message.isLate);
+    }
+    if (message.isProbe !== false) {
+      writer.uint32(32).bool(message.isProbe);
     }
     return writer;
   },
@@ -2577,6 +2582,14 @@ export const Beacon: MessageFns<Beacon> = {
             message.isLate = reader.bool();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isProbe = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2597,6 +2610,7 @@ export const Beacon: MessageFns<Beacon> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.isLate = object.isLate ?? false;
+    message.isProbe = object.isProbe ?? false;
     return message;
   },
 };
