@@ -59,7 +59,7 @@ export async function askEachLog(
 
 /** The records of all strong namespaces at one instant, as they are stored. */
 export class ClusterSnapshot {
-  /** Stored keys of the records that were left out, because their only copy is damaged. */
+  /** Stored keys of the records that were left out, because all their copies are damaged. */
   readonly damaged = new Set<Key>();
   /** Numbers of their namespaces. */
   readonly damagedSpaces = new Set<number>();
@@ -114,6 +114,12 @@ export class ClusterSnapshot {
     return found;
   }
 
+  /** Notes a stored key that the backup lacks. */
+  readonly onLost = (key: Key): void => {
+    if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);
+    this.damagedSpaces.add(namespaceOf(key));
+  };
+
   partOf(bucket: BucketId): SnapshotPart {
     return this.parts.find(({ buckets }) => buckets.includes(bucket))!;
   }
@@ -141,9 +147,7 @@ export class ClusterSnapshot {
   private intact(records: readonly StoredRecord[]): StoredRecord[] {
     return records.filter((record) => {
       if (isIntact(record)) return true;
-      const { key } = record;
-      if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);
-      this.damagedSpaces.add(namespaceOf(key));
+      this.onLost(record.key);
       return false;
     });
   }
