@@ -1,4 +1,4 @@
-import { exclusionOf, serviceOf, silenceOf, StartGate } from '../core/server/readiness.js';
+import { exclusionOf, LinkGate, serviceOf, silenceOf, StartGate } from '../core/server/readiness.js';
 import { describeStall } from '../core/protocol/commit-stall.js';
 import type { Readiness } from '../transport/http-listener.js';
 import type { Logger } from '../runtime/logger.js';
@@ -18,6 +18,7 @@ const GRACE_MS = 10_000;
  */
 export class ServerReadiness {
   private readonly gate = new StartGate();
+  private readonly links = new LinkGate();
   private readonly problems: ProblemList;
 
   constructor(
@@ -63,6 +64,7 @@ export class ServerReadiness {
       // A server that stopped cleanly is down in the view with which it starts again.
       ['warn', exclusionOf(machine), GRACE_MS],
       ['info', this.gate.obstacle(machine)],
+      ['warn', this.links.obstacle(machine, monotonicMs(), this.leaderProblem() === '')],
     ];
     return all.filter(([, why]) => why !== '');
   }

@@ -238,6 +238,33 @@ describe('the revisions that the lost cluster may have given out', () => {
     expect(to.node(1).alarms).toEqual([]);
   });
 
+  test('are skipped in a namespace that is in use, also again and again', () => {
+    const cluster = source();
+    const keys = keysOf(cluster.run(1, asked(read())));
+    const raise = (versionFloor: number): void => {
+      const { view } = cluster.node(1).machine;
+      const parameters = { ...view.parameters, versionFloor };
+      cluster.adopt({ ...view, epoch: view.epoch + 1, parameters });
+      const part = { backup: 1, oldest: 0, keys: [], changes: [], leases: [], isLast: true };
+      const request = cluster.submit(1, asked({ type: 'restore', ...part }));
+      cluster.pass(1500);
+      expect(cluster.results.get(request)?.ordered).toMatchObject({ revision: versionFloor });
+    };
+    cluster.run(1, asked({ type: 'revoke', lease: 7 }));
+    const newest = stateOf(cluster).revision;
+    cluster.submit(1, asked({ ...watch(newest), waitMs: 5000 } as OrderedRequest));
+    raise(FLOOR);
+    raise(2 * FLOOR);
+    cluster.run(1, asked(transaction([put('held', '')])));
+    const { changes } = cluster.run(1, asked(watch(newest)))!.ordered!;
+    expect(changes).toMatchObject([{ revision: 2 * FLOOR + 1 }]);
+    expect(answerOf(cluster, 1, asked(read(ALL, NEWEST - 1)))?.code).toBe(Code.Ok);
+    expect(answerOf(cluster, 1, asked(watch(FLOOR)))?.code).toBe(Code.Compacted);
+    raise(3 * FLOOR);
+    expect(answerOf(cluster, 1, asked(watch(newest)))?.code).toBe(Code.Compacted);
+    expect(keysOf(answerOf(cluster, 1, asked(read())))).toEqual(keys);
+  });
+
   test('are skipped in a namespace that is created later', () => {
     const cluster = ordered();
     const { view } = cluster.node(1).machine;

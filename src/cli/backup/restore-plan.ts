@@ -88,27 +88,6 @@ export function versionFloorOf({ version, createdMs }: Contents, wallMs: number)
   return Math.min(LIMITS.versionFloor, Math.max(own, versionsBetween(FIRST_MS, wallMs)));
 }
 
-/**
- * Throws if an ordered namespace with transactions of its own would repeat fencing tokens of the
- * backup's cluster, because its revisions cannot be raised. One that was created or filled by a
- * restore since the backup passes.
- */
-export function refuseLowRevision(
-  { view: saved, version, createdMs }: Contents,
-  view: View,
-  name: string,
-  revision: number,
-  wallMs: number,
-): void {
-  const least = Math.max(version, createdMs <= wallMs ? versionsBetween(FIRST_MS, createdMs) : 0);
-  if (view.clusterId === saved.clusterId || revision >= least) return;
-  const what =
-    `namespace ${name} is at revision ${revision}, so it would repeat revisions and fencing ` +
-    'tokens of the cluster that the backup is from';
-  const hint = 'delete that namespace, or restore it with `--namespace NAME --as OTHER`';
-  throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
-}
-
 function versionsBetween(fromMs: number, toMs: number): number {
   return Math.max(0, toMs - fromMs) * VERSIONS_PER_MS;
 }

@@ -24,7 +24,6 @@ import { type Contents, recordsIn, type SavedRecord } from './contents.js';
 import {
   isOriginal,
   kindOf,
-  refuseLowRevision,
   refuseOlderCluster,
   refuseOtherKind,
   type RestoreOptions,
@@ -155,7 +154,10 @@ export class Restore {
     }
     this.spaces.set(number, keys);
     if (history !== undefined) {
-      refuseLowRevision(this.contents, view, name, await keys.keys.revision(), Date.now());
+      // Otherwise it would repeat fencing tokens of the lost cluster.
+      if (view.clusterId !== this.contents.view.clusterId) {
+        await keys.inside.restore({ ...first, isLast: true });
+      }
       this.callbacks.note(
         `namespace ${name} has revisions already, so it gets only present keys without a lease, ` +
           'as new writes; it has the history and the leases only if an earlier restore wrote them',

@@ -33,8 +33,8 @@ interface ClearCallbacks {
   isUndecided(request: number, operation: Operation): boolean;
   /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean;
-  /** Parks the operation if the key is locked or `held`. Returns true if so. */
   isLost(key: Key, isHead: boolean): boolean;
+  /** Parks the operation if the key is locked or `held`. Returns true if so. */
   awaitsKey(request: number, operation: Operation, key: Key): boolean;
   newest(key: Key, isHead: boolean): StoredRecord | undefined;
   logClear(request: number, operation: Operation, step: ClearStep): void;

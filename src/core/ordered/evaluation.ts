@@ -149,13 +149,21 @@ export class Evaluation {
       case 'delete':
       case 'clear':
         return yield* this.delete(step);
-      case 'put':
-        return this.put(step, yield* this.now.get(step.key));
+      case 'put': {
+        const isNew = !step.keepsValue && !step.keepsLease && this.replacesLost(step, step.key);
+        return this.put(step, isNew ? undefined : yield* this.now.get(step.key));
+      }
       case 'add':
         return this.add(step, yield* this.now.get(step.key));
       case 'expire':
         return this.expire(step, yield* this.now.get(step.key));
     }
+  }
+
+  /** True if the key is lost, and the step need not return it. The step then heals it (D7). */
+  private replacesLost(step: KeyStep, key: Key): boolean {
+    const isBlind = 'countOnly' in step && step.countOnly;
+    return isBlind && this.base.isLost?.(key) === true && !this.changed.has(key);
   }
 
   private put(step: StepOf<'put'>, before: KeyVersion | undefined): StepResult | null {
@@ -191,16 +199,18 @@ export class Evaluation {
 
   private *delete(step: StepOf<'delete' | 'clear'>): Reading<StepResult | null> {
     const { changed, grown } = this;
-    const isOne = onlyKeyOf(step.range) !== null;
+    const one = onlyKeyOf(step.range);
     const versions: KeyVersion[] = [];
     let listed = this.listed;
-    yield* this.now.walk(step.range, (version) => {
+    const visit = (version: KeyVersion): boolean => {
       versions.push(version);
       if (step.type === 'clear') return versions.length < LIMITS.clearedKeys;
-      if (!isOne && !changed.has(version.key))
+      if (one === null && !changed.has(version.key))
         listed += Math.ceil(version.key.length / LISTED_BYTES);
       return listed <= this.large.listedKeys;
-    });
+    };
+    if (one !== null && this.replacesLost(step, one)) visit(deletionOf(one, 0));
+    else yield* this.now.walk(step.range, visit);
     if (step.type === 'delete' && listed > this.large.listedKeys) {
       this.deletedKey ??= versions.find(({ key }) => !changed.has(key))!.key;
       return yield* this.deleteLarge(step);

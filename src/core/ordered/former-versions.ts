@@ -102,7 +102,9 @@ export class FormerVersions {
     const names = new Set<string>();
     let next = revision + 1;
     let first = block === 0 ? next : block;
+    const { gapAfter, gapEnd } = this.rows.stateOf(space, true);
     for (;;) {
+      if (next > gapAfter && next <= gapEnd) [first, next] = [gapEnd + 1, gapEnd + 1];
       const bytes = this.rows.peekCommitted(space, blockRow(first));
       if (bytes === null && first === next) return names;
       // The block of that state may have been trimmed meanwhile.

@@ -62,24 +62,28 @@ export class HistoryTrimmer {
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
   }
 
-  tick(spaces: readonly KeptSpace[]): void {
+  tick(space: KeptSpace): void {
     const { now } = this.host;
     const { isDiskFull } = this.log;
-    if (!isDiskFull) this.whenFull.clear();
-    for (const space of spaces) {
-      if (isDiskFull && !this.whenFull.has(space.prefix)) {
-        const { historyBytes } = this.spaces.rows.stateOf(space, false);
-        this.whenFull.set(space.prefix, { historyBytes, partBytes: 0 });
-      }
-      const isUrgent = isDiskFull && (this.isTooLarge(space) || this.delaysSweep(space));
-      if (!isUrgent && now < (this.nextMs.get(space.prefix) ?? 0)) continue;
-      let hasMore = this.trim(space);
-      for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
-        hasMore = this.trim(space);
-      }
-      hasMore = this.trimPart(space) || hasMore;
-      this.nextMs.set(space.prefix, hasMore ? now : now + LOOK_MS);
+    const { rows } = this.spaces;
+    const mended = rows.afterLostBlock(space);
+    if (mended !== null) {
+      const written = [{ key: Row.state, value: packState(mended) }];
+      this.spaces.logRows(null, space, written, answerAt(mended.revision));
     }
+    if (!isDiskFull) this.whenFull.clear();
+    else if (!this.whenFull.has(space.prefix)) {
+      const { historyBytes } = rows.stateOf(space, false);
+      this.whenFull.set(space.prefix, { historyBytes, partBytes: 0 });
+    }
+    const isUrgent = isDiskFull && (this.isTooLarge(space) || this.delaysSweep(space));
+    if (!isUrgent && now < (this.nextMs.get(space.prefix) ?? 0)) return;
+    let hasMore = this.trim(space);
+    for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
+      hasMore = this.trim(space);
+    }
+    hasMore = this.trimPart(space) || hasMore;
+    this.nextMs.set(space.prefix, hasMore ? now : now + LOOK_MS);
   }
 
   /** Call when a part of that size was logged. */
@@ -118,6 +122,15 @@ export class HistoryTrimmer {
       const first = (next.trimmed === next.gapAfter ? next.gapEnd : next.trimmed) + 1;
       const name = blockRow(first);
       const isWhole = growing !== first || !isGrowing;
+      if (isWhole && rows.isLost(space, name)) {
+        // The rows that only this block names stay, and `historyBytes` still counts them.
+        const last = this.lastOfLost(space, first);
+        if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
+        removed.push({ key: name, value: null });
+        next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
+        if (next.block === first) next = { ...next, block: 0, blockBytes: 0 };
+        continue;
+      }
       const block = isWhole ? rows.peekCommitted(space, name) : null;
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
@@ -147,6 +160,17 @@ export class HistoryTrimmer {
     return removedBytes > 0;
   }
 
+  /** Returns the last transaction of a block that cannot be read: the next block follows it. */
+  private lastOfLost(space: Space, first: Revision): Revision {
+    const { rows } = this.spaces;
+    const { revision, gapAfter } = rows.stateOf(space, true);
+    for (let last = first; ; last += 1) {
+      if (last >= revision || last === gapAfter) return last;
+      const name = blockRow(last + 1);
+      if (rows.isLost(space, name) || rows.peekCommitted(space, name) !== null) return last;
+    }
+  }
+
   /** Removes the oldest part if its transaction was removed. Returns true if it did. */
   private trimPart(space: Space): boolean {
     const { rows } = this.spaces;
@@ -154,7 +178,10 @@ export class HistoryTrimmer {
     const trimmedParts = state.trimmedParts + 1;
     if (trimmedParts > rows.stateOf(space, true).parts) return false;
     const name = blockRow(-trimmedParts);
-    const part = rows.committed(space, name);
+    const isLost = rows.isLost(space, name);
+    const part = isLost ? null : rows.committed(space, name);
+    // A lost part is no later than the last delete.
+    if (isLost && state.deleted > state.trimmed) return false;
     if (part !== null && revisionOfPart(part) > state.trimmed) return false;
     const removed: EntryWrite[] = [{ key: name, value: null }];
     if (part !== null) this.endOf(space, part, removed);
@@ -165,7 +192,9 @@ export class HistoryTrimmer {
 
   /** True if the first transaction of the newest block is old, so the next one begins a block. */
   private isLong(space: KeptSpace, first: Revision): boolean {
-    const block = first === 0 ? null : this.spaces.rows.peekCommitted(space, blockRow(first));
+    const { rows } = this.spaces;
+    if (first > 0 && rows.isLost(space, blockRow(first))) return true;
+    const block = first === 0 ? null : rows.peekCommitted(space, blockRow(first));
     if (block === null) return false;
     return summaryOf(block).firstMs < this.log.clockMs - space.historyMs * PART;
   }
@@ -180,7 +209,7 @@ export class HistoryTrimmer {
     let bytes = 0;
     for (const { effects, name, former, row } of changesWith(block, Deletes | ReplacesLarge)) {
       const key = keyOfNewest(name);
-      if ((effects & Deletes) !== 0) {
+      if ((effects & Deletes) !== 0 && !rows.isLost(space, deletedRow(name))) {
         const newest = rows.newest(space, deletedRow(name));
         const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
         if (newest !== null && unpackVersion(key, newest).modified === modified) {

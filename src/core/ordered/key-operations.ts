@@ -60,10 +60,12 @@ export class KeyOperations {
     const key = keyWithin(space.prefix, operation.key);
     const { condition, ifVersion } = operation;
     const { revision, sweep } = spaces.rows.stateOf(space, false);
-    // A write without a condition replaces a lost row, as if the key were new.
-    const isLost = condition === ConditionKind.None && spaces.forgetIfLost(space, key);
-    if (sweep !== null && !isLost) spaces.sweep(space, [key]);
-    const former = isLost ? null : spaces.rows.formerOf(space, newestRow(key));
+    if (sweep !== null) spaces.sweep(space, [key]);
+    const name = newestRow(key);
+    const former = spaces.rows.formerOf(space, name);
+    const isLost = former === null && spaces.rows.isLost(space, name);
+    // Throws, because a condition needs the row.
+    if (isLost && condition !== ConditionKind.None) spaces.rows.newest(space, name);
     const exists = former !== null && former.created > 0;
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, ifVersion, current)) {

@@ -26,6 +26,7 @@ import {
   leaseIn,
   type LeaseRow,
   leaseRow,
+  newestRow,
   packLease,
   Row,
   unpackLease,
@@ -270,7 +271,7 @@ export class Leases {
       const lease = unlogged.due(now);
       // A renewal that waits for its entry must find the lease without a checkpoint.
       if (lease === null || this.isClearing(table, lease)) break;
-      const row = this.spaces.rows.leaseOf(space, lease);
+      const row = this.intactRowOf(space, lease);
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
@@ -395,8 +396,10 @@ export class Leases {
     if (this.access.allowed(request, operation, space, [lease]) === null) return;
     const { rows } = this.spaces;
     const name = leaseRow(lease);
-    if (rows.newest(space, name) === null) this.spaces.logRefusal(request, operation, space);
-    else if (rows.committed(space, name) === null) {
+    const isLost = rows.isLost(space, name);
+    if (!isLost && rows.newest(space, name) === null) {
+      this.spaces.logRefusal(request, operation, space);
+    } else if (!isLost && rows.committed(space, name) === null) {
       this.log.awaits(rows.pendingAt(space, name), request, operation, 'again');
     } else {
       const table = this.tableOf(space);
@@ -418,14 +421,12 @@ export class Leases {
     this.host.refuse(request, this.log.id, Code.LeaseEnded, hasEnded(lease));
   }
 
-  tick(spaces: readonly Space[]): void {
-    for (const space of spaces) {
-      const table = this.tableOf(space);
-      if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
-      this.endNext(space, table);
-      this.setCheckpoints(table);
-      if (table.timers.any) this.log.keepTime();
-    }
+  tick(space: Space): void {
+    const table = this.tableOf(space);
+    if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
+    this.endNext(space, table);
+    this.setCheckpoints(table);
+    if (table.timers.any) this.log.keepTime();
   }
 
   /** Call when no other operation has reserved the namespace any more. */
@@ -465,6 +466,12 @@ export class Leases {
     timers.start(lease, ttlMs, this.host.now - (ttlMs - leftMs), owner);
   }
 
+  /** Like `SpaceRows.leaseOf`, but null if the row is lost, so that other leases go on (D7). */
+  private intactRowOf(space: Space, lease: LeaseId): LeaseRow | null {
+    const { rows } = this.spaces;
+    return rows.isLost(space, leaseRow(lease)) ? null : rows.leaseOf(space, lease);
+  }
+
   private tableOf(space: Space): Table {
     const known = this.tables.get(space.prefix);
     if (known !== undefined) return known;
@@ -485,15 +492,15 @@ export class Leases {
   /** Starts the timers of the leases that earlier primaries granted. */
   private load(space: Space, table: Table, after: string): void {
     table.stoppedAfter = null;
-    this.reader.page(space, after, (rows, hasMore) => {
+    this.reader.names(space, after, (rows, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
       if (rows === null) table.stoppedAfter = after;
       for (const { name } of rows ?? []) {
         if (!name.startsWith(Row.lease)) return;
         const lease = leaseIn(name);
-        // It may have ended since the page was read.
-        const row = this.spaces.rows.leaseOf(space, lease);
+        // It may have ended since the page was read. A lost one stays until it is revoked.
+        const row = this.intactRowOf(space, lease);
         if (row === null || table.timers.has(lease)) continue;
         this.start(space, lease, row.ttlMs, this.leftOf(row));
         // At once, so that primaries that fail in quick succession do not prolong the lease.
@@ -513,6 +520,7 @@ export class Leases {
     for (let ended = 0; ended < ENDED_AT_ONCE; ended += 1) {
       const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
       if (lease === null || !reservations.isFreeFor(space, 0)) return;
+      if (rows.isLost(space, leaseRow(lease))) return;
       const keys = keysShownBy(rows.leaseOf(space, lease) ?? ENDED_LEASE);
       if (keys === null) return;
       this.finish(space, timers, lease, keys);
@@ -547,7 +555,7 @@ export class Leases {
       return;
     }
     const { revision } = rows.stateOf(space, false);
-    const { keys: count = 0 } = rows.leaseOf(space, lease) ?? {};
+    const { keys: count = LIMITS.scanRecords } = this.intactRowOf(space, lease) ?? {};
     this.readHeld(space, lease, count, '', [], (keys) => {
       if (this.tables.get(space.prefix) !== table) return;
       table.ending = null;
@@ -564,8 +572,13 @@ export class Leases {
   private finish(space: Space, timers: LeaseTimers, lease: LeaseId, keys: readonly Key[]): void {
     const { rows } = this.spaces;
     const modified = rows.stateOf(space, false).revision + 1;
-    const held = keys.filter((key) => rows.versionOf(space, key, false)?.lease === lease);
-    const row = rows.leaseOf(space, lease) ?? ENDED_LEASE;
+    const held = keys.filter((key) => {
+      if (rows.isLost(space, newestRow(key))) return true;
+      return rows.bareVersionOf(space, key, false)?.lease === lease;
+    });
+    // A write that replaces a lost key does not know its lease.
+    const stale = keys.filter((key) => rows.formerOf(space, newestRow(key))?.lease !== lease);
+    const row = this.intactRowOf(space, lease) ?? ENDED_LEASE;
     const { revoker = null } = timers.get(lease) ?? {};
     // The keys or the permissions may have changed since the lease was revoked.
     if (revoker !== null && !this.access.mayDelete(revoker.identity, space, held)) {
@@ -575,7 +588,8 @@ export class Leases {
     // Otherwise the sweep would count hidden keys against the next lease with this id.
     if (held.length < keys.length) this.spaces.sweep(space, keys);
     const deleted = held.map((key) => deletionOf(key, modified));
-    const end = [{ key: leaseRow(lease), value: null }];
+    const names = [leaseRow(lease), ...stale.map((key) => heldRow(lease, key))];
+    const end = names.map((key) => ({ key, value: null }));
     if (deleted.length > 0) this.spaces.write(revoker, space, deleted, {}, end);
     else this.spaces.logRows(revoker, space, end, answerAt(modified - 1));
     timers.delete(lease);
@@ -612,6 +626,6 @@ export class Leases {
       else this.readHeld(space, lease, count, heldKeyIn(last.name), keys, done);
     };
     // One more row shows that these are all.
-    this.reader.page(space, start + after, onPage, Math.min(count + 1, LIMITS.scanRecords));
+    this.reader.names(space, start + after, onPage, Math.min(count + 1, LIMITS.scanRecords));
   }
 }

@@ -32,7 +32,7 @@ import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyCounts } from './key-counts.js';
 import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases.js';
-import type { KeptSpace, OrderedLog } from './ordered-log.js';
+import type { OrderedLog } from './ordered-log.js';
 import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
@@ -41,7 +41,7 @@ import { rangeQueueOf, Reservations } from './reservations.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { type BareOf, type Former, newestRow, packSweep, Row, type Sweep } from './rows.js';
+import { type BareOf, type Former, leaseRow, newestRow, packSweep, Row, type Sweep } from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';
@@ -90,6 +90,7 @@ export class OrderedSpaces implements SpaceWriter {
       bareOf,
       () => log.commitPoint,
       (prefix) => host.view.namespaces.get(namespaceOf(prefix))?.firstRevision ?? 0,
+      (key) => host.isLost(key),
     );
     this.former = new FormerVersions(
       this.rows,
@@ -188,7 +189,10 @@ export class OrderedSpaces implements SpaceWriter {
     if (logged === undefined) return;
     const { prefix, change } = logged;
     const writes = entry.transaction?.writes ?? [entry];
+    const known = this.rows.knownRevision(prefix);
     this.rows.onCommitted(writes);
+    // A restore has skipped revisions, and watchers keep only those that follow each other.
+    if (change === null && this.rows.knownRevision(prefix) !== known) this.feed.end();
     if (change !== null) {
       assert(this.rows.isAt(prefix, change.revision), 'revisions are committed one by one');
       if (change.deleted !== undefined) {
@@ -241,14 +245,15 @@ export class OrderedSpaces implements SpaceWriter {
     this.rows.tick();
     this.former.tick();
     if (!this.log.mayAct) return;
-    this.host.guarded(() => this.leases.tick(this.open));
-    this.host.guarded(() => this.history.tick(this.open));
+    // Damage stops only one kind of work in one namespace.
+    for (const space of this.log.spaces) {
+      this.host.guarded(() => {
+        if (this.restores.isUnderWay(space)) return;
+        this.host.guarded(() => this.leases.tick(space));
+        this.history.tick(space);
+      });
+    }
     this.sweeps.tick();
-  }
-
-  /** The namespaces that are not being restored. */
-  private get open(): readonly KeptSpace[] {
-    return this.log.spaces.filter((space) => !this.restores.isUnderWay(space));
   }
 
   end(): void {
@@ -408,13 +413,6 @@ export class OrderedSpaces implements SpaceWriter {
     return entry;
   }
 
-  forgetIfLost(space: Space, key: Key): boolean {
-    const name = newestRow(key);
-    const isLost = this.host.isLost(space.prefix + name) && this.rows.pendingAt(space, name) === 0;
-    if (isLost) this.counts.forget(space.prefix);
-    return isLost;
-  }
-
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
     const why = 'the keys of a large delete are still being removed';
     this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
@@ -426,8 +424,13 @@ export class OrderedSpaces implements SpaceWriter {
     return {
       prefix: space.prefix,
       state: rows.stateOf(space, false),
-      formerOf: (name) => (former === undefined ? rows.formerOf(space, name) : former),
-      leaseOf: (lease) => rows.leaseOf(space, lease),
+      formerOf: (name) => {
+        const found = former === undefined ? rows.formerOf(space, name) : former;
+        // The counts may have the key, which the history now shows as new.
+        if (found === null && rows.isLost(space, name)) this.counts.forget(space.prefix);
+        return found;
+      },
+      leaseOf: (lease) => (rows.isLost(space, leaseRow(lease)) ? null : rows.leaseOf(space, lease)),
     };
   }
 

@@ -2,7 +2,7 @@ import { LIMITS } from '../common/limits.js';
 import { type KeyRange, type KeyVersion, type Revision, type Space } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
-import type { Completion } from '../protocol/outbox.js';
+import type { Completion, PageRequest } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
@@ -30,6 +30,9 @@ export interface NamedRow {
   readonly name: string;
   readonly bytes: Uint8Array;
 }
+
+/** `rows`: null if they are damaged. */
+type OnPage = (rows: readonly NamedRow[] | null, hasMore: boolean) => void;
 
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
 interface PageOfKeys {
@@ -60,7 +63,7 @@ export class RangeReader {
   private continuing: string | null = null;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'outbox' | 'expect' | 'settings'>,
+    private readonly host: Pick<ServerContext, 'outbox' | 'expect' | 'settings' | 'areLost'>,
     private readonly bareOf: BareOf,
     private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
@@ -75,28 +78,40 @@ export class RangeReader {
    * `until`: the first name after the rows, or in reverse the lowest one; '': none.
    */
   page(
-    { bucket, prefix, user = '' }: Space,
+    space: Space,
     after: string,
-    done: (rows: readonly NamedRow[] | null, hasMore: boolean) => void,
+    done: OnPage,
     limit: number = LIMITS.scanRecords,
     isReverse = false,
     until = '',
   ): void {
-    const onRead = (completion: Completion): void => {
-      if (completion.type !== 'scanned') {
-        done(null, false);
-        return;
-      }
-      const rows = completion.records.map((record) => {
-        return { name: record.key.slice(prefix.length), bytes: this.bareOf(record) };
-      });
-      done(rows, completion.more);
-    };
+    const { prefix } = space;
     const all = keysWith(prefix);
     const rest = after === '' ? all : restOf(all, prefix + after, isReverse);
     const start = isReverse && until !== '' ? prefix + until : rest.start;
     const end = !isReverse && until !== '' ? prefix + until : rest.end;
-    const request = { buckets: [bucket], start, end, isReverse, records: limit, bytes: PAGE_BYTES };
+    this.scan(space, { start, end, isReverse, records: limit }, done);
+  }
+
+  /** Like `page`, for a reader that needs only names. So it also gets the rows that are lost. */
+  names(space: Space, after: string, done: OnPage, records: number = LIMITS.scanRecords): void {
+    const range = restOf(keysWith(space.prefix), space.prefix + after, false);
+    this.scan(space, { ...range, records, passesDamage: true }, done);
+  }
+
+  private scan(space: Space, rows: Omit<PageRequest, 'buckets' | 'bytes'>, done: OnPage): void {
+    const { bucket, prefix, user = '' } = space;
+    const onRead = (completion: Completion): void => {
+      if (completion.type !== 'scanned' || !this.host.areLost(completion.damage)) {
+        done(null, false);
+        return;
+      }
+      const found = completion.records.map((record) => {
+        return { name: record.key.slice(prefix.length), bytes: this.bareOf(record) };
+      });
+      done(found, completion.more);
+    };
+    const request = { ...rows, buckets: [bucket], bytes: PAGE_BYTES };
     const begin = (): void => {
       const token = this.tokenFor(user, onRead);
       this.host.outbox.scan(token, request);

@@ -7,7 +7,7 @@ import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, newestRow, readableFrom, unpackVersion, valueRow } from './rows.js';
+import { APART, newestRow, readableFrom, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -51,6 +51,10 @@ class MeteredBase implements Base {
 
   get isUsedUp(): boolean {
     return this.workBytes > this.turnEnd;
+  }
+
+  isLost(key: Key): boolean {
+    return this.rows.isLost(this.space, newestRow(key));
   }
 
   spend(bytes: number): void {
@@ -97,11 +101,7 @@ export class Readings {
   atOnce<T>(space: Space, isCommitted: boolean, begin: (base: Base) => Reading<T>): T | undefined {
     const { rows } = this.spaces;
     const base = new MeteredBase(rows, space, rows.stateOf(space, isCommitted).revision, (key) => {
-      const name = newestRow(key);
-      const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
-      return row === null
-        ? undefined
-        : rows.unlessHidden(space, unpackVersion(key, row), isCommitted);
+      return rows.bareVersionOf(space, key, isCommitted);
     });
     const reading = begin(base);
     let logged = isCommitted ? NO_VERSIONS : undefined;

@@ -19,6 +19,7 @@ import {
   ENDED_LEASE,
   isUnused,
   leaseRow,
+  maySkip,
   newestRow,
   NO_STATE,
   packLease,
@@ -62,13 +63,17 @@ export class Restores {
     return this.backupOf(space) > 0;
   }
 
-  /** Logs what the namespace lacks of a part. The answer has not `succeeded` if it is in use. */
+  /**
+   * Logs what the namespace lacks of a part. The answer has not `succeeded` if it is in use; a last
+   * part then only raises its revision.
+   */
   submit(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { host, log, spaces } = this;
     if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
     const state = spaces.rows.stateOf(space, true);
     if (!isUnused(state) && !this.isUnderWay(space)) {
-      spaces.answer(request, space, answerAt(state.revision, { succeeded: false }));
+      if (part.isLast) this.raise(request, operation, space);
+      else spaces.answer(request, space, answerAt(state.revision, { succeeded: false }));
       return;
     }
     // All parts are committed before the last one lets clients read.
@@ -100,6 +105,26 @@ export class Restores {
 
   end(): void {
     this.backups.clear();
+  }
+
+  /** Lets a namespace that is in use continue from the floor of versions. */
+  private raise(request: number, operation: Operation, space: Space): void {
+    const { host, log, spaces } = this;
+    const state = spaces.rows.stateOf(space, false);
+    const { versionFloor = 0 } = host.view.parameters;
+    if (state.revision < versionFloor && !maySkip(state)) {
+      const compacted = state.revision;
+      const written = [{ key: Row.state, value: packState({ ...state, compacted }) }];
+      if (state.compacted < compacted) spaces.logRows(null, space, written, answerAt(compacted));
+      const why = 'the history of the namespace is being removed, so that its revisions can rise';
+      host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
+      return;
+    }
+    const raised = skippedTo(state, versionFloor);
+    const written = [{ key: Row.state, value: packState(raised) }];
+    const answer = answerAt(raised.revision, { succeeded: false });
+    const entry = spaces.logRows(operation, space, written, answer);
+    log.awaits(entry.sequence, request, operation, 'written');
   }
 
   private backupOf(space: Space): number {

@@ -161,7 +161,12 @@ export const NO_STATE: SpaceState = {
   sweep: null,
 };
 
-/** Returns the state that continues at `revision`, if that is later. It must have no gap yet. */
+/** False while the history has both a gap and transactions after it, because it can have one. */
+export function maySkip({ revision, trimmed, gapEnd }: SpaceState): boolean {
+  return revision === gapEnd || trimmed > gapEnd;
+}
+
+/** Returns the state that continues at `revision`, if that is later. See `maySkip`. */
 export function skippedTo(state: SpaceState, revision: Revision): SpaceState {
   if (revision <= state.revision) return state;
   return {
@@ -169,7 +174,7 @@ export function skippedTo(state: SpaceState, revision: Revision): SpaceState {
     revision,
     block: 0,
     blockBytes: 0,
-    gapAfter: state.revision,
+    gapAfter: state.revision === state.gapEnd ? state.gapAfter : state.revision,
     gapEnd: revision,
   };
 }

@@ -38,6 +38,8 @@ export interface Base {
   readonly isUsedUp: boolean;
   /** Returns an existing key, perhaps without its large value. */
   get(key: Key): KeyVersion | undefined;
+  /** True if no replica has an intact copy of the key, so that `get` fails (D7). */
+  isLost?(key: Key): boolean;
   /** Returns the version with its value. */
   readonly whole: (version: KeyVersion) => KeyVersion;
   /** Counts work, in the unit of `Slices`. */

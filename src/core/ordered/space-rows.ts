@@ -2,7 +2,14 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Key, Sequence } from '../common/ids.js';
 import type { KeyVersion, LeaseId, Revision, Space } from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
-import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
+import {
+  BLOCK_BYTES,
+  Effect,
+  headOf,
+  isTransaction,
+  summaryOf,
+  visitRows,
+} from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
@@ -29,6 +36,9 @@ import {
   unpackVersion,
   valueRow,
 } from './rows.js';
+
+/** More transactions than a block has, because each begins with a stamp. */
+const MOST_IN_BLOCK = BLOCK_BYTES / STAMP_BYTES;
 
 interface Uncommitted {
   readonly value: Uint8Array | null;
@@ -57,6 +67,8 @@ export class SpaceRows {
     private readonly commitPoint: () => Sequence,
     /** Returns `Namespace.firstRevision`, or 0. */
     private readonly firstRevision: (prefix: Key) => Revision = () => 0,
+    /** See `ServerContext.isLost`. */
+    private readonly isLostRecord: (key: Key) => boolean = () => false,
   ) {}
 
   /** Notes a logged entry. `writes`: those to this namespace, as they are stored. */
@@ -65,7 +77,7 @@ export class SpaceRows {
     const note = (key: Key, value: Uint8Array | null): void => {
       this.uncommitted.set(key, { value, sequence }, commitPoint);
     };
-    let state = this.stateOf(space, false);
+    let state = this.afterLostBlock(space) ?? this.stateOf(space, false);
     for (const write of writes) {
       if (isTransaction(write)) visitRows(write, note);
       else note(write.key, write.value);
@@ -124,6 +136,25 @@ export class SpaceRows {
     return isCommitted ? 0 : this.pendingIn(space);
   }
 
+  /** True if no replica has an intact copy of the row, and no logged entry replaces it (D7). */
+  isLost(space: Space, name: string): boolean {
+    return this.isLostRecord(storedKey(space.prefix, name)) && this.pendingAt(space, name) === 0;
+  }
+
+  /**
+   * Returns null, unless the newest revision is unknown because its block is lost. The namespace
+   * then continues in this state, after all revisions that the block can have had, without history.
+   */
+  afterLostBlock(space: Space): SpaceState | null {
+    if (this.committedStates.has(space.prefix) || this.pendingIn(space) > 0) return null;
+    const row = this.committed(space, Row.state);
+    const stored = row === null ? NO_STATE : unpackState(row);
+    if (stored.block === 0 || !this.isLost(space, blockRow(stored.block))) return null;
+    const revision = stored.block + MOST_IN_BLOCK;
+    const sweep = openSweep(this.committed(space, Row.sweep));
+    return { ...stored, revision, compacted: revision, deleted: revision, block: 0, sweep };
+  }
+
   committed({ bucket, prefix }: Space, name: string): Uint8Array | null {
     const record = this.store().get(bucket, prefix + name);
     return record === undefined ? null : this.bareOf(record);
@@ -162,6 +193,12 @@ export class SpaceRows {
     return this.unlessHidden(space, versionFrom(key, rowOf(newestRow(key)), rowOf), isCommitted);
   }
 
+  /** Like `versionOf`, but a large value is left out as `APART`. */
+  bareVersionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
+    const row = this.read(space, newestRow(key), isCommitted);
+    return this.unlessHidden(space, row === null ? undefined : unpackVersion(key, row), isCommitted);
+  }
+
   /** Returns the version in the row of a key, unless a range tombstone has deleted it. */
   unlessHidden(
     space: Space,
@@ -196,15 +233,20 @@ export class SpaceRows {
     return record === undefined ? null : this.bareOf(record);
   }
 
-  /** Returns what the newest row of a key has, even if hidden. It is valid until the next write. */
+  /**
+   * Returns what the newest row of a key has, even if hidden. It is valid until the next write.
+   * Null also if it is lost, so that a write replaces it as if the key were new.
+   */
   formerOf(space: Space, name: string): Former | null {
+    if (this.isLost(space, name)) return null;
     const row = this.peekAt(space, name, false) ?? this.deletionOf(space, name);
     return row === null ? null : unpackFormer(row);
   }
 
   private deletionOf(space: Space, name: string): Uint8Array | null {
     const { deleted, trimmed } = this.stateOf(space, false);
-    return deleted > trimmed ? this.peekAt(space, deletedRow(name), false) : null;
+    if (deleted <= trimmed || this.isLost(space, deletedRow(name))) return null;
+    return this.peekAt(space, deletedRow(name), false);
   }
 
   /** Returns the committed row of a key, also if the key is deleted. */

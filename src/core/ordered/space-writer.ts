@@ -39,8 +39,6 @@ export interface SpaceWriter {
   ): Entry;
   /** Moves those of the keys that are hidden into the history. Returns null if there are none. */
   sweep(space: Space, keys: readonly Key[]): Entry | null;
-  /** Returns true if the newest row of the key is lost, and forgets the counts that have it. */
-  forgetIfLost(space: Space, key: Key): boolean;
   /** Routes a request again later, because it must wait until no row is hidden. */
   awaitSweep(request: number, operation: Operation, space: Space): void;
   /** Logs rows that are no transaction. */

@@ -4,7 +4,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, packSweep, Row } from './rows.js';
+import { beforeNewest, keyOfNewest, newestRow, packSweep, Row } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** How far this primary has come with the sweep of a namespace. */
@@ -80,6 +80,8 @@ export class Sweeps {
       if (rows === null || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
       const own = keys.filter((key) => isInRange(key, range));
+      // A lost key may be older or newer than the delete, so the sweep waits until it is healed.
+      if (own.some((key) => spaces.rows.isLost(space, newestRow(key)))) return;
       progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
       const isEnd = !hasMore || (range.end !== '' && keys.at(-1)! >= range.end);
       progress.after = isEnd ? null : rows.at(-1)!.name;
@@ -88,7 +90,7 @@ export class Sweeps {
     };
     progress.isReading = true;
     const after = progress.after ?? beforeNewest(range.start);
-    this.reader.page(space, after, onPage, host.settings.deletedAtOnce);
+    this.reader.names(space, after, onPage, host.settings.deletedAtOnce);
   }
 
   /** False if the role has ended, the namespace was deleted, or the log takes no entries. */

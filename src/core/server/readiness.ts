@@ -117,10 +117,28 @@ export class StartGate {
     if (behind > 0) return `${cause}, and still has to catch up with ${behind} buckets`;
     const short = bucketsShort(server);
     if (short > 0) return `${cause}, and ${short} buckets need a copy before a server may stop`;
-    const link = unprovenLink(server);
+    const link = silentLink(server, -Infinity);
     if (link !== null) return `${cause}, and servers ${link.join(' and ')} do not hear each other`;
     this.isOpen = isUp(view, self) && view.rows.some(({ replicas }) => replicas.includes(self));
     return '';
+  }
+}
+
+/** Holds back a running secondary whose link to another one is cut, so that its primary stays (M3). */
+export class LinkGate {
+  /** When the link was first missed, monotonic ms. */
+  private missedMs = Infinity;
+
+  /** Returns the link as a sentence, or ''. `hasLeader`: the view leader answers. */
+  obstacle(server: ServerFacts, now: number, hasLeader: boolean): string {
+    const silentMs = Math.max(CUT_OFF_MS, server.view.parameters.leaseMs);
+    // Otherwise the peer may be dead, and no view says so.
+    const isJudged = hasLeader && peersOf(server).every((one) => now - server.lease.heardMs(one) < silentMs);
+    const link = isJudged ? silentLink(server, now - silentMs) : null;
+    this.missedMs = link === null ? Infinity : Math.min(this.missedMs, now);
+    // Servers that have just become secondaries of one log need time for their first probes.
+    if (link === null || now - this.missedMs < silentMs) return '';
+    return `servers ${link.join(' and ')} do not hear each other, and need their primary`;
   }
 }
 
@@ -150,10 +168,10 @@ function bucketsShort({ view, self }: ServerFacts): number {
   );
 }
 
-/** Returns a link that the stop of a primary needs, and on which this server never got anything. */
-function unprovenLink({ view, self, lease }: ServerFacts): readonly Ordinal[] | null {
+/** Returns a link that the stop of a primary needs, and on which nothing has come since then. */
+function silentLink({ view, self, lease }: ServerFacts, sinceMs: number): readonly Ordinal[] | null {
   const running = runningIn(view);
-  const heard = new Set(lease.heardSince(-Infinity));
+  const heard = new Set(lease.heardSince(sinceMs));
   const misses = (one: Ordinal, other: Ordinal): boolean => one === self && !heard.has(other);
   for (const row of view.logs.values()) {
     const link = neededLink(row, running, row.replicas.slice(0, 1), misses);

@@ -35,7 +35,7 @@ const GROUPS = 4;
 const SKIP_COST = 1 / 4;
 /** Pauses are up to this many times as long while data moves, or a digest is computed here. */
 const WHILE_BUSY = 10;
-/** With this number of digests under way, a replica skips further ones. Each holds old files. */
+/** With this number of digests under way, a replica skips further ones. Each holds old rows. */
 const MOST_RUNNING = 16;
 /** Its multiples are spread evenly between whole numbers (Knuth, TAOCP 3, section 6.4). */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;

@@ -25,7 +25,7 @@ import {
   tableBytesOf,
 } from './open.js';
 import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
-import { digestsOf, Merge, pageOf } from './scan.js';
+import { digestsOf, Merge, pageOf, type Source } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { Housekeeping } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
@@ -351,8 +351,11 @@ export class Engine implements StateStore {
     const live = buckets.map((bucket) => this.countsOf(bucket));
     const expected = live.map((counts) => counts.copy());
     const damage: DamagedBucket[] = [];
-    const merge = this.merge({ ...WHOLE, buckets });
-    const all = await digestsOf(merge, buckets, damage, this.housekeeping.pauseAfter);
+    const snapshot = this.database.snapshot();
+    const merge = this.merge({ ...WHOLE, buckets }, Infinity, { snapshot, isLong: true });
+    const all = await digestsOf(merge, buckets, damage, this.housekeeping.pauseAfter).finally(() =>
+      snapshot.close(),
+    );
     const digests = all.map(({ digest, counts }, at) => {
       const [bucket, found, written] = [buckets[at]!, counts.total, expected[at]!.total];
       if (found.records === written.records) return digest;
@@ -369,8 +372,8 @@ export class Engine implements StateStore {
     return { digests, damage };
   }
 
-  private merge(request: PageRequest, mostDeletes?: number): Merge {
-    const source = { ...this.stateOf(request, mostDeletes), release: this.values.hold() };
+  private merge(request: PageRequest, mostDeletes: number, more?: Partial<Source>): Merge {
+    const source = { ...this.stateOf(request, mostDeletes), ...more, release: this.values.hold() };
     return new Merge(this.database, this.values, source, request);
   }
 

@@ -24,6 +24,8 @@ export interface Source {
   readonly newer: NewerRecords;
   /** Absent: the rows are read as they are when the merge is created. */
   readonly snapshot?: ReturnType<Database['snapshot']>;
+  /** True for a forward merge of a snapshot that may take minutes: see `inSteps`. */
+  readonly isLong?: boolean;
   /** Called when the rows are no longer read. */
   readonly release: () => unknown;
 }
@@ -31,6 +33,11 @@ export interface Source {
 export type RowDecoder = Pick<ValueFiles, 'decode' | 'prefetch'>;
 
 type Row = readonly [rowKey: Buffer, row: Buffer];
+
+interface RowIterator {
+  nextv(size: number): Promise<Row[]>;
+  close(): Promise<void>;
+}
 
 /** Most damaged records that a digest names. */
 const MOST_DAMAGED = 16_384;
@@ -45,7 +52,7 @@ export class Merge {
   /** The bucket of the record that `next` returned last. */
   bucket: BucketId = 0;
   /** Null if no bucket has rows. */
-  private readonly iterator: { nextv(size: number): Promise<Row[]>; close(): Promise<void> } | null;
+  private readonly iterator: RowIterator | null;
   private isRead: boolean;
   private rows: readonly Row[] = [];
   private nextRow = 0;
@@ -69,8 +76,11 @@ export class Merge {
     this.isReverse = request.isReverse ?? false;
     this.isHead = request.isHead ?? false;
     const options = { reverse: this.isReverse, highWaterMarkBytes: BYTES_AT_ONCE, snapshot };
-    this.iterator =
-      bucket === undefined ? null : database.iterator({ ...rowRange(bucket, request), ...options });
+    const open = (after?: Buffer): RowIterator => {
+      const { gte, lt } = rowRange(bucket!, request);
+      return database.iterator({ ...(after ? { gt: after } : { gte }), lt, ...options });
+    };
+    this.iterator = bucket === undefined ? null : source.isLong === true ? inSteps(open) : open();
     this.isRead = this.iterator === null;
   }
 
@@ -130,6 +140,23 @@ export class Merge {
     await this.iterator?.close();
     await this.source.release();
   }
+}
+
+/**
+ * Opens an iterator for each step, because an open one keeps all tables that compactions replace.
+ * They would fill the disk, and LevelDB blocks every read while it deletes them, for seconds.
+ */
+function inSteps(open: (after?: Buffer) => RowIterator): RowIterator {
+  let after: Buffer | undefined;
+  return {
+    async nextv(size) {
+      const iterator = open(after);
+      const rows = await iterator.nextv(size).finally(() => iterator.close());
+      after = rows.at(-1)?.[0] ?? after;
+      return rows;
+    },
+    close: () => Promise.resolve(),
+  };
 }
 
 /** Returns the record of a row, or a `damageMark`. */

@@ -1,7 +1,7 @@
 // Secondaries need a link to each other once their primary stops (M3).
 import { expect, test } from '@jest/globals';
 
-import { StartGate } from '../../../src/core/server/readiness.js';
+import { LinkGate, StartGate } from '../../../src/core/server/readiness.js';
 import { neededLink } from '../../../src/core/view/ok-to-stop.js';
 import { Cluster } from '../cluster.js';
 import { founded } from '../leader-harness.js';
@@ -65,6 +65,23 @@ test('a secondary that has started is not ready until it hears the other one', (
   cluster.lost = () => false;
   cluster.pass(600);
   expect(obstacle()).toBe('');
+});
+
+test.each([
+  ['is not ready', [2], true, 'servers 2 and 4 do not hear each other, and need their primary'],
+  ['stays ready without a view leader', [2], false, ''],
+  ['stays ready if its primary is silent, too', [1, 2], true, ''],
+])('a running secondary that does not hear the other one %s', (_, cut, hasLeader, why) => {
+  const cluster = begin();
+  const gate = new LinkGate();
+  const after = (ms: number): string => {
+    cluster.pass(ms);
+    return gate.obstacle(cluster.node(4).machine, cluster.now, hasLeader);
+  };
+  cluster.lost = ({ from, to }) => cut.includes(from) && to === 4;
+  expect([after(3500), after(3500)]).toEqual(['', why]);
+  cluster.lost = () => false;
+  expect(after(600)).toBe('');
 });
 
 test('the status names the secondaries that a server has not reported as heard', () => {

@@ -10,7 +10,6 @@ import {
   renew,
   restore,
   restoreIntoOwnCluster,
-  stateOf,
   TITLE,
   use,
 } from './interruptions.js';
@@ -31,18 +30,18 @@ test('a record without expiry stays so, and a kept one keeps its expiry', async 
   expect(await kvs.namespace('sessions').ttl('a')).toBeGreaterThan(0);
 });
 
-test('an ordered namespace that would repeat fencing tokens is refused', async () => {
+test('an ordered namespace that is in use repeats no fencing token', async () => {
   await renew();
   await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
-  await kvs.namespace('jobs').withLock('next', () => undefined);
-  const before = await stateOf();
-  for (const existing of ['keep', 'replace'] as const) {
-    await expect(restore({ existing })).rejects.toMatchObject({ code: 'NAMESPACE' });
+  let before = 0;
+  for (const existing of ['keep', 'replace', 'keep'] as const) {
+    await kvs.namespace('jobs').withLock('next', () => undefined);
+    await restore({ existing });
+    expect(await lowVersions()).toEqual([]);
+    const revision = await kvs.namespace('jobs', { kind: 'ordered' }).revision();
+    expect(revision).toBeGreaterThan(before + 1000);
+    before = revision;
   }
-  expect(await stateOf()).toEqual(before);
-  await kvs.admin.namespaces.delete('jobs');
-  await restore({ existing: 'keep' });
-  expect(await lowVersions()).toEqual([]);
   // That cluster has lost no revision.
   await restoreIntoOwnCluster({ existing: 'keep' });
 });

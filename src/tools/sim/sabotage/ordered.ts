@@ -57,15 +57,14 @@ function reviveLeases(): Undo {
     ended.push({ key: leaseRow(lease), value: packLease({ ...ENDED_LEASE, ttlMs }) });
     return original(...args);
   });
-  const undoTick = wrap(Leases.prototype, 'tick', (original, self, [all]) => {
-    const [space] = all;
-    if (space !== undefined && !primaries.has(self)) {
+  const undoTick = wrap(Leases.prototype, 'tick', (original, self, [space]) => {
+    if (!primaries.has(self)) {
       primaries.add(self);
       const spaces = self['spaces'];
       const gone = ended.splice(0).filter(({ key }) => spaces.rows.newest(space, key) === null);
       spaces.logRows(null, space, gone, answerAt(spaces.rows.stateOf(space, false).revision));
     }
-    return original(all);
+    return original(space);
   });
   return together(undoFinish, undoTick);
 }

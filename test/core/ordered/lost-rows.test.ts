@@ -1,0 +1,90 @@
+// A row of which every copy is damaged stops nothing but its own key or lease (D7).
+import { expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { only, type OrderedRequest, type Step } from '../../../src/core/common/ordered.js';
+import { blockRow, heldRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
+import type { Cluster } from '../cluster.js';
+import { rowOf, viewOf } from '../views.js';
+import { ALL, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+
+const LARGE = 'x'.repeat(2000);
+
+function ask(cluster: Cluster, request: OrderedRequest, at = 2) {
+  const number = cluster.submit(at, asked(request));
+  cluster.pass(2000);
+  return cluster.results.get(number);
+}
+
+/** Runs the requests, damages the rows everywhere, and lets server 2 take over without caches. */
+function afterLoss(requests: OrderedRequest[], rows: string[], historyMs = 1e12): Cluster {
+  const cluster = ordered({ ms: historyMs, bytes: 1e12 });
+  for (const request of requests) cluster.run(1, asked(request));
+  cluster.pass(300);
+  for (const { store } of cluster.nodes.values()) {
+    for (const row of rows) store.damaged.add(PREFIX + row);
+  }
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
+  cluster.pass(1500);
+  return cluster;
+}
+
+function rowsOf(cluster: Cluster, kind: string): string[] {
+  const names = Array.from(cluster.node(2).store.buckets.get(0)!.keys());
+  return names.filter((name) => name.startsWith(PREFIX + kind.slice(0, 3)));
+}
+
+test.each<[Step, string[]]>([
+  [{ ...put('a', 'new'), countOnly: true } as Step, ['a', 'b']],
+  [{ type: 'delete', range: only('a'), countOnly: true }, ['b']],
+])('a step that need not return a lost key heals it: %j', (step, keys) => {
+  const cluster = afterLoss([transaction([put('a', '1'), put('b', '1')])], ['a']);
+  expect(ask(cluster, read())?.detail).toMatch('key "a" of namespace ordered is damaged');
+  const returning = { ...step, countOnly: false } as Step;
+  expect(ask(cluster, transaction([returning]))?.code).toBe(Code.Damaged);
+  expect(ask(cluster, transaction([step]))?.code).toBe(Code.Ok);
+  expect(keysOf(ask(cluster, read()))).toEqual(keys);
+});
+
+test.each(['a', valueRow('a', 2), heldRow(7, 'a')])('a lease ends without row %j', (row) => {
+  const grant = { type: 'grant', lease: 7, ttlMs: 3000 } as const;
+  const cluster = afterLoss([grant, transaction([put('a', LARGE, 7), put('b', '', 7)])], [row]);
+  cluster.pass(8000);
+  expect(ask(cluster, read())).toMatchObject({ code: Code.Ok, version: 3 });
+  expect([...rowsOf(cluster, leaseRow(7)), ...rowsOf(cluster, heldRow(7, ''))]).toEqual([]);
+});
+
+test('a lost lease keeps its keys until it is revoked, and other leases end', () => {
+  const grants = [7, 8].map((lease) => ({ type: 'grant', lease, ttlMs: 3000 }) as const);
+  const puts = transaction([put('a', '', 7), put('b', '', 7), put('c', '', 8)]);
+  const cluster = afterLoss([...grants, puts], [leaseRow(7)]);
+  cluster.pass(8000);
+  expect(keysOf(ask(cluster, read()))).toEqual(['a', 'b']);
+  expect(ask(cluster, { type: 'renew', leases: [7] })?.detail).toMatch('lease 7 of namespace');
+  expect(ask(cluster, transaction([put('a', 'without the lease')]))?.code).toBe(Code.Ok);
+  expect(ask(cluster, { type: 'revoke', lease: 7 })?.code).toBe(Code.Ok);
+  expect(keysOf(ask(cluster, read()))).toEqual(['a']);
+});
+
+// Each large value begins a block.
+const THREE_BLOCKS = Array.from('abc').flatMap((key) => [
+  transaction([put(key, LARGE)]),
+  transaction([put('small', key)]),
+]);
+
+test.each([2, 4, 6])('the history is trimmed beyond a lost block %i', (first) => {
+  const cluster = afterLoss(THREE_BLOCKS, [blockRow(first)], 5000);
+  expect(ask(cluster, transaction([put('d', '')]))?.code).toBe(Code.Ok);
+  cluster.pass(20_000);
+  expect(keysOf(ask(cluster, read()))).toEqual(['a', 'b', 'c', 'd', 'small']);
+  expect(rowsOf(cluster, blockRow(2))).toHaveLength(1);
+  expect(cluster.node(2).machine.repair.damaged).toEqual([]);
+});
+
+test('without its newest block, a namespace repeats no revision, and watchers read again', () => {
+  const cluster = afterLoss(THREE_BLOCKS, [blockRow(6)]);
+  expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(8);
+  const watch = { type: 'changes', range: ALL, after: 6, waitMs: 0, previous: false } as const;
+  expect(ask(cluster, watch)?.code).toBe(Code.Compacted);
+});
