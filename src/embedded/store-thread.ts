@@ -30,6 +30,9 @@ const MOST_TMPDIR_BYTES = 56;
 /** The defaults of `kvs-server`. */
 const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000, minFreeBytes: 256 * 2 ** 20 };
 const HINT = 'remove the cause, then open the directory again';
+const IF_DAMAGED =
+  'an embedded store has no replicas: restore a backup into a new directory, or make one of ' +
+  'what is left, after `kvs-server --dev --data-dir DIRECTORY --if-damaged salvage`';
 
 const port = parentPort!;
 const { dataDir, memoryBytes, logLevel } = workerData as StoreOrder;
@@ -38,7 +41,8 @@ let sockets = '';
 /** Ends this thread, not the process. Node.js then closes its files, which releases the locks. */
 function end(error?: unknown): never {
   if (error !== undefined) {
-    const { code: given, syscall, message = String(error), hint = HINT } = Object(error);
+    const { code: given, syscall, message = String(error), hint: own = HINT } = Object(error);
+    const hint = given === 'DAMAGED' ? IF_DAMAGED : own;
     // Codes of Node.js and LevelDB are no part of the interface.
     const isOwn = typeof given === 'string' && !syscall && !/^(?:ERR|LEVEL)_/.test(given);
     const code = isOwn ? given : 'FAILED';

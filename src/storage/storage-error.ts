@@ -34,8 +34,8 @@ export class StorageError extends Error {
 /** Returns the error for a data directory that cannot be used. `what`: whole sentences. */
 export function damaged(what: string, cause?: unknown): StorageError {
   const remedy =
-    'Start the server with --if-damaged replace: it sets these files aside, and copies from its ' +
-    'replicas. If it has the only copy, restore a backup.';
+    'If other servers have its data, start the server with --if-damaged replace: it sets these ' +
+    'files aside, and copies from them. Otherwise restore a backup.';
   return new StorageError('DAMAGED', `${what} ${remedy}`, { cause });
 }
 

@@ -259,10 +259,17 @@ describe('the revisions that the lost cluster may have given out', () => {
     const { changes } = cluster.run(1, asked(watch(newest)))!.ordered!;
     expect(changes).toMatchObject([{ revision: 2 * FLOOR + 1 }]);
     expect(answerOf(cluster, 1, asked(read(ALL, NEWEST - 1)))?.code).toBe(Code.Ok);
-    expect(answerOf(cluster, 1, asked(watch(FLOOR)))?.code).toBe(Code.Compacted);
     raise(3 * FLOOR);
-    expect(answerOf(cluster, 1, asked(watch(newest)))?.code).toBe(Code.Compacted);
+    for (const after of [newest, FLOOR, 2 * FLOOR]) {
+      expect(answerOf(cluster, 1, asked(watch(after)))?.ordered?.changes).toEqual(changes);
+    }
+    for (const lost of [newest + 1, FLOOR + 1, 2 * FLOOR + 2]) {
+      expect(answerOf(cluster, 1, asked(watch(lost)))?.code).toBe(Code.Compacted);
+    }
     expect(keysOf(answerOf(cluster, 1, asked(read())))).toEqual(keys);
+    cluster.run(1, asked({ type: 'compact', revision: 3 * FLOOR }));
+    cluster.pass(100);
+    expect(stateOf(cluster)).toMatchObject({ trimmed: 2 * FLOOR + 1, historyBytes: 0 });
   });
 
   test('are skipped in a namespace that is created later', () => {

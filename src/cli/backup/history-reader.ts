@@ -92,9 +92,9 @@ export class HistoryReader {
     this.sweep = sweep === undefined ? null : unpackSweep(sweep);
     const row = rows.get(Row.state);
     this.state = row === undefined ? null : unpackState(row);
-    const { compacted, gapEnd, revision } = this.state ?? NO_STATE;
-    // A namespace has at most one gap, and the next restore adds one.
-    this.oldest = Math.max(compacted, gapEnd);
+    const { compacted, gaps, revision } = this.state ?? NO_STATE;
+    // The transactions of a backup follow each other without a gap.
+    this.oldest = Math.max(compacted, gaps.at(-1)?.end ?? 0);
     if (this.isBroken) {
       this.oldest = Math.max(revision, this.sweep?.revision ?? 0);
       for await (const { modified } of this.newestKeys())

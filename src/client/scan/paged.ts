@@ -75,9 +75,12 @@ export class Paged<T> implements Scan<T> {
     return this.#call((open) => this.#rest(open));
   }
 
-  return(): Promise<IteratorResult<T, undefined>> {
+  async return(): Promise<IteratorResult<T, undefined>> {
+    const last = this.#isEnded ? undefined : this.#page[this.#at - 1];
     this.#isEnded = true;
-    return Promise.resolve({ value: undefined, done: true });
+    // The cursor has passed the lost keys before the last element.
+    if (last !== undefined) this.#pages!.finish?.(last.key);
+    return { value: undefined, done: true };
   }
 
   [Symbol.asyncIterator](): this {

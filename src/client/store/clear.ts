@@ -58,6 +58,7 @@ export async function clearListed(
     while (keys.length >= LIMITS.setrWrites) await remove(keys.splice(0, LIMITS.setrWrites));
   }
   if (keys.length > 0) await remove(keys);
+  pages.finish?.();
 }
 
 /** Clears a range of an ordered namespace. `transact` adds the lock, if there is one. */

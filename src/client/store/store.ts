@@ -112,8 +112,8 @@ export interface Pages {
   readonly position: ScanPosition;
   /** Fetches the next page, which may be empty, and advances the position. */
   fetch(): Promise<readonly FoundKey[]>;
-  /** Call after the last page. Throws DAMAGED if the pages have left out lost keys. */
-  finish?(): void;
+  /** Call at the end. Throws DAMAGED if the pages have left out lost keys, before `last`. */
+  finish?(last?: Key): void;
 }
 
 export interface FollowOptions extends WatchOptions, AfterRevision {

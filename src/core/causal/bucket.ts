@@ -275,8 +275,8 @@ export class CausalBucket {
 
   private merge(record: CausalRecord, store: StateStore, fresh: boolean): void {
     // A known write whose key is absent was removed. Skipping it keeps deleted values deleted.
-    // A new holder takes a lost record, because the key would otherwise be absent there (D7).
-    const isRemoved = isLost(record) ? this.whole : this.hasRemoved(record);
+    // A lost record is taken, because its key would otherwise be absent here (D7).
+    const isRemoved = !isLost(record) && this.hasRemoved(record);
     if (isRemoved && this.held(record.key, store) === null) return;
     if (!fresh) {
       this.write(record, store);

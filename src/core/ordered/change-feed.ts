@@ -18,7 +18,7 @@ import type { OrderedLog } from './ordered-log.js';
 import type { FormerVersions } from './former-versions.js';
 import { LaggingWatchers } from './lagging-watchers.js';
 import type { RangeReader } from './range-reader.js';
-import { type BlockPosition, readableFrom, watchableAfter } from './rows.js';
+import { beyondGaps, type BlockPosition, readableFrom, watchableAfter } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { bytesOfChange, changeIn, type Watcher, Watchers } from '../watches/watchers.js';
 
@@ -105,10 +105,10 @@ export class ChangeFeed {
   /** Answers with the next changes after a revision, or waits for them. */
   watch(request: number, operation: Operation, space: Space, asked: ChangesRequest): void {
     const state = this.spaces.rows.stateOf(space, true);
-    const { revision, gapAfter, gapEnd } = state;
+    const { revision, gaps } = state;
     const start = this.startOf(space, asked);
     // Such a watcher has seen transactions of a lost cluster that its backup lacks.
-    const isLost = start > gapAfter && start < gapEnd - 1;
+    const isLost = gaps.some(({ after, end }) => start > after && start < end - 1);
     if (isLost || start < watchableAfter(state)) {
       const oldest = readableFrom(state, start);
       const why = `revision ${start + 1} was removed; the oldest one that is left is ${oldest}`;
@@ -139,9 +139,9 @@ export class ChangeFeed {
 
   /** Looks for changes of the watched keys in all transactions after the watcher's position. */
   private search(watcher: Watcher, newest: Revision): void {
-    const { gapAfter, gapEnd } = this.spaces.rows.stateOf(watcher.space, true);
-    if (watcher.after >= gapAfter && watcher.after < gapEnd) {
-      this.tell(watcher, [], gapEnd);
+    const last = beyondGaps(this.spaces.rows.stateOf(watcher.space, true), watcher.after);
+    if (last > watcher.after) {
+      this.tell(watcher, [], last);
       return;
     }
     const recent = this.watchers.since(watcher.space.prefix, watcher.after, newest);

@@ -218,7 +218,7 @@ export class Evaluation {
     this.listed = listed;
     for (const { key } of versions) {
       // A key that the transaction itself has created was never there.
-      if (grown.delete(key)) changed.delete(key);
+      if (grown.delete(key) && this.base.isLost?.(key) !== true) changed.delete(key);
       else {
         grown.set(key, -1);
         changed.set(key, deletionOf(key, this.base.revision + 1));

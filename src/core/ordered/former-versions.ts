@@ -6,6 +6,7 @@ import { DamagedBucket } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import {
   APART,
+  beyondGaps,
   blockRow,
   hasValue,
   isHidden,
@@ -102,9 +103,10 @@ export class FormerVersions {
     const names = new Set<string>();
     let next = revision + 1;
     let first = block === 0 ? next : block;
-    const { gapAfter, gapEnd } = this.rows.stateOf(space, true);
+    const state = this.rows.stateOf(space, true);
     for (;;) {
-      if (next > gapAfter && next <= gapEnd) [first, next] = [gapEnd + 1, gapEnd + 1];
+      const following = beyondGaps(state, next - 1) + 1;
+      if (following > next) [first, next] = [following, following];
       const bytes = this.rows.peekCommitted(space, blockRow(first));
       if (bytes === null && first === next) return names;
       // The block of that state may have been trimmed meanwhile.

@@ -8,6 +8,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import { namespaceOf } from '../view/namespace.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import {
+  beyondGaps,
   blockRow,
   deletedRow,
   keyOfNewest,
@@ -17,6 +18,7 @@ import {
   Row,
   type SpaceState,
   unpackFormer,
+  unpackSweep,
   unpackVersion,
   valueRow,
 } from './rows.js';
@@ -119,12 +121,12 @@ export class HistoryTrimmer {
     let next = state;
     let removedBytes = 0;
     while (removed.length < ENOUGH.rows && removedBytes < ENOUGH.bytes) {
-      const first = (next.trimmed === next.gapAfter ? next.gapEnd : next.trimmed) + 1;
+      const first = beyondGaps(next, next.trimmed) + 1;
       const name = blockRow(first);
       const isWhole = growing !== first || !isGrowing;
       if (isWhole && rows.isLost(space, name)) {
         // The rows that only this block names stay, and `historyBytes` still counts them.
-        const last = this.lastOfLost(space, first);
+        const last = this.lastOfBlock(space, first);
         if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
         removed.push({ key: name, value: null });
         next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
@@ -134,7 +136,9 @@ export class HistoryTrimmer {
       const block = isWhole ? rows.peekCommitted(space, name) : null;
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
-      const last = first - 1 + count;
+      // Revisions were skipped after it if it was lost for a while: see `afterLostBlock`.
+      const own = first - 1 + count;
+      const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
       if (last > next.compacted && !isOld && !this.isTooLarge(space, next)) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
@@ -160,12 +164,12 @@ export class HistoryTrimmer {
     return removedBytes > 0;
   }
 
-  /** Returns the last transaction of a block that cannot be read: the next block follows it. */
-  private lastOfLost(space: Space, first: Revision): Revision {
+  /** Returns the revision before the next block. `known`: one in the present block. */
+  private lastOfBlock(space: Space, known: Revision): Revision {
     const { rows } = this.spaces;
-    const { revision, gapAfter } = rows.stateOf(space, true);
-    for (let last = first; ; last += 1) {
-      if (last >= revision || last === gapAfter) return last;
+    const state = rows.stateOf(space, true);
+    for (let last = known; ; last += 1) {
+      if (last >= state.revision || beyondGaps(state, last) > last) return last;
       const name = blockRow(last + 1);
       if (rows.isLost(space, name) || rows.peekCommitted(space, name) !== null) return last;
     }
@@ -180,8 +184,9 @@ export class HistoryTrimmer {
     const name = blockRow(-trimmedParts);
     const isLost = rows.isLost(space, name);
     const part = isLost ? null : rows.committed(space, name);
-    // A lost part is no later than the last delete.
-    if (isLost && state.deleted > state.trimmed) return false;
+    // A lost part is no later than the latest range tombstone.
+    const latest = isLost ? rows.newest(space, Row.sweep) : null;
+    if (latest !== null && unpackSweep(latest).revision > state.trimmed) return false;
     if (part !== null && revisionOfPart(part) > state.trimmed) return false;
     const removed: EntryWrite[] = [{ key: name, value: null }];
     if (part !== null) this.endOf(space, part, removed);
@@ -209,10 +214,11 @@ export class HistoryTrimmer {
     let bytes = 0;
     for (const { effects, name, former, row } of changesWith(block, Deletes | ReplacesLarge)) {
       const key = keyOfNewest(name);
-      if ((effects & Deletes) !== 0 && !rows.isLost(space, deletedRow(name))) {
-        const newest = rows.newest(space, deletedRow(name));
+      if ((effects & Deletes) !== 0) {
+        const isLost = rows.isLost(space, deletedRow(name));
+        const newest = isLost ? null : rows.newest(space, deletedRow(name));
         const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
-        if (newest !== null && unpackVersion(key, newest).modified === modified) {
+        if (isLost || (newest !== null && unpackVersion(key, newest).modified === modified)) {
           removed.push({ key: deletedRow(name), value: null });
         }
       }

@@ -10,6 +10,7 @@ import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
 import {
   APART,
+  beyondGaps,
   blockRow,
   firstIn,
   keyOfNewest,
@@ -115,8 +116,8 @@ export class LaggingWatchers {
         isWhole = cohort.upTo > before;
         if (!isWhole) this.former.onMissing(first.space, before + 1);
         else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
-          const { revision, gapAfter } = this.spaces.rows.stateOf(first.space, true);
-          const hasNext = cohort.upTo < revision && cohort.upTo !== gapAfter;
+          const state = this.spaces.rows.stateOf(first.space, true);
+          const hasNext = cohort.upTo < state.revision && beyondGaps(state, cohort.upTo) === cohort.upTo;
           if (hasNext && !this.isAnyDue) return this.readNext(read);
         }
       }

@@ -192,9 +192,11 @@ export class Leases {
    * they are being granted or ended. The answer leaves out leases that the user may not use.
    */
   renew(request: number, operation: Operation, space: Space, named: readonly LeaseId[]): void {
-    const leases = this.access.allowed(request, operation, space, named);
-    if (leases === null) return;
     const { rows } = this.spaces;
+    // A lost lease fails only when the client asks for it alone.
+    const intact = named.filter((lease) => !rows.isLost(space, leaseRow(lease)));
+    const leases = this.access.allowed(request, operation, space, intact.length > 0 ? intact : named);
+    if (leases === null) return;
     const table = this.tableOf(space);
     const states = leases.flatMap((lease) => this.renewed(space, lease) ?? []);
     const renewed = states.filter(({ ttlMs }) => ttlMs > 0).map(({ lease }) => lease);

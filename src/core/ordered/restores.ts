@@ -19,7 +19,6 @@ import {
   ENDED_LEASE,
   isUnused,
   leaseRow,
-  maySkip,
   newestRow,
   NO_STATE,
   packLease,
@@ -110,17 +109,8 @@ export class Restores {
   /** Lets a namespace that is in use continue from the floor of versions. */
   private raise(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;
-    const state = spaces.rows.stateOf(space, false);
     const { versionFloor = 0 } = host.view.parameters;
-    if (state.revision < versionFloor && !maySkip(state)) {
-      const compacted = state.revision;
-      const written = [{ key: Row.state, value: packState({ ...state, compacted }) }];
-      if (state.compacted < compacted) spaces.logRows(null, space, written, answerAt(compacted));
-      const why = 'the history of the namespace is being removed, so that its revisions can rise';
-      host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
-      return;
-    }
-    const raised = skippedTo(state, versionFloor);
+    const raised = skippedTo(spaces.rows.stateOf(space, false), versionFloor);
     const written = [{ key: Row.state, value: packState(raised) }];
     const answer = answerAt(raised.revision, { succeeded: false });
     const entry = spaces.logRows(operation, space, written, answer);
@@ -170,9 +160,9 @@ export class Restores {
       const state = this.spaces.rows.stateOf(space, false);
       const next = state.revision + 1;
       // A watch cannot begin with deleted ranges whose keys are not in the history.
-      if (revision === state.compacted && state.kept === 0 && ranges === undefined) {
-        if (!this.hasLeft(space, versions))
-          return `the keys of the backup lack transaction ${revision}`;
+      const isKept = revision === state.compacted && state.kept === 0 && ranges === undefined;
+      // The keys lack it if one of them was lost, and has been replaced since (D7).
+      if (isKept && this.hasLeft(space, versions)) {
         this.spaces.logRows(null, space, keptRowsOf(change, state), answerAt(state.revision));
       }
       if (revision < next) continue;

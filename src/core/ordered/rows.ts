@@ -109,6 +109,15 @@ export function unpackSweep(bytes: Uint8Array): Sweep {
   return { revision, ranges, counts: new Map(pairs), user };
 }
 
+/**
+ * A restore skips the revisions that the lost cluster may have given out (B1): the keys of `after`
+ * are those of `end`, and the revisions between them count as compacted.
+ */
+interface Gap {
+  readonly after: Revision;
+  readonly end: Revision;
+}
+
 /** The row of the state is written when a block begins, and the block tells what came after it. */
 export interface SpaceState {
   /** The newest transaction. */
@@ -131,13 +140,8 @@ export interface SpaceState {
   readonly blockBytes: number;
   /** The latest transaction that deleted a key, or a later one. */
   readonly deleted: Revision;
-  /**
-   * A restore skips the revisions that the lost cluster may have given out (B1): the keys of
-   * `gapAfter` are those of `gapEnd`, and the revisions between them count as compacted. Both are 0
-   * without a gap.
-   */
-  readonly gapAfter: Revision;
-  readonly gapEnd: Revision;
+  /** In ascending order. */
+  readonly gaps: readonly Gap[];
   /** Number of the newest part, and of the last one that was removed. `historyBytes` lacks them. */
   readonly parts: number;
   readonly trimmedParts: number;
@@ -154,43 +158,34 @@ export const NO_STATE: SpaceState = {
   block: 0,
   blockBytes: 0,
   deleted: 0,
-  gapAfter: 0,
-  gapEnd: 0,
+  gaps: [],
   parts: 0,
   trimmedParts: 0,
   sweep: null,
 };
 
-/** False while the history has both a gap and transactions after it, because it can have one. */
-export function maySkip({ revision, trimmed, gapEnd }: SpaceState): boolean {
-  return revision === gapEnd || trimmed > gapEnd;
-}
-
-/** Returns the state that continues at `revision`, if that is later. See `maySkip`. */
+/** Returns the state that continues at `revision`, if that is later. */
 export function skippedTo(state: SpaceState, revision: Revision): SpaceState {
   if (revision <= state.revision) return state;
-  return {
-    ...state,
-    revision,
-    block: 0,
-    blockBytes: 0,
-    gapAfter: state.revision === state.gapEnd ? state.gapAfter : state.revision,
-    gapEnd: revision,
-  };
+  const kept = state.gaps.filter(({ end }) => end >= state.trimmed);
+  const gaps = [...kept, { after: state.revision, end: revision }];
+  return { ...state, revision, block: 0, blockBytes: 0, gaps };
+}
+
+/** Returns the revision that the next transaction after this one follows. */
+export function beyondGaps({ gaps }: SpaceState, revision: Revision): Revision {
+  return gaps.reduce((last, { after, end }) => (last >= after ? Math.max(last, end) : last), revision);
 }
 
 /** True if the namespace has had no transaction. */
-export function isUnused({ revision, gapAfter, gapEnd }: SpaceState): boolean {
-  return (revision === gapEnd ? gapAfter : revision) === FIRST_REVISION;
+export function isUnused(state: SpaceState): boolean {
+  return beyondGaps(state, FIRST_REVISION) === state.revision;
 }
 
 /** Returns the oldest revision from `wanted` on that is neither compacted nor skipped. */
-export function readableFrom(
-  { compacted, gapAfter, gapEnd }: SpaceState,
-  wanted: Revision,
-): Revision {
+export function readableFrom({ compacted, gaps }: SpaceState, wanted: Revision): Revision {
   const kept = Math.max(wanted, compacted);
-  return kept > gapAfter ? Math.max(kept, gapEnd) : kept;
+  return gaps.find(({ after, end }) => kept > after && kept < end)?.end ?? kept;
 }
 
 /** Returns the lowest revision after which all transactions can be watched. */
@@ -352,7 +347,8 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
 export function packState(state: SpaceState): Uint8Array {
   const { revision, compacted, historyBytes, trimmed, kept, block, blockBytes, deleted } = state;
   const numbers = [revision, compacted, historyBytes - blockBytes, trimmed, kept, block, deleted];
-  return packed([...numbers, state.gapAfter, state.gapEnd, state.parts, state.trimmedParts]);
+  const gaps = state.gaps.flatMap(({ after, end }) => [after, end]);
+  return packed([...numbers, state.parts, state.trimmedParts, state.gaps.length, ...gaps]);
 }
 
 /** Returns the state without its sweep, and without the transactions of the newest block. */
@@ -367,10 +363,9 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     block: from.number(),
     blockBytes: 0,
     deleted: from.number(),
-    gapAfter: from.number(),
-    gapEnd: from.number(),
     parts: from.number(),
     trimmedParts: from.number(),
+    gaps: Array.from({ length: from.number() }, () => ({ after: from.number(), end: from.number() })),
     sweep: null,
   };
 }

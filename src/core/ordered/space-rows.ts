@@ -277,7 +277,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
     const { block, effects } = headOf(write);
     if (block < 0) return state;
     const { length } = write.value;
-    const { compacted, trimmed, kept, gapAfter, gapEnd, parts, trimmedParts, sweep } = state;
+    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -288,8 +288,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       block,
       blockBytes: length + (block === state.block ? state.blockBytes : 0),
       deleted: (effects & Effect.Deletes) === 0 ? state.deleted : revision,
-      gapAfter,
-      gapEnd,
+      gaps,
       parts,
       trimmedParts,
       sweep,

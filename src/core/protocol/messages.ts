@@ -272,6 +272,9 @@ export interface CopyPosition {
   readonly ballot: Ballot;
 }
 
+/** Most damaged buckets in a heartbeat. */
+export const REPORTED_DAMAGE = 32;
+
 /** Requests the first page of a range from a donor: see `backfill.ts` and `server/repair.ts`. */
 export interface CopyRequest {
   readonly type: 'copyRequest';

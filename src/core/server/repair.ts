@@ -1,7 +1,7 @@
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import { describeRecord } from '../ordered/rows.js';
-import type { CopyPage } from '../protocol/messages.js';
+import { type CopyPage, REPORTED_DAMAGE } from '../protocol/messages.js';
 import { type Alarm, DamagedBucket, damageMark, type Outlook } from '../protocol/outbox.js';
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
@@ -18,8 +18,6 @@ const AGAIN = { ms: 5000, keys: 256 } as const;
 const COMPARISON_PAUSE_MS = 60_000;
 /** Longest wait for a page, ms. */
 const MOST_PATIENCE_MS = 10_000;
-/** Most damaged buckets in a heartbeat. */
-const REPORTED = 32;
 
 /** The repairs of one bucket. */
 class Work {
@@ -32,6 +30,8 @@ class Work {
   epoch: Epoch = 0;
   /** Set while rows may have vanished: the next key to compare with each donor; null at the end. */
   cursors: Map<Ordinal, Key | null> | null = null;
+  /** Rows with a damaged key. They stay until the comparison ends, so that a restart finds them. */
+  readonly strays = new Set<Key>();
   /** Number of failed requests. It selects the donor, and the time to wait for a page. */
   failures = 0;
   /** No request is sent before this time, monotonic ms. */
@@ -75,6 +75,8 @@ export class Repair {
   private readonly fetches = new Map<ReplicaState, Fetch>();
   /** When the last comparison of each bucket ended, monotonic ms. */
   private readonly comparedMs = new Map<BucketId, number>();
+  /** Buckets whose repairs are being written to the disk; null if there are none. */
+  private mended: Set<BucketId> | null = null;
   private askedAgainMs = -Infinity;
   /** True if operations that wait for a repair may go on. */
   private hasNews = false;
@@ -93,7 +95,7 @@ export class Repair {
 
   /** Buckets with damage that is not repaired yet. */
   get damaged(): BucketId[] {
-    return Array.from(this.alarmed).slice(0, REPORTED);
+    return Array.from(this.alarmed).slice(0, REPORTED_DAMAGE);
   }
 
   get isIdle(): boolean {
@@ -116,6 +118,7 @@ export class Repair {
   onDamage({ bucket, key, message }: DamagedBucket): Outlook {
     if (!this.alarmed.has(bucket)) this.alarm('damaged', bucket, message);
     this.alarmed.add(bucket);
+    this.mended?.delete(bucket);
     if (key === undefined) {
       const isAlone = (this.rowOf(bucket)?.replicas.length ?? 0) < 2;
       return this.compare(bucket) && !isAlone ? 'repairing' : 'lost';
@@ -127,7 +130,8 @@ export class Repair {
       if (own !== undefined) this.host.store.put(bucket, own);
       return 'replaced';
     }
-    const { waiting, batch } = this.workFor(bucket);
+    const { waiting, batch, strays } = this.workFor(bucket);
+    if (strays.has(key)) return 'repairing';
     if (waiting.has(key) || batch.has(key) || waiting.size >= MOST_KEYS) return 'repairing';
     waiting.add(key);
     if (!this.lost.has(key)) this.callbacks.onFound(bucket);
@@ -159,11 +163,18 @@ export class Repair {
       this.workFor(bucket).waiting.add(key);
     }
     const open = new Set([...this.works.keys(), ...Array.from(lost.values(), (one) => one.bucket)]);
-    for (const bucket of this.alarmed) {
-      if (open.has(bucket)) continue;
-      this.alarmed.delete(bucket);
-      this.alarm('repaired', bucket, 'the damaged records are replaced');
-    }
+    const mended = new Set(Array.from(this.alarmed).filter((bucket) => !open.has(bucket)));
+    if (mended.size === 0 || this.mended !== null) return;
+    this.mended = mended;
+    // The donors may be dropped once the damage is no longer reported (M2).
+    const token = this.host.expect(() => {
+      this.mended = null;
+      for (const bucket of mended) {
+        this.alarmed.delete(bucket);
+        this.alarm('repaired', bucket, 'the damaged records are replaced');
+      }
+    });
+    this.host.outbox.writeBack(token);
   }
 
   /** Call at the end of a batch of inputs. */
@@ -266,7 +277,7 @@ export class Repair {
       const isKnown = lost.delete(key);
       if (isAbsent) {
         // The damage is in the key, so the row has vanished under its real one.
-        host.store.remove(bucket, key);
+        work.strays.add(key);
         work.cursors ??= new Map();
         continue;
       }
@@ -290,6 +301,9 @@ export class Repair {
       this.request(work, state, donor, [], cursors.get(donor) ?? '');
       return true;
     }
+    for (const key of work.strays) {
+      if (this.own(bucket, key) === 'damaged') host.store.remove(bucket, key);
+    }
     this.hasNews = true;
     this.comparedMs.set(bucket, Infinity);
     const token = host.expect(() => this.comparedMs.set(bucket, host.now));
@@ -304,7 +318,9 @@ export class Repair {
       const { key } = record;
       if (!written.has(key)) this.install(bucket, record);
       // An append to a block that has vanished leaves only its end.
-      else if (isBlock(key) && (next === null || key < next)) next = key;
+      else if (isBlock(key) && (next === null || key < next) && !this.hasStart(bucket, record)) {
+        next = key;
+      }
     }
     for (const { key } of page.damaged) {
       if (written.has(key) || this.own(bucket, key) !== undefined) continue;
@@ -312,6 +328,13 @@ export class Repair {
       work.waiting.add(key);
     }
     work.cursors!.set(donor, next);
+  }
+
+  /** True if the own block has all of the copy, or was removed from the history. */
+  private hasStart(bucket: BucketId, { key, value }: StoredRecord): boolean {
+    const own = this.own(bucket, key);
+    if (typeof own !== 'object') return own === undefined;
+    return value.every((byte, at) => own.value[at] === byte);
   }
 
   /** Writes an intact record again, because the store may have it only in memory. */

@@ -14,7 +14,7 @@ import { KeyLocks } from './key-locks.js';
 import type { Decide, DecideAck, Vote, VoteRequest } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceOf } from '../view/namespace.js';
-import type { ConditionalWrite } from '../common/operation.js';
+import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { ownerOf, Shares } from '../common/shares.js';
@@ -309,6 +309,8 @@ export class Participant {
     write: ConditionalWrite,
     transaction: string,
   ): { code: Code; detail: string } | null | 'wait' {
+    // Without a condition, it also replaces a lost record (D7).
+    if (write.condition === ConditionKind.None) return null;
     const current = this.serving.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
     if (current.sequence > 0) {

@@ -7,12 +7,13 @@ import { Deaths } from './deaths.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import { FoundingGuard } from './founding-guard.js';
-import type {
-  BucketCount,
-  Heartbeat,
-  LeaderMessage,
-  Reconfigure,
-  ViewUpdate,
+import {
+  type BucketCount,
+  type Heartbeat,
+  type LeaderMessage,
+  type Reconfigure,
+  REPORTED_DAMAGE,
+  type ViewUpdate,
 } from '../protocol/messages.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
 import { NamespaceCommands } from './namespace-commands.js';
@@ -44,6 +45,7 @@ import {
   type ViewDelta,
   type ViewParameters,
 } from '../view/view.js';
+import { hasBucket } from '../view/bucket-spans.js';
 import { follows } from '../view/log-layout.js';
 import {
   finalize,
@@ -690,13 +692,26 @@ export class ViewLeader {
       if (swaps >= SWAPS) return false;
       const change = tidied(row, this.slow.isFit);
       if (change === null) continue;
-      if (row.ending !== null || this.shrunk(row, change) !== change) waits = true;
+      const isNeeded = this.isNeededForRepair(row, change.replicas);
+      if (isNeeded || row.ending !== null || this.shrunk(row, change) !== change) waits = true;
       else {
         this.draft.setRow(row, change, 'primaries are as planned');
         swaps += 1;
       }
     }
     return swaps === 0 && !waits;
+  }
+
+  /** True if a replica that would leave may have the only intact copy of a record (M2). */
+  private isNeededForRepair({ replicas, buckets }: LogRow, staying: readonly Ordinal[]): boolean {
+    const damageOf = (server: Ordinal): readonly BucketId[] => this.reports.get(server)?.damaged ?? [];
+    const damaged = staying.flatMap(damageOf).filter((bucket) => hasBucket(buckets, bucket));
+    // A replica that is asked for a record reports its own damage, so a lost one delays nothing.
+    return replicas.some((server) => {
+      const own = damageOf(server);
+      if (staying.includes(server) || own.length >= REPORTED_DAMAGE) return false;
+      return damaged.some((bucket) => !own.includes(bucket));
+    });
   }
 
   private planSoon(now: number): void {

@@ -178,7 +178,7 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
   const { differences = [] } = driver?.machine.scrub ?? {};
   page.gauge(
     'kvs_data_damaged',
-    '1 while a bucket is damaged here, or a replica has other records than this primary',
+    '1 while a record is damaged here, or a replica has other records than this primary',
     Number(damaged.length + differences.length > 0),
   );
   page.counter('kvs_damages_total', 'Times that a bucket was found damaged here', state.damages);

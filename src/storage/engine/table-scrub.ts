@@ -66,7 +66,7 @@ export class TableScrub {
     await this.mark.noteDamagedTable().catch(() => undefined);
     return damaged(
       `The state engine in ${this.directory} has lost a part of ${name}. ` +
-        'With --if-damaged salvage, the rest of an only copy can be backed up.',
+        'With `kvs-server --if-damaged salvage`, the rest of an only copy can be backed up.',
     );
   }
 }

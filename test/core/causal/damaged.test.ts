@@ -196,3 +196,20 @@ test('a record without an intact copy is not absent on a new replica', () => {
     expect(new Session(carts, 'r').ask(server, 'k')?.code).toBe(Code.Damaged);
   }
 });
+
+test('a lost record is not absent on a replica that was away when it was written', () => {
+  const carts = new Carts([1, 2]);
+  const { cluster } = carts;
+  carts.cut(2);
+  new Session(carts, 'one').set(1, 'k', 'v');
+  cluster.pass(1000);
+  cluster.node(1).store.damaged.add(KEY);
+  new Session(carts, 'r').ask(1, 'k');
+  cluster.pass(10_000);
+  carts.heal();
+  for (const server of [1, 1, 2, 2]) {
+    cluster.pass(20_000);
+    const { code, found } = new Session(carts, 'r').ask(server, 'k') ?? {};
+    expect([code, found]).not.toEqual([Code.Ok, false]);
+  }
+});

@@ -62,6 +62,9 @@ test('a lost lease keeps its keys until it is revoked, and other leases end', ()
   cluster.pass(8000);
   expect(keysOf(ask(cluster, read()))).toEqual(['a', 'b']);
   expect(ask(cluster, { type: 'renew', leases: [7] })?.detail).toMatch('lease 7 of namespace');
+  ask(cluster, { type: 'grant', lease: 9, ttlMs: 60_000 });
+  const { leases } = ask(cluster, { type: 'renew', leases: [7, 9] })!.ordered!;
+  expect(leases).toMatchObject([{ lease: 9 }]);
   expect(ask(cluster, transaction([put('a', 'without the lease')]))?.code).toBe(Code.Ok);
   expect(ask(cluster, { type: 'revoke', lease: 7 })?.code).toBe(Code.Ok);
   expect(keysOf(ask(cluster, read()))).toEqual(['a']);

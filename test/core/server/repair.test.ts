@@ -269,6 +269,25 @@ describe('rows that have vanished', () => {
     expect(ALL.map((server) => held(cluster, server))).toEqual(['abcd', 'abcd', 'abcd']);
   });
 
+  test('come back to a secondary while an ordered namespace is written', () => {
+    const cluster = ordered();
+    cluster.run(1, asked(transaction([put('a', '1')])));
+    cluster.pass(300);
+    const { store, machine } = cluster.node(2);
+    store.remove(0, `${PREFIX}a`);
+    finds(cluster, 2);
+    for (let round = 0; round < 10 && !machine.repair.isIdle; round += 1) {
+      const pages: Cluster['packets'] = [];
+      cluster.lost = (packet) => packet.message.type === 'copyPage' && pages.push(packet) > 0;
+      for (const value of 'xy') cluster.run(1, asked(transaction([put('b', value)])));
+      cluster.lost = () => false;
+      cluster.packets.push(...pages);
+      cluster.step();
+    }
+    expect(machine.repair.isIdle).toBe(true);
+    expect(store.get(0, `${PREFIX}a`)).toBeDefined();
+  });
+
   test('because the damage is in the key come back, and the false key goes', () => {
     const cluster = withDamage();
     const { store } = cluster.node(2);

@@ -22,6 +22,16 @@ describe('setr', () => {
     }
   });
 
+  test('replaces a record that is damaged on every replica (D7)', () => {
+    const cluster = two();
+    cluster.run(1, cluster.setr([write('a'), write('b')]));
+    cluster.pass(500);
+    for (const { store } of cluster.nodes.values()) store.damaged.add('b');
+    expect(cluster.run(1, cluster.setr([write('a'), write('b')]))?.code).toBe(Code.Ok);
+    cluster.pass(500);
+    expect(text(cluster.run(3, cluster.get('b')))).toBe('x');
+  });
+
   test('one unmet condition aborts everything at once', () => {
     const cluster = two();
     const writes = keys.map((key) => write(key));

@@ -110,6 +110,11 @@ test('with damage on every replica, only a key without an intact copy fails, als
     };
     await expect(scan()).rejects.toThrow(/left out damaged keys .*"lost"/);
     expect(found).toEqual(['k0', 'k1', 'k2', 'z']);
+    const leaveAt = async (last: string): Promise<void> => {
+      for await (const { key } of space.scan()) if (String(key) === last) break;
+    };
+    await leaveAt('k2');
+    await expect(leaveAt('z')).rejects.toMatchObject({ code: 'DAMAGED' });
   };
   await Promise.all(kinds.map(check));
   await cluster.addServer();
@@ -122,7 +127,7 @@ test('with damage on every replica, only a key without an intact copy fails, als
   }
 });
 
-test('damaged and lost rows are copied again from another replica; other differences alarm', async () => {
+test('damaged and lost rows are fetched from another replica; other differences alarm', async () => {
   // The copy that a slow server gets at its return would replace the rows before the scrub does.
   const cluster = newCluster(
     temporaryDirectory(),

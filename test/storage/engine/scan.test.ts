@@ -5,6 +5,7 @@ import { ClassicLevel } from 'classic-level';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
+import { Pace } from '../../../src/storage/engine/pace.js';
 import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
@@ -197,4 +198,27 @@ test('bulk pages end early where the layers have many writes, and lose none of t
   expect(plain({ records: pages.flat(), more: false })).toEqual(plain(whole));
   const lengths = pages.slice(0, -1).map(({ length }) => length);
   expect([Math.min(...lengths) < ALL.records, lengths.at(-1)]).toEqual([true, ALL.records]);
+});
+
+test('a digest has no iterator open while it pauses, and reads the rows of one instant', async () => {
+  const engine = await filled(await temporaryDirectory());
+  const { digests } = await engine.digest(BUCKETS);
+  const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
+  const isOver = jest.spyOn(Pace.prototype, 'isOver', 'get').mockReturnValue(true);
+  const lasting: unknown[] = [];
+  const rest = jest.spyOn(Pace.prototype, 'rest').mockImplementation(async () => {
+    const last = iterators.mock.results.at(-1)?.value as { next(): Promise<unknown> } | undefined;
+    // A closed iterator refuses to read.
+    await last?.next().then(
+      (row) => lasting.push(row),
+      () => undefined,
+    );
+  });
+  const digesting = engine.digest(BUCKETS);
+  engine.put(bucketFor(MANY.at(-1)!), record(MANY.at(-1)!, 2));
+  await engine.settled();
+  expect((await digesting).digests).toEqual(digests);
+  expect(lasting).toEqual([]);
+  for (const spy of [iterators, isOver, rest]) spy.mockRestore();
+  await engine.close();
 });

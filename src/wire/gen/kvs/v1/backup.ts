@@ -96,7 +96,7 @@ export interface BackupChange {
 export interface BackupEnd {
   /** Number of records and of present keys. */
   records: number;
-  /** Number of places at which records are missing, because their only copy was damaged. */
+  /** Number of places at which records are missing, because every copy was damaged. */
   damaged: number;
   /** Ordered namespaces that are left out, because they were being restored. */
   omitted: number[];
