@@ -98,7 +98,6 @@ test.each<Partial<RestorePart>>([
   { keys: [{ ...KEY, created: 0 }] },
   { keys: [{ ...KEY, modified: 6 }] },
   { keys: [KEY], isLast: true },
-  { changes: [{ revision: 5, versions: [{ ...KEY, modified: 5 }] }] },
   { changes: [{ revision: 6, versions: [] }] },
   { changes: [{ revision: 6, versions: [KEY] }] },
   { changes: [{ revision: 7, versions: [{ ...KEY, modified: 7 }] }] },
@@ -109,13 +108,16 @@ test.each<Partial<RestorePart>>([
 test('a watch starts at the oldest revision of a backup that has its transaction', () => {
   const keys = [{ ...KEY, modified: 5 }];
   const watch = { type: 'changes', range: ALL, after: 4, waitMs: 10, previous: false } as const;
-  const results = [[], [{ revision: 5, versions: keys }]].map((changes) => {
+  // The keys lack the second one, as after the loss of a key (D7).
+  const others = [[], [{ revision: 5, versions: [{ ...KEY, key: 'b', modified: 5 }] }]];
+  const results = [...others, [{ revision: 5, versions: keys }]].map((changes) => {
     const cluster = ordered();
     cluster.run(1, part({ keys, changes }));
     cluster.run(1, part({ isLast: true }));
     return answerOf(cluster, 1, asked(watch));
   });
   expect(results).toMatchObject([
+    { code: Code.Compacted, version: 5 },
     { code: Code.Compacted, version: 5 },
     { ordered: { revision: 5, changes: [{ revision: 5, versions: [{ key: 'a' }] }] } },
   ]);

@@ -276,9 +276,10 @@ describe('rows that have vanished', () => {
     const { store, machine } = cluster.node(2);
     store.remove(0, `${PREFIX}a`);
     finds(cluster, 2);
-    for (let round = 0; round < 10 && !machine.repair.isIdle; round += 1) {
+    for (let round = 0; round < 20 && !machine.repair.isIdle; round += 1) {
       const pages: Cluster['packets'] = [];
       cluster.lost = (packet) => packet.message.type === 'copyPage' && pages.push(packet) > 0;
+      cluster.pass(100);
       for (const value of 'xy') cluster.run(1, asked(transaction([put('b', value)])));
       cluster.lost = () => false;
       cluster.packets.push(...pages);
