@@ -1,4 +1,10 @@
-import { exclusionOf, LinkGate, serviceOf, silenceOf, StartGate } from '../core/server/readiness.js';
+import {
+  exclusionOf,
+  LinkGate,
+  serviceOf,
+  silenceOf,
+  StartGate,
+} from '../core/server/readiness.js';
 import { describeStall } from '../core/protocol/commit-stall.js';
 import type { Readiness } from '../transport/http-listener.js';
 import type { Logger } from '../runtime/logger.js';

@@ -25,7 +25,11 @@ test.each([
     () => space.clear({ all: true }),
     async () => {
       await Promise.all(keys.map((key) => space.expire(key, 1)));
-      await waitFor('the keys to expire', THROUGH_FAULTS_MS, async () => (await space.count()) === 0);
+      await waitFor(
+        'the keys to expire',
+        THROUGH_FAULTS_MS,
+        async () => (await space.count()) === 0,
+      );
     },
     () => Promise.all(keys.map((key) => client.namespace('causal').set(key, stock))),
   ];

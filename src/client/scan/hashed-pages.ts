@@ -71,7 +71,8 @@ export class HashedPages implements Pages {
 
   finish(last?: Key): void {
     const { lost, lostCount } = this;
-    if (lostCount === 0 || (last !== undefined && lost[0]! > last !== this.position.isReverse)) return;
+    if (lostCount === 0 || (last !== undefined && lost[0]! > last !== this.position.isReverse))
+      return;
     const more = lostCount > lost.length ? ` and ${lostCount - lost.length} more` : '';
     const keys = `${lost.map((key) => JSON.stringify(key)).join(', ')}${more}`;
     const why = `the scan has left out damaged keys of which no replica has a copy: ${keys}`;

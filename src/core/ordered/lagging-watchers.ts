@@ -117,7 +117,8 @@ export class LaggingWatchers {
         if (!isWhole) this.former.onMissing(first.space, before + 1);
         else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
           const state = this.spaces.rows.stateOf(first.space, true);
-          const hasNext = cohort.upTo < state.revision && beyondGaps(state, cohort.upTo) === cohort.upTo;
+          const hasNext =
+            cohort.upTo < state.revision && beyondGaps(state, cohort.upTo) === cohort.upTo;
           if (hasNext && !this.isAnyDue) return this.readNext(read);
         }
       }

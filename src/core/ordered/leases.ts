@@ -195,7 +195,12 @@ export class Leases {
     const { rows } = this.spaces;
     // A lost lease fails only when the client asks for it alone.
     const intact = named.filter((lease) => !rows.isLost(space, leaseRow(lease)));
-    const leases = this.access.allowed(request, operation, space, intact.length > 0 ? intact : named);
+    const leases = this.access.allowed(
+      request,
+      operation,
+      space,
+      intact.length > 0 ? intact : named,
+    );
     if (leases === null) return;
     const table = this.tableOf(space);
     const states = leases.flatMap((lease) => this.renewed(space, lease) ?? []);

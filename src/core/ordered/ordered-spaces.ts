@@ -41,7 +41,15 @@ import { rangeQueueOf, Reservations } from './reservations.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { type BareOf, type Former, leaseRow, newestRow, packSweep, Row, type Sweep } from './rows.js';
+import {
+  type BareOf,
+  type Former,
+  leaseRow,
+  newestRow,
+  packSweep,
+  Row,
+  type Sweep,
+} from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';

@@ -174,7 +174,10 @@ export function skippedTo(state: SpaceState, revision: Revision): SpaceState {
 
 /** Returns the revision that the next transaction after this one follows. */
 export function beyondGaps({ gaps }: SpaceState, revision: Revision): Revision {
-  return gaps.reduce((last, { after, end }) => (last >= after ? Math.max(last, end) : last), revision);
+  return gaps.reduce(
+    (last, { after, end }) => (last >= after ? Math.max(last, end) : last),
+    revision,
+  );
 }
 
 /** True if the namespace has had no transaction. */
@@ -365,7 +368,10 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     deleted: from.number(),
     parts: from.number(),
     trimmedParts: from.number(),
-    gaps: Array.from({ length: from.number() }, () => ({ after: from.number(), end: from.number() })),
+    gaps: Array.from({ length: from.number() }, () => ({
+      after: from.number(),
+      end: from.number(),
+    })),
     sweep: null,
   };
 }

@@ -196,7 +196,11 @@ export class SpaceRows {
   /** Like `versionOf`, but a large value is left out as `APART`. */
   bareVersionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     const row = this.read(space, newestRow(key), isCommitted);
-    return this.unlessHidden(space, row === null ? undefined : unpackVersion(key, row), isCommitted);
+    return this.unlessHidden(
+      space,
+      row === null ? undefined : unpackVersion(key, row),
+      isCommitted,
+    );
   }
 
   /** Returns the version in the row of a key, unless a range tombstone has deleted it. */

@@ -133,7 +133,8 @@ export class LinkGate {
   obstacle(server: ServerFacts, now: number, hasLeader: boolean): string {
     const silentMs = Math.max(CUT_OFF_MS, server.view.parameters.leaseMs);
     // Otherwise the peer may be dead, and no view says so.
-    const isJudged = hasLeader && peersOf(server).every((one) => now - server.lease.heardMs(one) < silentMs);
+    const isJudged =
+      hasLeader && peersOf(server).every((one) => now - server.lease.heardMs(one) < silentMs);
     const link = isJudged ? silentLink(server, now - silentMs) : null;
     this.missedMs = link === null ? Infinity : Math.min(this.missedMs, now);
     // Servers that have just become secondaries of one log need time for their first probes.
@@ -169,7 +170,10 @@ function bucketsShort({ view, self }: ServerFacts): number {
 }
 
 /** Returns a link that the stop of a primary needs, and on which nothing has come since then. */
-function silentLink({ view, self, lease }: ServerFacts, sinceMs: number): readonly Ordinal[] | null {
+function silentLink(
+  { view, self, lease }: ServerFacts,
+  sinceMs: number,
+): readonly Ordinal[] | null {
   const running = runningIn(view);
   const heard = new Set(lease.heardSince(sinceMs));
   const misses = (one: Ordinal, other: Ordinal): boolean => one === self && !heard.has(other);

@@ -704,7 +704,8 @@ export class ViewLeader {
 
   /** True if a replica that would leave may have the only intact copy of a record (M2). */
   private isNeededForRepair({ replicas, buckets }: LogRow, staying: readonly Ordinal[]): boolean {
-    const damageOf = (server: Ordinal): readonly BucketId[] => this.reports.get(server)?.damaged ?? [];
+    const damageOf = (server: Ordinal): readonly BucketId[] =>
+      this.reports.get(server)?.damaged ?? [];
     const damaged = staying.flatMap(damageOf).filter((bucket) => hasBucket(buckets, bucket));
     // A replica that is asked for a record reports its own damage, so a lost one delays nothing.
     return replicas.some((server) => {
