@@ -591,6 +591,11 @@ export class CausalServer {
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 
+  /** Causal halves with damage that is not repaired yet. */
+  get damaged(): ReadonlySet<BucketId> {
+    return this.mending.alarmed;
+  }
+
   /** Call when a record of a causal half is damaged. */
   onDamage(error: DamagedBucket): Outlook {
     return this.mending.onDamage(error);

@@ -27,6 +27,8 @@ export class Mending {
   private readonly damaged = new Map<BucketId, Set<Ordinal>>();
   /** The keys of lost records in each bucket. True: all other holders were asked in vain. */
   private readonly keys = new Map<BucketId, Map<Key, boolean>>();
+  /** Causal halves with an alarm that is not resolved. */
+  readonly alarmed = new Set<BucketId>();
 
   constructor(
     private readonly host: Pick<ServerContext, 'self' | 'view' | 'store' | 'outbox' | 'parking'>,
@@ -64,9 +66,9 @@ export class Mending {
     this.sync.stop(id);
     const bucket = this.buckets.get(id);
     if (bucket !== undefined) bucket.isHurt = true;
-    const isNews = !this.damaged.has(id);
     this.damaged.set(id, new Set());
-    if (!isNews) return;
+    if (this.alarmed.has(causalHalf(id))) return;
+    this.alarmed.add(causalHalf(id));
     const where = { bucket: causalHalf(id), server: host.self, sequence: 0 };
     host.outbox.alarm({ kind: 'damaged', ...where, detail: message });
   }
@@ -87,6 +89,25 @@ export class Mending {
       // The last one that could have had more was given up.
       else if (left.length === 0 && asked.size > 0) this.heal(bucket);
     }
+    for (const half of this.alarmed) {
+      const id = strongHalf(half);
+      if (!this.isMended(id)) continue;
+      this.alarmed.delete(half);
+      const where = { bucket: half, server: this.host.self, sequence: 0 };
+      const detail = 'the damaged records are replaced';
+      this.host.outbox.alarm({ kind: 'repaired', ...where, detail });
+    }
+  }
+
+  /** True if no holder is being asked, and no key is lost. Forgets the keys that were replaced. */
+  private isMended(id: BucketId): boolean {
+    if (this.damaged.has(id) && this.others(id).length > 0) return false;
+    const keys = this.keys.get(id);
+    for (const key of keys?.keys() ?? []) {
+      if (this.isLost(id, key)) return false;
+      keys!.delete(key);
+    }
+    return true;
   }
 
   /**
@@ -103,10 +124,12 @@ export class Mending {
   }
 
   private stillLost(id: BucketId): Key[] {
-    return Array.from(this.keys.get(id)?.keys() ?? []).filter((key) => {
-      const held = this.held(id, key);
-      return typeof held === 'object' && isLost(fromStored(held));
-    });
+    return Array.from(this.keys.get(id)?.keys() ?? []).filter((key) => this.isLost(id, key));
+  }
+
+  private isLost(id: BucketId, key: Key): boolean {
+    const held = this.held(id, key);
+    return typeof held === 'object' && isLost(fromStored(held));
   }
 
   private heal(bucket: CausalBucket): void {

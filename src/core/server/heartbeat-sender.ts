@@ -8,6 +8,7 @@ import {
   type DiskUse,
   Heartbeat,
   type LogSize,
+  REPORTED_DAMAGE,
   type TransferCount,
 } from '../protocol/messages.js';
 import { logsOf, MOST_SIZES, sizeIn } from '../protocol/namespace-sizes.js';
@@ -17,7 +18,6 @@ import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
 import { ROOT } from '../view/access.js';
-import type { Repair } from './repair.js';
 import type { Scrub } from './scrub.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
@@ -51,7 +51,7 @@ export class HeartbeatSender {
   constructor(
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
-    private readonly checks: { readonly scrub: Scrub; readonly repair: Repair },
+    private readonly checks: { readonly scrub: Scrub; readonly damaged: readonly BucketId[] },
     /** Returns the nearly full shares that belong to no log. */
     private readonly usages: () => readonly Usage[],
   ) {}
@@ -116,7 +116,7 @@ export class HeartbeatSender {
         transfers,
         leaving: this.leaving,
         unheard: this.unheard(replicas),
-        damaged: this.checks.repair.damaged,
+        damaged: this.checks.damaged.slice(0, REPORTED_DAMAGE),
         differences: this.checks.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],

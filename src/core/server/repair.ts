@@ -1,7 +1,7 @@
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import { describeRecord } from '../ordered/rows.js';
-import { type CopyPage, REPORTED_DAMAGE } from '../protocol/messages.js';
+import type { CopyPage } from '../protocol/messages.js';
 import { type Alarm, DamagedBucket, damageMark, type Outlook } from '../protocol/outbox.js';
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
@@ -95,7 +95,7 @@ export class Repair {
 
   /** Buckets with damage that is not repaired yet. */
   get damaged(): BucketId[] {
-    return Array.from(this.alarmed).slice(0, REPORTED_DAMAGE);
+    return Array.from(this.alarmed);
   }
 
   get isIdle(): boolean {

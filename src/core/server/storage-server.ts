@@ -458,6 +458,11 @@ export class StorageServer implements ReplicationContext {
     this.refuse(request, at, Code.Damaged, lossOf(what));
   }
 
+  /** Buckets and causal halves with damage that is not repaired yet. */
+  get damaged(): BucketId[] {
+    return [...this.repair.damaged, ...this.causal.damaged];
+  }
+
   areLost(damage: readonly DamagedBucket[] = []): boolean {
     return damage.every((error) => this.noteDamage(error) === 'lost');
   }

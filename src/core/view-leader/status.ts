@@ -1,3 +1,4 @@
+import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import { domainWarnings } from './domain-warnings.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
@@ -389,7 +390,8 @@ function shareWarning({ resource, user, percent }: Usage, where: string): string
 /** Names faults that servers found when they checked their stored data (D7). */
 function storageWarnings(view: View, { reports }: StatusInputs): string[] {
   return Array.from(reports).flatMap(([server, { damaged, differences }]) => [
-    ...damaged.map((bucket) => {
+    ...damaged.map((half) => {
+      const bucket = isCausalHalf(half) ? strongHalf(half) : half;
       const where = `records of bucket ${bucket} on server ${server} are damaged`;
       const alone = (view.rows[bucket]?.replicas.length ?? 0) < 2;
       const next = alone ? 'it has the only in-sync copy' : 'it asks the other replicas for them';

@@ -174,7 +174,7 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'Committed data that waits for the storage engine; above 64 MiB writes are limited',
     storage.store.overlayBytes,
   );
-  const { damaged = [] } = driver?.machine.repair ?? {};
+  const { damaged = [] } = driver?.machine ?? {};
   const { differences = [] } = driver?.machine.scrub ?? {};
   page.gauge(
     'kvs_data_damaged',

@@ -18,7 +18,7 @@ test('a write of another server replaces a damaged record, and nothing ends', ()
   carts.cluster.node(2).store.damaged.add(KEY);
   new Session(carts, 'two').set(1, 'k', 'new');
   carts.cluster.pass(1000);
-  expect(carts.cluster.node(2).alarms).toMatchObject([{ kind: 'damaged', server: 2 }]);
+  expect(carts.cluster.node(2).alarms[0]).toMatchObject({ kind: 'damaged', server: 2 });
 });
 
 test('a server starts although a record is damaged that its log replaces', () => {
@@ -175,9 +175,12 @@ test('a record without an intact copy fails by its name, and a write heals it', 
   expect(code).toBe(Code.Damaged);
   expect(detail).toMatch('key "k" of namespace carts is damaged');
   expect(carts.held('other')).toEqual(['v', 'v', 'v']);
+  const reported = () => cluster.node(1).toLeaderMessages.findLast((one) => 'damaged' in one);
+  expect(reported()).toMatchObject({ damaged: [causalHalf(0)] });
   new Session(carts, 'two').set(1, 'k', 'new');
   cluster.pass(10_000);
   expect(carts.held('k')).toEqual(['new', 'new', 'new']);
+  expect(reported()).toMatchObject({ damaged: [] });
 });
 
 test('a record without an intact copy is not absent on a new replica', () => {
