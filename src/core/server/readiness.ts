@@ -124,7 +124,7 @@ export class StartGate {
   }
 }
 
-/** Holds back a running secondary whose link to another one is cut, so that its primary stays (M3). */
+/** Holds back a running secondary with a cut link to another one, so its primary stays (M3). */
 export class LinkGate {
   /** When the link was first missed, monotonic ms. */
   private missedMs = Infinity;

@@ -68,8 +68,9 @@ export async function grow(
       say(`${step}: ${load}; copied ${change.copied} of ${needed} records; ${change.marks}`);
       coverage.count(`fault ${step}`);
       coverage.count(`set during ${step}`, records.writes - writesBefore);
-      if (change.copied < change.planned / MOST_COPIED)
-        throw new Error(`V4: ${step} counted too little`);
+      // A record that is overwritten before its page is due arrives with the log instead.
+      const least = change.planned * (1 - (records.writes - writesBefore) / options.records);
+      if (change.copied < least) throw new Error(`V4: ${step} counted too little`);
       if (change.copied > MOST_COPIED * needed) throw new Error(`M1: ${step} copied too much`);
       await cluster.waitForStatus('three copies of each record', STEP_MS, ({ members }) => {
         return members.reduce((sum, one) => sum + one.records, 0) === REPLICAS * options.records;

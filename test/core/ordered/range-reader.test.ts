@@ -34,7 +34,7 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   };
   const at = (_space: unknown, key: string, _revision: number, row: Uint8Array) =>
     unpackVersion(key, row);
-  const host = { outbox, expect: expected, settings: DEFAULT_SERVER_SETTINGS };
+  const host = { outbox, expect: expected, settings: DEFAULT_SERVER_SETTINGS, areLost: () => true };
   const rows = { stateOf: () => ({ deleted: 0, sweep: null }) };
   return {
     reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),
