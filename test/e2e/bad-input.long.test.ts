@@ -188,7 +188,7 @@ describe('daemons', () => {
     content.fill(0xff, 40, 48);
     writeFileSync(file, content);
     const args = ['--leader', cluster.leaderAddress, ...ANY, '--data-dir', dataOf(first)];
-    await new Watched('kvs-server', ...args).refuses(/DAMAGED.*copies from its replicas/);
+    await new Watched('kvs-server', ...args).refuses(/DAMAGED.*--if-damaged replace/);
     expect(readFileSync(file).equals(content)).toBe(true);
   });
 });

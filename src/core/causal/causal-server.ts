@@ -152,7 +152,7 @@ export class CausalServer {
     this.sync = new RecordComparison(host, this.starts, this.probes, {
       bucketCount: () => this.buckets.size,
       change: (bucket, change) => this.change(bucket, change),
-      onSynced: (bucket, from, isWhole) => this.onSynced(bucket, from, isWhole),
+      onSynced: (...synced) => this.onSynced(...synced),
     });
     this.mending = new Mending(host, this.buckets, this.sync);
     this.antiEntropy = new AntiEntropy(
@@ -601,9 +601,9 @@ export class CausalServer {
     return this.mending.onDamage(error);
   }
 
-  private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void {
+  private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void {
     this.mending.onSynced(bucket, from, isWhole);
-    this.confirmation.onCompared(bucket.id, from);
+    this.confirmation.onCompared(bucket.id, from, isBlank);
     this.antiEntropy.tellAll(bucket);
     // A server that leaves the bucket waits for our vector, to see that nothing is missing.
     const row = this.host.view.rows[bucket.id];

@@ -106,9 +106,10 @@ export class Confirmation {
     this.check(id);
   }
 
-  onCompared(id: BucketId, holder: Ordinal): void {
+  /** `isBlank`: the holder showed no vector, as during a repair. Only a tick asks it again. */
+  onCompared(id: BucketId, holder: Ordinal, isBlank: boolean): void {
     this.open.get(id)?.compared.add(holder);
-    this.check(id);
+    this.check(id, isBlank ? holder : undefined);
   }
 
   tick(): void {
@@ -123,7 +124,7 @@ export class Confirmation {
   }
 
   /** Confirms the bucket if possible, or fetches what is missing. Call when it has changed. */
-  check(id: BucketId): void {
+  check(id: BucketId, resting?: Ordinal): void {
     const open = this.open.get(id);
     const bucket = this.buckets.get(id);
     if (open === undefined || bucket === undefined) return;
@@ -153,7 +154,7 @@ export class Confirmation {
       // Gossip usually brings the writes of other servers.
       const isDue = mustCompare || now - open.sinceMs >= WAIT_MS;
       const next = awaited.find((holder) => answers.has(holder) && (isDue || hasLost(holder)));
-      if (next !== undefined) this.callbacks.compare(bucket, next);
+      if (next !== undefined && next !== resting) this.callbacks.compare(bucket, next);
     }
     if (!this.isAwaited(id)) parking.retry(id);
   }

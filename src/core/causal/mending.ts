@@ -52,9 +52,10 @@ export class Mending {
     // The store may have an intact record only in memory.
     if (held === 'damaged') host.store.put(half, toStored(lostRecord(key, host.self)));
     else if (held !== undefined && !wasLost) host.store.put(half, held);
-    // Reads of one key must not keep the comparison from ending.
-    if (!wasLost || !keys.has(key) || !this.damaged.has(id)) this.begin(id, message);
     const isInVain = wasLost && keys.get(key) === true;
+    // Reads of a lost key must neither stop comparisons nor hide the vector, which learners need.
+    if (!wasLost || !keys.has(key)) this.begin(id, message);
+    else if (!this.damaged.has(id)) this.damaged.set(id, new Set());
     keys.set(key, isInVain);
     if (!wasLost) return 'replaced';
     return isAlone || isInVain ? 'lost' : 'repairing';
@@ -83,11 +84,7 @@ export class Mending {
         this.keys.delete(id);
         continue;
       }
-      const left = this.others(id).filter((one) => !asked.has(one));
-      const other = left.find((one) => isUp(view, one));
-      if (other !== undefined) this.sync.start(bucket, other);
-      // The last one that could have had more was given up.
-      else if (left.length === 0 && asked.size > 0) this.heal(bucket);
+      this.askNext(bucket, asked);
     }
     for (const half of this.alarmed) {
       const id = strongHalf(half);
@@ -97,6 +94,14 @@ export class Mending {
       const detail = 'the damaged records are replaced';
       this.host.outbox.alarm({ kind: 'repaired', ...where, detail });
     }
+  }
+
+  private askNext(bucket: CausalBucket, asked: ReadonlySet<Ordinal>): void {
+    const left = this.others(bucket.id).filter((one) => !asked.has(one));
+    const other = left.find((one) => isUp(this.host.view, one));
+    if (other !== undefined) this.sync.start(bucket, other);
+    // All were asked, or the last one that could have had more was given up.
+    else if (left.length === 0 && asked.size > 0) this.heal(bucket);
   }
 
   /** True if no holder is being asked, and no key is lost. Forgets the keys that were replaced. */
@@ -119,8 +124,9 @@ export class Mending {
     if (asked === undefined) return;
     asked.add(from);
     // The record may be lost on that holder, too.
-    const isDone = isWhole && this.stillLost(bucket.id).length === 0;
-    if (isDone || this.others(bucket.id).every((one) => asked.has(one))) this.heal(bucket);
+    if (isWhole && this.stillLost(bucket.id).length === 0) this.heal(bucket);
+    // At once, because other comparisons of the bucket may repeat until it is mended.
+    else this.askNext(bucket, asked);
   }
 
   private stillLost(id: BucketId): Key[] {

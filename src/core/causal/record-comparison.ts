@@ -92,9 +92,9 @@ interface Callbacks {
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /**
    * Call when the bucket has all that the other server had. `isWhole`: that server knew all that
-   * this one knew.
+   * this one knew. `isBlank`: its vector was empty.
    */
-  onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void;
+  onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void;
 }
 
 /**
@@ -328,7 +328,12 @@ export class RecordComparison {
     const { horizon } = round;
     this.callbacks.change(bucket, { records, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
-    this.callbacks.onSynced(bucket, from, covers(theirs.known, round.known));
+    this.callbacks.onSynced(
+      bucket,
+      from,
+      covers(theirs.known, round.known),
+      theirs.known.size === 0,
+    );
   }
 
   /** Returns the differences among the records of the other server. */
@@ -351,7 +356,7 @@ export class RecordComparison {
         if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
         else work.wanted.push(key);
       } else if (isSameWrite(stamp, held)) {
-        if (writer === held.writer && number === held.number) continue;
+        if (isLost(held) || (writer === held.writer && number === held.number)) continue;
         // Two copies of one write. Both ends keep the same one when they have both.
         work.wanted.push(key);
         work.given.push(key);

@@ -216,3 +216,32 @@ test('a lost record is not absent on a replica that was away when it was written
     expect([code, found]).not.toEqual([Code.Ok, false]);
   }
 });
+
+test.each([
+  ['on two of them', [1, 2], 'v'],
+  ['on all', [1, 2, 3], undefined],
+])('restarted holders come to rest, if a record is damaged %s', (_, damaged, value) => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  new Session(carts, 'one').set(3, 'k', 'v');
+  cluster.pass(1000);
+  // Only comparisons spread these writes, and a damaged holder shows no vector in them.
+  cluster.lost = ({ message }) => ['causalPush', 'causalDigest'].includes(message.type);
+  for (const server of [1, 2]) new Session(carts, `at ${server}`).set(server, `of ${server}`, 'v');
+  for (const server of carts.servers) cluster.restart(server, 2);
+  cluster.register();
+  cluster.pass(6000);
+  for (const server of damaged) {
+    cluster.node(server).store.damaged.add(KEY);
+    new Session(carts, 'r').ask(server, 'k');
+  }
+  cluster.lost = ({ message }) => message.type === 'causalPush';
+  cluster.pass(20_000);
+  const vectors = carts.servers.map((one) => new Map(cluster.node(one).machine.causal.known(0)));
+  expect(vectors.slice(1)).toEqual([vectors[0], vectors[0]]);
+  if (value !== undefined) expect(carts.held('k')).toEqual([value, value, value]);
+  let comparisons = 0;
+  cluster.lost = ({ message }) => message.type === 'causalDigest' && ++comparisons < 0;
+  cluster.pass(5000);
+  expect(comparisons).toBe(0);
+});
