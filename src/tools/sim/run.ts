@@ -430,11 +430,14 @@ class Run {
     this.withoutLeader(faults);
     this.withFullDisk();
     this.untilBuried();
-    if (this.ordered === null) return;
-    // A new primary has begun the leases anew.
-    world.clock.run(world.clock.now + REST_MS);
-    this.ordered.readAgain();
-    this.untilIdle();
+    if (this.ordered !== null) {
+      // A new primary has begun the leases anew.
+      world.clock.run(world.clock.now + REST_MS);
+      this.ordered.readAgain();
+      this.untilIdle();
+    }
+    // The scrub may have found damage just now.
+    this.whileTrue(() => world.running.some(({ machine }) => !machine.repair.isIdle));
   }
 
   /** Checks that a lasting fault makes no bucket unavailable of which another server has a copy. */
@@ -496,9 +499,14 @@ class Run {
   /** D5: waits until every tombstone is gone. */
   private untilBuried(): void {
     const { world, recordsOf } = this;
-    const untilMs = world.clock.now + answeredWithinMs(this.settings);
-    const isLeft = (): boolean => checkTombstones(world.view, recordsOf).length > 0;
-    while (world.clock.now < untilMs && isLeft()) world.clock.run(world.clock.now + 100);
+    this.whileTrue(() => checkTombstones(world.view, recordsOf).length > 0);
+  }
+
+  /** Runs for at most the time in which a client must be answered. */
+  private whileTrue(isLeft: () => boolean): void {
+    const { clock } = this.world;
+    const untilMs = clock.now + answeredWithinMs(this.settings);
+    while (clock.now < untilMs && isLeft()) clock.run(clock.now + 100);
   }
 
   private readonly recordsOf: RecordsOf = (server, bucket) =>
