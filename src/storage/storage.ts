@@ -19,7 +19,7 @@ import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
 import type { LogSettings } from './log/log.js';
 import { Reclaimer } from './reclaimer.js';
 import { releaseReserve, Reserve } from './reserve.js';
-import { damaged, type StorageError, typed } from './storage-error.js';
+import { damaged, remedyFor, StorageError, toError, typed } from './storage-error.js';
 
 export interface StorageSettings {
   readonly log: LogSettings;
@@ -328,6 +328,12 @@ export class Storage {
       await this.store.settled().catch(() => undefined);
       await stopped;
       await this.store.close();
+    } catch (error) {
+      if (error instanceof StorageError) throw error;
+      const cause = toError(error);
+      const what = `The stop could not be completed: ${cause.message}.`;
+      const kept = 'What was acknowledged is in the log.';
+      throw new StorageError('FAILED', `${what} ${kept} ${remedyFor(cause)}`, { cause });
     } finally {
       await this.guards.reserve.close();
       await this.guards.scrub.stop();

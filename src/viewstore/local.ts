@@ -180,11 +180,13 @@ function openError(path: string, error: unknown): ViewStoreError {
     const hint = 'free up disk space, then start the view leader again';
     return new ViewStoreError('DISK_FULL', `cannot open ${path}: ${why}`, hint, error);
   }
-  if (/ermission|permitted|not a directory|No such|exists|read-only/i.test(why)) {
+  // LevelDB has made the directory and its lock, so it misses a file that it has written before.
+  const isMissing = why.includes(`${path}/`) && /(?<!\/LOCK): No such file/.test(why);
+  if (!isMissing && /ermission|permitted|not a directory|No such|exists|read-only/i.test(why)) {
     const hint = 'name a directory that this user may write with --data-dir';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }
-  if (!/^Corruption|Input\/output error|EIO/.test(why)) {
+  if (!isMissing && !/^Corruption|Input\/output error|EIO/.test(why)) {
     const hint = 'the view may be intact: remove this cause, then start the view leader again';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }

@@ -78,6 +78,13 @@ describe('the stored view', () => {
     await expect(LocalViewStore.open(path)).rejects.toMatchObject({ code: 'DAMAGED' });
   });
 
+  test('without its manifest is refused as damaged (D7)', async () => {
+    const path = await temporaryDirectory();
+    await (await LocalViewStore.open(path)).close();
+    writeFileSync(join(path, 'CURRENT'), 'MANIFEST-000999\n');
+    await expect(LocalViewStore.open(path)).rejects.toMatchObject({ code: 'DAMAGED' });
+  });
+
   test('with a damaged table is refused, and only a recovery sets it aside', async () => {
     const viewStore = await temporaryDirectory();
     const open = (recover: boolean) =>

@@ -39,10 +39,9 @@ export class Mending {
   onDamage({ bucket: half, key, message }: DamagedBucket): Outlook {
     const { host } = this;
     const id = strongHalf(half);
-    const isAlone = this.others(id).length === 0;
     if (key === undefined) {
       this.begin(id, message);
-      return isAlone ? 'lost' : 'repairing';
+      return this.others(id).length === 0 ? 'lost' : 'repairing';
     }
     const keys = this.keys.get(id) ?? new Map<Key, boolean>();
     this.keys.set(id, keys);
@@ -58,7 +57,9 @@ export class Mending {
     else if (!this.damaged.has(id)) this.damaged.set(id, new Set());
     keys.set(key, isInVain);
     if (!wasLost) return 'replaced';
-    return isAlone || isInVain ? 'lost' : 'repairing';
+    const asked = this.damaged.get(id)!;
+    const mayCome = this.others(id).some((one) => isUp(host.view, one) && !asked.has(one));
+    return mayCome && !isInVain ? 'repairing' : 'lost';
   }
 
   private begin(id: BucketId, message: string): void {

@@ -7,7 +7,7 @@ import { systemCode } from '../storage-error.js';
 import type { Link } from './rows.js';
 
 const NAME = /^\d+$/;
-/** Errors that mean that the bytes are lost. The bucket is then copied from another replica. */
+/** Errors that mean that the bytes are lost. The records are then fetched from other replicas. */
 const LOST = new Set(['ENOENT', 'EIO']);
 /** Files that stay open for reads. */
 export const OPEN_VALUE_FILES = 64;

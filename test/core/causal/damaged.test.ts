@@ -3,6 +3,7 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
+import { MemberState } from '../../../src/core/view/view.js';
 import { MapStore, recover } from '../cluster.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 import { causalHalf } from '../../../src/core/protocol/causal-record.js';
@@ -244,4 +245,22 @@ test.each([
   cluster.lost = ({ message }) => message.type === 'causalDigest' && ++comparisons < 0;
   cluster.pass(5000);
   expect(comparisons).toBe(0);
+});
+
+test('a damaged record fails while the holder of its intact copy is down, and then returns', () => {
+  const carts = new Carts([1, 2]);
+  const { cluster } = carts;
+  new Session(carts, 'one').set(1, 'k', 'v');
+  cluster.pass(1000);
+  const view = viewOfCarts(2, [1], [1, 2]);
+  const down = { ...view.members.get(2)!, state: MemberState.Down };
+  carts.cut(2);
+  cluster.adopt({ ...view, members: new Map(view.members).set(2, down) });
+  cluster.node(1).store.damaged.add(KEY);
+  new Session(carts, 'r').ask(1, 'k');
+  expect(new Session(carts, 'r').ask(1, 'k')?.code).toBe(Code.Damaged);
+  carts.heal();
+  cluster.adopt(viewOfCarts(3, [1, 2]));
+  cluster.pass(5000);
+  expect(carts.held('k')).toEqual(['v', 'v']);
 });
