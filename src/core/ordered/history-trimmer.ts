@@ -127,6 +127,9 @@ export class HistoryTrimmer {
       if (isWhole && rows.isLost(space, name)) {
         // The rows that only this block names stay, and `historyBytes` still counts them.
         const last = this.lastOfBlock(space, first);
+        // It stays as long as any block, because a replica that is down may have a copy.
+        const isDue = last <= next.compacted || this.isOldAfter(space, beyondGaps(next, last));
+        if (!isDue && !this.isTooLarge(space, next)) break;
         if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
         removed.push({ key: name, value: null });
         next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
@@ -162,6 +165,15 @@ export class HistoryTrimmer {
     removed.push({ key: Row.state, value: packState(next) });
     this.spaces.logRows(null, space, removed, answerAt(state.revision));
     return removedBytes > 0;
+  }
+
+  /** True if the block that follows a revision is lost, or has begun before the history. */
+  private isOldAfter(space: KeptSpace, revision: Revision): boolean {
+    const { rows } = this.spaces;
+    const name = blockRow(revision + 1);
+    if (rows.isLost(space, name)) return true;
+    const block = rows.peekCommitted(space, name);
+    return block !== null && summaryOf(block).firstMs < this.log.clockMs - space.historyMs;
   }
 
   /** Returns the revision before the next block. `known`: one in the present block. */

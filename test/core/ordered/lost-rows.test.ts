@@ -85,6 +85,13 @@ test.each([2, 4, 6])('the history is trimmed beyond a lost block %i', (first) =>
   expect(cluster.node(2).machine.repair.damaged).toEqual([]);
 });
 
+test('a lost block does not shorten the history', () => {
+  const cluster = afterLoss(THREE_BLOCKS, [blockRow(2)]);
+  cluster.pass(5000);
+  expect(cluster.node(2).machine.repair.damaged).toEqual([0]);
+  expect(rowsOf(cluster, blockRow(2))).toHaveLength(3);
+});
+
 test('without its newest block, a namespace repeats no revision, and watchers read again', () => {
   const cluster = afterLoss(THREE_BLOCKS, [blockRow(6)]);
   expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(8);
