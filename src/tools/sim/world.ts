@@ -9,7 +9,7 @@ import type { Tenure } from '../../core/election/tenure.js';
 import type { PermissionChecker } from '../checkers/permissions.js';
 import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { Alarm } from '../../core/protocol/outbox.js';
-import { isUp, type View } from '../../core/view/view.js';
+import type { View } from '../../core/view/view.js';
 import { Coverage } from '../checkers/coverage.js';
 import { countAnswer } from '../checkers/operation-kinds.js';
 import { Watch } from './watch.js';
@@ -364,9 +364,6 @@ export class World implements ServerWorld, LeaderWorld {
   /** Nothing in the simulation makes replicas differ, or damages all copies of a record (D7). */
   onAlarm({ kind, bucket, sequence, detail }: Alarm): void {
     if (kind !== 'differs' && kind !== 'lost') return;
-    // A lasting fault may have taken the server with the intact copy.
-    const isAnyAway = Array.from(this.view.members.keys()).some((one) => !isUp(this.view, one));
-    if (kind === 'lost' && isAnyAway) return;
     const what = `a false alarm: bucket ${bucket} at entry ${sequence}: ${detail}`;
     this.watch.violations.push({ promise: 'D7', what, keys: [] });
   }
