@@ -222,7 +222,12 @@ async function remove(
   }
   const { buckets, lost: bucketsLost, older } = removal;
   const { epoch } = driver.view;
-  const answer = { epoch, buckets, bucketsLost, older: older.map((one) => ({ ...one })) };
+  const answer = {
+    epoch,
+    buckets,
+    bucketsLost,
+    older: older.map((one) => ({ unfinished: false, ...one })),
+  };
   if (!dryRun) {
     done(null, { ...answer, preview: undefined });
     return;

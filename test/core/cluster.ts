@@ -121,7 +121,6 @@ interface Packet {
 
 /** One server with its log and store; both survive `Cluster.restart`. */
 export class Node implements Outbox {
-  store = new MapStore();
   log: LogRecord[] = [];
   machine: StorageServer;
   readonly toLeaderMessages: LeaderMessage[] = [];
@@ -142,6 +141,7 @@ export class Node implements Outbox {
     readonly ordinal: Ordinal,
     incarnation: number,
     former: Node | null = null,
+    public store = new MapStore(),
   ) {
     if (former !== null) {
       this.log = former.log;

@@ -244,9 +244,11 @@ function lossLines({ bucketsLost, older }: Removed, isDryRun: boolean): string[]
   if (bucketsLost === 0 && older.length === 0) return ['no data is lost'];
   const [goes, is] = isDryRun ? ['would go', 'would be'] : ['go', 'are'];
   return [
-    ...older.map(({ server, buckets, records }) => {
+    ...older.map(({ server, buckets, records, unfinished }) => {
       const most = plural(records, 'record');
-      const copy = `the copy on ${server}, which may be older (at least ${most})`;
+      const copy = unfinished
+        ? `the unfinished copy on ${server}, whose records may be missing or older (about ${most})`
+        : `the copy on ${server}, which may be older (at least ${most})`;
       return `${plural(buckets, 'bucket')} ${goes} on from ${copy}`;
     }),
     ...(bucketsLost === 0

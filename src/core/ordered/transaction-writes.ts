@@ -196,7 +196,7 @@ function effectsOf({ value }: KeyVersion, former: Former | null): number {
 }
 
 /** Returns the rows that change because keys get other leases. */
-function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): EntryWrite[] {
+export function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): EntryWrite[] {
   const rows: EntryWrite[] = [];
   const held = new Map<LeaseId, LeaseRow>();
   const note = (lease: LeaseId, key: Key, isHeld: boolean): void => {

@@ -475,6 +475,11 @@ export interface HeldCopy {
   readonly exact: boolean;
 }
 
+/** True for a copy whose records may be missing or older. It has no position in the log. */
+export function isUnfinished({ last }: HeldCopy): boolean {
+  return last === 0;
+}
+
 /** The space of a server's data directory. */
 export interface DiskUse {
   /** The records with their history, and garbage that is not collected yet. */

@@ -31,7 +31,7 @@ const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
 /** More versions than a replica set assigns while another copy of its bucket lags behind. */
-const VERSIONS_SKIPPED = 2 ** 32;
+export const VERSIONS_SKIPPED = 2 ** 32;
 /** If all replicas stop at the same time, the clock of the log loses at most this, ms. */
 const TIME_EVERY_MS = 5000;
 /** A gap reported within this time after a rewind belongs to a message sent before it. */

@@ -688,7 +688,7 @@ export class StorageServer implements ReplicationContext {
   }
 
   /** Unique across incarnations. A restart forgets earlier offers. */
-  private transferNumber(): number {
+  transferNumber(): number {
     return this.incarnation * 2 ** 32 + this.awaited.nextToken();
   }
 

@@ -1,6 +1,6 @@
 import type { NextView } from './next-view.js';
 import type { LogId, Ordinal } from '../common/ids.js';
-import type { Heartbeat, HeldCopy } from '../protocol/messages.js';
+import { type Heartbeat, type HeldCopy, isUnfinished } from '../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.js';
 import { groupOf } from '../view/log-layout.js';
 import { bucketsIn, type LogRow, type Member, MemberState } from '../view/view.js';
@@ -11,6 +11,8 @@ export interface OlderCopies {
   readonly server: string;
   readonly buckets: number;
   readonly records: number;
+  /** Set if the copies are unfinished, so that any record may be missing or older. */
+  readonly unfinished?: true;
 }
 
 /** What the removal of a server does to the buckets. */
@@ -168,28 +170,36 @@ export class ServerRemoval {
       }
     }
     const survivorsIn = (log: LogId): Survivors | null => survivorsOf(copies.get(log) ?? new Map());
+    const isComplete = ({ log }: { log: LogId }): boolean => survivorsIn(log)?.unfinished === false;
     return only.map((row) => {
       const group = groupOf(row, only);
-      const hasBegun = group.some(({ log }) => copies.has(log));
-      const former = hasBegun ? undefined : row.ending?.find(({ log }) => copies.has(log));
-      if (former === undefined) return { row, survivors: survivorsIn(row.log), isEnding: false };
+      const former = group.some(isComplete) ? undefined : row.ending?.find(isComplete);
       // Copies that agree on one former log may differ in another, so a single server ends them.
-      const { replicas, records } = survivorsIn(former.log)!;
-      const survivors = { replicas: replicas.slice(0, 1), records: row === group[0] ? records : 0 };
+      const best = former === undefined ? null : survivorsIn(former.log);
+      const isThere = ({ log }: { log: LogId }): boolean =>
+        copies.get(log)?.has(best!.replicas[0]!) === true;
+      // If it lacks one of them, that must not cost a new log the records that another server has.
+      const isLost = (one: LogRow): boolean => copies.has(one.log) && !isThere(one);
+      if (best === null || (!row.ending!.every(isThere) && group.some(isLost))) {
+        return { row, survivors: survivorsIn(row.log), isEnding: false };
+      }
+      const records = row === group[0] ? best.records : 0;
+      const survivors = { ...best, replicas: best.replicas.slice(0, 1), records };
       return { row, survivors, isEnding: true };
     });
   }
 
   private outcome(buckets: number, orphans: readonly Orphan[]): Removed {
-    const older = new Map<Ordinal, { server: string; buckets: number; records: number }>();
+    const older = new Map<string, OlderCopies>();
     for (const { row, survivors } of orphans) {
       const first = survivors?.replicas[0];
       if (survivors === null || first === undefined) continue;
       const server = this.draft.member(first)?.id ?? String(first);
-      const sum = older.get(first) ?? { server, buckets: 0, records: 0 };
-      sum.buckets += row.buckets.length;
-      sum.records += survivors.records;
-      older.set(first, sum);
+      const { unfinished } = survivors;
+      const name = `${first} ${unfinished}`;
+      const { buckets: before = 0, records = 0 } = older.get(name) ?? {};
+      const sum = { buckets: before + row.buckets.length, records: records + survivors.records };
+      older.set(name, { server, ...sum, ...(unfinished && { unfinished }) });
     }
     const lost = bucketsIn(
       orphans.flatMap(({ row, survivors }) => (survivors === null ? row : [])),
@@ -246,11 +256,12 @@ export class ServerRemoval {
 
 /** Describes the losses, for people. */
 function lossesOf({ lost, older }: Removed): string {
-  const parts = older.map(
-    ({ server, buckets, records }) =>
-      `${buckets} buckets would resume from the copy on server ${server}, which may be older ` +
-      `(at least ${records} records)`,
-  );
+  const parts = older.map(({ server, buckets, records, unfinished }) => {
+    const copy = unfinished
+      ? `the unfinished copy on server ${server}, whose records may be missing or older (about`
+      : `the copy on server ${server}, which may be older (at least`;
+    return `${buckets} buckets would resume from ${copy} ${records} records)`;
+  });
   if (lost > 0) parts.push(`${lost} would be lost entirely, as no live server has a copy`);
   return parts.join('; ');
 }
@@ -260,6 +271,7 @@ export interface Survivors {
   /** The replica set from then on; the first has the longest log. */
   readonly replicas: readonly Ordinal[];
   readonly records: number;
+  readonly unfinished: boolean;
 }
 
 /**
@@ -267,12 +279,15 @@ export interface Survivors {
  * highest sequence. It has everything that was committed before that ballot (Raft §5.4.1).
  *
  * Other copies are in sync with it if they end with the same ballot, so that both are prefixes of
- * one primary's log, and reach its commit point. Returns null if there is no copy.
+ * one primary's log, and reach its commit point. Unfinished copies come last, the one with the most
+ * records first, and none is in sync with another. Returns null if there is no copy.
  */
 export function survivorsOf(copies: ReadonlyMap<Ordinal, HeldCopy>): Survivors | null {
   const [best, ...others] = Array.from(copies).toSorted(
     ([, one], [, other]) =>
-      other.ballot - one.ballot || other.last - one.last || Number(other.exact) - Number(one.exact),
+      other.ballot - one.ballot ||
+      other.last - one.last ||
+      (isUnfinished(one) ? other.records - one.records : Number(other.exact) - Number(one.exact)),
   );
   if (best === undefined) return null;
   const [first, { ballot, commitPoint, records, exact }] = best;
@@ -281,5 +296,5 @@ export function survivorsOf(copies: ReadonlyMap<Ordinal, HeldCopy>): Survivors |
     const isInSync = copy.ballot === ballot && copy.last >= commitPoint;
     if (isInSync && exact && copy.exact) replicas.push(server);
   }
-  return { replicas, records };
+  return { replicas, records, unfinished: isUnfinished(best[1]) };
 }

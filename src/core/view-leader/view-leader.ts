@@ -10,6 +10,7 @@ import { FoundingGuard } from './founding-guard.js';
 import {
   type BucketCount,
   type Heartbeat,
+  isUnfinished,
   type LeaderMessage,
   type Reconfigure,
   REPORTED_DAMAGE,
@@ -525,7 +526,7 @@ export class ViewLeader {
       Math.min(detector.silentMs(one, now), this.reachability.silentMs(one, now)) >= ABSENT_MS;
     if (row.replicas.filter((one) => !isAway(one)).join() !== String(server)) return;
     const ballotAt = (one: Ordinal): number | undefined =>
-      reports.get(one)?.copies.find((copy) => copy.log === log)?.ballot;
+      reports.get(one)?.copies.find((copy) => copy.log === log && !isUnfinished(copy))?.ballot;
     const isWitness = (one: Ordinal): boolean =>
       this.isLive(one) && ballotAt(one) === (ballotAt(server) ?? Infinity);
     if (!learnersOf(row).some(isWitness)) return;

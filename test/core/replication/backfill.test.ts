@@ -130,10 +130,10 @@ describe('a copy that has begun', () => {
     expect(new Set(move.pages.map(({ from }) => from)).size).toBeGreaterThan(1);
   });
 
-  test('is not reported as a copy from which a log could continue (D6)', () => {
+  test('is reported as unfinished, without a position in the log (D6)', () => {
     const { toLeaderMessages } = halfway().cluster.node(4);
     const last = toLeaderMessages.findLast(({ type }) => type === 'heartbeat');
-    expect(last).toMatchObject({ copies: [], records: 2048 });
+    expect(last).toMatchObject({ copies: [{ last: 0, records: 2048 }], records: 2048 });
   });
 });
 

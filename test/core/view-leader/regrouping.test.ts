@@ -137,6 +137,32 @@ describe('a log whose buckets are to part', () => {
     if (which === 'former') expect(harness.logs()[0]!.ending![0]!.log).toBe(logs[0]);
   });
 
+  test('keeps records that only another server has, if two logs were to end together (D6)', () => {
+    const harness = founded(3);
+    harness.leader.namespaces.create('other', Mode.Strong, 0, 4);
+    harness.pass(500);
+    harness.inDoubt = () => true;
+    for (const server of [4, 5]) harness.register(server);
+    harness.pass(3000);
+    for (const server of [2, 3]) harness.alive.delete(server);
+    harness.pass(3000);
+    harness.alive.delete(1);
+    const { ending } = harness.logs()[0]!;
+    const [first, second] = ending!;
+    const other = harness.view.rows[second!.buckets[0]!]!;
+    const copy = { ballot: 1, last: 5, commitPoint: 5, records: 3, exact: true };
+    const unfinished = { ballot: 0, last: 0, commitPoint: 0, records: 3, exact: false };
+    const own = { ...unfinished, log: harness.view.rows[first!.buckets[0]!]!.log };
+    harness.copies.set(2, [{ ...copy, log: first!.log }, own]);
+    harness.copies.set(3, [{ ...unfinished, log: other.log }]);
+    for (const server of [2, 3]) harness.alive.set(server, 1);
+    harness.pass(3000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true });
+    harness.pass(100);
+    const primaries = [first!, second!].map(({ buckets }) => harness.view.rows[buckets[0]!]!);
+    expect(primaries.map(({ replicas }) => replicas)).toEqual([[2], [3]]);
+  });
+
   test('continues from its own best copy if it was split while its primary was dead (D6)', () => {
     const harness = founded(3);
     harness.leader.namespaces.create('other', Mode.Strong, 0, 4);

@@ -85,6 +85,27 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     expect(harness.logs().map(({ replicas }) => replicas.join())).toEqual(['2,3', '3']);
   });
 
+  test('continues from the largest unfinished copy if there is no other, and says so', () => {
+    const harness = alone();
+    const unfinished = (records: number): HeldCopy[] =>
+      copiesOf(harness, 0, 0).map((one) => ({ ...one, records, exact: false }));
+    harness.copies.set(2, unfinished(500));
+    harness.copies.set(3, copiesOf(harness, 5, 1));
+    harness.pass(50);
+    const complete = [{ server: 'id 3', buckets: 32, records: 32 }];
+    expect(harness.operator.remove('id 1', false, true)).toMatchObject({ older: complete });
+    harness.copies.set(3, unfinished(700));
+    harness.pass(50);
+    const refused = harness.operator.remove('id 1', false);
+    expect(refused.ok ? '' : refused.message).toMatch(
+      /the unfinished copy on server id 3, whose records may be missing or older/,
+    );
+    const older = [{ server: 'id 3', buckets: 32, records: 700, unfinished: true }];
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ lost: 0, older });
+    harness.pass(50);
+    expect(harness.logs().map(({ replicas }) => replicas)).toEqual([[3]]);
+  });
+
   test('waits until every live server has said what it has', () => {
     const harness = alone();
     harness.copies.set(2, copiesOf(harness, 5, 100));

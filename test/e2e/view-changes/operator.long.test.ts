@@ -1,4 +1,5 @@
 // What operators do must not erase data, and there must always be a way out.
+import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -93,6 +94,37 @@ describe('a server with the only in-sync copies is gone permanently (D6)', () =>
     expect(await countRecords(cluster)).toBe(RECORDS);
     await cluster.settled(2);
     expect(await countRecords(cluster)).toBe(RECORDS);
+  });
+
+  test('an unfinished copy is kept, and copied to the next server', async () => {
+    const cluster = newCluster(temporaryDirectory(), ['--replicas', '1', '--min-in-sync', '1']);
+    await cluster.start(1);
+    await cluster.settled(1);
+    const [first] = cluster.servers;
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+    const keys = Array.from({ length: RECORDS }, (_, index) => `key-${index}`);
+    await Promise.all(keys.map((key) => client.set(key, randomBytes(16_384))));
+    await carriedOut(cluster, 'settings', 'set', 'rebalance-rate=65536');
+    await cluster.addServer();
+    await cluster.waitForStatus('a part of the copy', WAIT_MS, ({ members }) => {
+      return members.length === 2 && members.every(({ records }) => records > 0);
+    });
+    await first?.kill();
+    await untilDown(cluster, [first!]);
+    const said = await carriedOut(cluster, 'server', 'remove', idOf(first), '--accept-data-loss');
+    const [, kept] = /from the unfinished copy on .* \(about (\d+) records?\)/.exec(said) ?? [];
+    const count = async (): Promise<number> => {
+      const read = await Promise.all(keys.map((key) => client.get(key)));
+      return read.filter((one) => one?.value).length;
+    };
+    expect(await count()).toBe(Number(kept));
+    await carriedOut(cluster, 'settings', 'set', 'rebalance-rate=0');
+    await cluster.addServer();
+    await carriedOut(cluster, 'server', 'drain', idOf(cluster.servers[1]));
+    await cluster.waitForStatus('the end of the drain', WAIT_MS, ({ members }) => {
+      return members.some(({ member, buckets }) => member?.drained === true && buckets === 0);
+    });
+    expect(await count()).toBe(Number(kept));
   });
 });
 

@@ -99,6 +99,8 @@ export interface OlderCopies {
   server: string;
   buckets: number;
   records: number;
+  /** True if the copies were still being made or compared, so any record may be missing or older. */
+  unfinished: boolean;
 }
 
 export interface ChangeViewRequest {
@@ -524,7 +526,10 @@ export interface Usage {
  */
 export interface HeldCopy {
   log: number;
-  /** Ballot and sequence of its last entry. */
+  /**
+   * Ballot and sequence of its last entry. Both are 0 for an unfinished copy, whose records may be
+   * missing or older.
+   */
   ballot: number;
   last: number;
   commitPoint: number;
@@ -1289,7 +1294,7 @@ export const RemoveServerResponse: MessageFns<RemoveServerResponse> = {
 };
 
 function createBaseOlderCopies(): OlderCopies {
-  return { server: "", buckets: 0, records: 0 };
+  return { server: "", buckets: 0, records: 0, unfinished: false };
 }
 
 export const OlderCopies: MessageFns<OlderCopies> = {
@@ -1302,6 +1307,9 @@ export const OlderCopies: MessageFns<OlderCopies> = {
     }
     if (message.records !== 0) {
       writer.uint32(24).uint64(message.records);
+    }
+    if (message.unfinished !== false) {
+      writer.uint32(32).bool(message.unfinished);
     }
     return writer;
   },
@@ -1343,6 +1351,14 @@ export const OlderCopies: MessageFns<OlderCopies> = {
             message.records = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.unfinished = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1363,6 +1379,7 @@ export const OlderCopies: MessageFns<OlderCopies> = {
     message.server = object.server ?? "";
     message.buckets = object.buckets ?? 0;
     message.records = object.records ?? 0;
+    message.unfinished = object.unfinished ?? false;
     return message;
   },
 };

@@ -1,0 +1,103 @@
+import type { BucketId, Key, Version } from '../common/ids.js';
+import type { StoredRecord } from '../common/operation.js';
+import type { LeaseId, Revision } from '../common/ordered.js';
+import type { EntryWrite } from '../protocol/entry.js';
+import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
+import { bare } from '../records/stored-value.js';
+import { isUserKey } from '../view/namespace.js';
+import {
+  keyOfNewest,
+  type LeaseRow,
+  leaseRow,
+  newestRow,
+  NO_STATE,
+  packLease,
+  packState,
+  Row,
+  unpackFormer,
+  unpackLease,
+  unpackState,
+  unpackSweep,
+  valueRow,
+  versionIn,
+} from './rows.js';
+import { leaseRowsOf } from './transaction-writes.js';
+
+/**
+ * Makes the rows of one ordered namespace fit together, when they are of different ages or missing,
+ * as in an unfinished copy (D6). The keys stay, the leases get the keys that name them, and the
+ * history is removed. It writes to the store directly, and may be repeated after a crash.
+ */
+export class MixedRows {
+  /** Highest revision of a key or a range tombstone. */
+  private modified: Revision = 0;
+  /** Revision in the row of the state. */
+  private stored: Revision = 0;
+
+  constructor(
+    private readonly store: StateStore,
+    private readonly bucket: BucketId,
+    private readonly prefix: Key,
+  ) {}
+
+  /** Call for each intact row, in key order: leases must come before their keys. */
+  visit(record: StoredRecord): void {
+    const name = record.key.slice(this.prefix.length);
+    const row = bare(record);
+    const put = (value: Uint8Array | null): void => {
+      this.write({ key: name, value }, record.version);
+    };
+    if (isUserKey(record.key)) this.visitKey(name, row, record.version);
+    else if (name === Row.state) this.stored = unpackState(row).revision;
+    else if (name === Row.sweep) this.modified = Math.max(this.modified, unpackSweep(row).revision);
+    else if (name.startsWith(Row.lease)) {
+      put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '' }));
+    } else if (!name.startsWith(Row.value) || !this.isNewestValue(name)) put(null);
+  }
+
+  /** Continues `skipped` revisions after all kept ones. `version`: the highest one of the log. */
+  finish(version: Version, skipped: number): void {
+    const revision = Math.max(this.stored, Math.max(this.modified, version) + skipped);
+    const state = { ...NO_STATE, revision, compacted: revision, trimmed: revision };
+    this.write({ key: Row.state, value: packState(state) }, version);
+  }
+
+  private visitKey(name: string, row: Uint8Array, version: Version): void {
+    const key = keyOfNewest(name);
+    const { revision, lease, apartBytes } = unpackFormer(row);
+    this.modified = Math.max(this.modified, revision);
+    if (apartBytes > 0 && this.read(valueRow(key, revision)) === null) {
+      this.write({ key: name, value: null }, version);
+      return;
+    }
+    const moved = [{ key, from: 0, to: lease }];
+    for (const write of leaseRowsOf(moved, (one) => this.leaseOf(one))) this.write(write, version);
+  }
+
+  private isNewestValue(name: string): boolean {
+    const { key, revision } = versionIn(name);
+    const row = this.read(newestRow(key));
+    return row === 'damaged' || (row !== null && unpackFormer(row).revision === revision);
+  }
+
+  private leaseOf(lease: LeaseId): LeaseRow | null {
+    const row = this.read(leaseRow(lease));
+    return row === null || row === 'damaged' ? null : unpackLease(row);
+  }
+
+  private read(name: string): Uint8Array | null | 'damaged' {
+    try {
+      const record = this.store.get(this.bucket, this.prefix + name);
+      return record === undefined ? null : bare(record);
+    } catch (error) {
+      if (error instanceof DamagedBucket) return 'damaged';
+      throw error;
+    }
+  }
+
+  private write({ key: name, value }: EntryWrite, version: Version): void {
+    const key = this.prefix + name;
+    if (value === null) this.store.remove(this.bucket, key);
+    else this.store.put(this.bucket, { key, value, version });
+  }
+}
