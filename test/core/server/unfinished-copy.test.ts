@@ -132,13 +132,16 @@ describe.each([
 
   test('gives way to a learner that is ahead of an old disk', () => {
     const cluster = behind(log);
-    const old = { log: [...cluster.node(1).log], store: cluster.node(1).store };
-    const row = lose(cluster, log);
-    cluster.nodes.set(2, new Node(cluster, 2, 2));
-    adopt(cluster, row);
-    cluster.pass(5000);
-    old.store.remove(0, 'c');
-    restart(cluster, 2, Object.assign(cluster.node(1), old));
+    const row = { ...rowOf(FOUNDED, [2], [1, 2], 1), log, founded: FOUNDED };
+    cluster.nodes.delete(3);
+    cluster.node(2).forgets = false;
+    cluster.lost = ({ from, to }) => from === 1 || to === 1;
+    adopt(cluster, row, [2]);
+    cluster.pass(2000);
+    // Server 1 has become the only replica since, and returns with its disk from before the loss.
+    adopt(cluster, { ...row, epoch: FOUNDED + 2, replicas: [1] }, [2]);
+    cluster.lost = () => false;
+    restart(cluster, 2);
     cluster.pass(5000);
     const handover = expect.objectContaining({ admit: 2, evict: 1 });
     expect(cluster.node(1).toLeaderMessages).toContainEqual(handover);
