@@ -44,6 +44,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     primaryRecords: 0,
     silentMs: 0,
     unheardSecondaries: [],
+    isRepairing: false,
   };
   return {
     clusterId,

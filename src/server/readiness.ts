@@ -1,6 +1,7 @@
 import {
   exclusionOf,
   LinkGate,
+  repairOf,
   serviceOf,
   silenceOf,
   StartGate,
@@ -70,6 +71,7 @@ export class ServerReadiness {
       // A server that stopped cleanly is down in the view with which it starts again.
       ['warn', exclusionOf(machine), GRACE_MS],
       ['info', this.gate.obstacle(machine)],
+      ['info', repairOf(machine)],
       ['warn', this.links.obstacle(machine, monotonicMs(), this.leaderProblem() === '')],
     ];
     return all.filter(([, why]) => why !== '');

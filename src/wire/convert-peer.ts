@@ -44,6 +44,10 @@ function plain<K extends Kind>(type: K) {
   };
 }
 
+function releaseToWire({ since, buckets }: MessageOf['release' | 'releaseRequest']): wire.Release {
+  return { since, buckets: [...buckets] };
+}
+
 const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   prepare: {
     toWire: ({ run, ...rest }) => ({ ...rest, entries: run?.entries.map(entryToWire) ?? [] }),
@@ -95,6 +99,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
       hashes: [...message.hashes],
       buckets: [...message.buckets],
       keys: message.keys.map(fromBinary),
+      fingerprints: [...message.fingerprints],
     }),
     fromWire: ({ start, end, keys, ...rest }) => {
       const range = { start: toBinary(start), end: toBinary(end), keys: keys.map(toBinary) };
@@ -121,6 +126,8 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   snapshotAck: plain('snapshotAck'),
   digestReport: plain('digestReport'),
+  releaseRequest: { ...plain('releaseRequest'), toWire: releaseToWire },
+  release: { ...plain('release'), toWire: releaseToWire },
   sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },
   voteRequest: {
     toWire: (message) => ({

@@ -391,6 +391,7 @@ const LEADER = {
     sizes: many(MOST_SIZES),
     begun: LOGS,
     unverified: LOGS,
+    unreleased: LOGS,
     copies: EACH_BUCKET,
     heard: SERVERS,
     usages: many(MOST_USAGES),
@@ -583,6 +584,7 @@ const PEERS = {
     hashes: many(RECORDS.most, NUMBER),
     buckets: many(1, BUCKET),
     keys: many(LIMITS.snapshotKeys, ROW_NAME),
+    fingerprints: many(LIMITS.snapshotKeys, whole(0, 2 ** 32 - 1)),
   },
   CopyPage: {
     id: NUMBER,
@@ -611,6 +613,7 @@ const PEERS = {
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS },
+  Release: { since: EPOCH, buckets: HALVES },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {
     ...STAMP,

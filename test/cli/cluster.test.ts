@@ -65,6 +65,7 @@ const held = {
   bytes: 4096,
   isSilent: false,
   unheardSecondaries: [],
+  isRepairing: false,
   ...work,
 };
 const status: GetStatusResponse = {

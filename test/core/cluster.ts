@@ -38,7 +38,7 @@ import { DamagedBucket, isDamageMark, type ScanPage } from '../../src/core/proto
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
-import { countsIn, pageOf } from '../../src/tools/sim/store.js';
+import { countsIn, fingerprintOf, pageOf } from '../../src/tools/sim/store.js';
 
 import { rowOf, viewOf } from './views.js';
 
@@ -78,6 +78,10 @@ export class MapStore implements StateStore {
   remove(bucket: BucketId, key: Key): void {
     this.damaged.delete(key);
     this.buckets.get(bucket)?.delete(key);
+  }
+
+  fingerprint(bucket: BucketId, key: Key): number {
+    return fingerprintOf(this.buckets.get(bucket)?.get(key));
   }
 
   clear(bucket: BucketId): void {

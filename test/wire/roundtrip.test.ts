@@ -74,6 +74,8 @@ describe('to the view leader', () => {
           sizes: some(fc.record({ log, namespace: small, records: whole, bytes: whole })),
           begun: some(log),
           unverified: some(small),
+          unreleased: some(small),
+          isRepairing: fc.boolean(),
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),

@@ -342,6 +342,8 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     keys: small,
     records: causalRecords,
   }),
+  releaseRequest: of('releaseRequest', { since: small, buckets: some(small) }),
+  release: of('release', { since: small, buckets: some(small) }),
   digestReport: of('digestReport', { bucket: small, sequence: whole, digest: text }),
   prepare: fc
     .tuple(small, whole, small, whole, whole, fc.boolean(), some(entry))
@@ -404,6 +406,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     hashes: some(whole),
     buckets: fc.array(fc.nat(63), { maxLength: 1 }),
     keys: some(binary),
+    fingerprints: some(small),
   }),
   copyPage: of('copyPage', {
     id: whole,

@@ -81,19 +81,22 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
     await sleep(LINK_REPORT_MS);
     verdict = await judgeStop(session, ids);
   }
-  const { stopped, buckets, link, epoch } = verdict;
+  const { stopped, buckets, link, repairing, epoch } = verdict;
   const who = `server ${stopped.join(', ')}`;
   const hint =
     link === null
       ? '; `kvs-client status` shows whether copies are missing'
       : `, because servers ${link.join(' and ')} do not hear each other; check their link`;
-  if (buckets > 0) session.exitCode = Exit.NotMet;
+  const isOk = buckets === 0 && repairing.length === 0;
+  if (!isOk) session.exitCode = Exit.NotMet;
+  const why =
+    buckets > 0
+      ? `${plural(buckets, 'bucket')} would have too few in-sync replicas for writes${hint}`
+      : `server ${repairing.join(', ')} may need it to repair damaged records; try again soon`;
+  const causes = { ...(link && { cut_link: link }), ...(repairing.length > 0 && { repairing }) };
   await session.output.result(
-    { ok_to_stop: buckets === 0, servers: ids, buckets, epoch, ...(link && { cut_link: link }) },
-    buckets === 0
-      ? `${who} may stop`
-      : `${who} must not stop: ${plural(buckets, 'bucket')} would have too few in-sync ` +
-          `replicas for writes${hint}`,
+    { ok_to_stop: isOk, servers: ids, buckets, epoch, ...causes },
+    isOk ? `${who} may stop` : `${who} must not stop: ${why}`,
   );
 }
 
@@ -103,6 +106,8 @@ interface StopVerdict {
   readonly buckets: number;
   /** Two servers whose cut link is the cause for some of these buckets, or null. */
   readonly link: readonly number[] | null;
+  /** Servers that fetch damaged records, and share a log with one that is to stop. */
+  readonly repairing: readonly number[];
   readonly epoch: number;
 }
 
@@ -123,7 +128,15 @@ async function judgeStop(session: Session, ids: readonly string[]): Promise<Stop
   const enough = view.rows.filter((row) => isOkToStop(row, running, stopped));
   const links = enough.map((row) => neededLink(row, running, stopped, misses)).filter(Boolean);
   const buckets = view.rows.length - enough.length + links.length;
-  return { stopped, buckets, link: links[0] ?? null, epoch: view.epoch };
+  const needs = (server: number): boolean =>
+    Array.from(view.logs.values()).some(({ replicas }) => {
+      const others = replicas.filter((one) => one !== server);
+      return others.length < replicas.length && others.some((one) => stopped.includes(one));
+    });
+  const repairing = members.flatMap(({ member, isRepairing }) => {
+    return isRepairing && needs(member!.ordinal) ? member!.ordinal : [];
+  });
+  return { stopped, buckets, link: links[0] ?? null, repairing, epoch: view.epoch };
 }
 
 /** Returns a view of this epoch or a later one. The first view of a client may be a server's. */

@@ -77,7 +77,7 @@ export class CausalServer {
   private readonly buckets: Map<BucketId, CausalBucket>;
   private readonly gossip: CausalGossip;
   private readonly sync: RecordComparison;
-  private readonly mending: Mending;
+  readonly mending: Mending;
   private readonly operations: CausalOperations;
   private readonly writes: CausalWrites;
   private readonly clocks: ServerClocks;
@@ -591,11 +591,6 @@ export class CausalServer {
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 
-  /** Causal halves with damage that is not repaired yet. */
-  get damaged(): ReadonlySet<BucketId> {
-    return this.mending.alarmed;
-  }
-
   /** Call when a record of a causal half is damaged. */
   onDamage(error: DamagedBucket): Outlook {
     return this.mending.onDamage(error);
@@ -673,7 +668,7 @@ export class CausalServer {
         this.forget(bucket.id);
         continue;
       }
-      if (!this.gossip.isDrained(bucket)) continue;
+      if (!this.gossip.isDrained(bucket) || !this.host.isReleased(causalHalf(bucket.id))) continue;
       this.drop(bucket);
       this.gossip.forget(bucket.id);
       this.graves.forget(bucket.id);

@@ -27,6 +27,8 @@ export class Mending {
   private readonly damaged = new Map<BucketId, Set<Ordinal>>();
   /** The keys of lost records in each bucket. True: all other holders were asked in vain. */
   private readonly keys = new Map<BucketId, Map<Key, boolean>>();
+  /** Servers whose records have been fetched since the last damage of each bucket. */
+  private readonly compared = new Map<BucketId, Set<Ordinal>>();
   /** Causal halves with an alarm that is not resolved. */
   readonly alarmed = new Set<BucketId>();
 
@@ -69,10 +71,27 @@ export class Mending {
     const bucket = this.buckets.get(id);
     if (bucket !== undefined) bucket.isHurt = true;
     this.damaged.set(id, new Set());
+    this.compared.set(id, new Set());
     if (this.alarmed.has(causalHalf(id))) return;
     this.alarmed.add(causalHalf(id));
     const where = { bucket: causalHalf(id), server: host.self, sequence: 0 };
     host.outbox.alarm({ kind: 'damaged', ...where, detail: message });
+  }
+
+  /** True while another holder may have the only intact copy of a record that is damaged here. */
+  get needsOthers(): boolean {
+    return Array.from(this.damaged).some(([id, asked]) => {
+      const isLeft = (one: Ordinal): boolean => isUp(this.host.view, one) && !asked.has(one);
+      return this.buckets.get(id)?.isHurt === true && this.others(id).some(isLeft);
+    });
+  }
+
+  /** True if the bucket needs nothing more from this server. Otherwise it is compared with it. */
+  isSettledWith(donor: Ordinal, id: BucketId): boolean {
+    const bucket = this.buckets.get(id);
+    if (bucket === undefined || (this.compared.get(id)?.has(donor) ?? true)) return true;
+    this.sync.start(bucket, donor);
+    return false;
   }
 
   /** Call about once a second. */
@@ -91,6 +110,7 @@ export class Mending {
       const id = strongHalf(half);
       if (!this.isMended(id)) continue;
       this.alarmed.delete(half);
+      this.compared.delete(id);
       const where = { bucket: half, server: this.host.self, sequence: 0 };
       const detail = 'the damaged records are replaced';
       this.host.outbox.alarm({ kind: 'repaired', ...where, detail });
@@ -121,6 +141,7 @@ export class Mending {
    * one knew all writes that are known here. If none does, all holders are asked.
    */
   onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void {
+    this.compared.get(bucket.id)?.add(from);
     const asked = this.damaged.get(bucket.id);
     if (asked === undefined) return;
     asked.add(from);

@@ -216,6 +216,7 @@ export interface ReplicaMeta {
   /** See `ReplicaState`. Absent once the replica is in sync. Not sent. */
   readonly backfill?: {
     readonly cursor: Key | null;
+    readonly hasLost: boolean;
     readonly received: { readonly records: number; readonly bytes: number };
   };
   readonly dedup: readonly DedupRow[];
@@ -272,9 +273,6 @@ export interface CopyPosition {
   readonly ballot: Ballot;
 }
 
-/** Most damaged buckets in a heartbeat. */
-export const REPORTED_DAMAGE = 32;
-
 /** Requests the first page of a range from a donor: see `backfill.ts` and `server/repair.ts`. */
 export interface CopyRequest {
   readonly type: 'copyRequest';
@@ -292,6 +290,8 @@ export interface CopyRequest {
   readonly buckets: readonly BucketId[];
   /** Ascending keys of that bucket, which are read instead of the range, unless it is empty. */
   readonly keys: readonly Key[];
+  /** `StateStore.fingerprint` of each key, for a donor that does not follow the log. */
+  readonly fingerprints: readonly number[];
 }
 
 export interface CopyPage {
@@ -307,10 +307,24 @@ export interface CopyPage {
   readonly matches: Uint8Array;
   /** Number of the sender's intact records in the part (V4). */
   readonly total: number;
-  /** Its damaged records in the part, without values. The version is 0 if it is unknown. */
+  /** A `damageMark` for each of its damaged records in the part. */
   readonly damaged: readonly StoredRecord[];
   /** The page has no effect of an entry of the first log after this one. */
   readonly sequence: Sequence;
+}
+
+/** From a server that is to give up its copy to those of the target: see `CopyRelease`. */
+export interface ReleaseRequest {
+  readonly type: 'releaseRequest';
+  /** The receiver must have read all its records in this epoch or a later one; 0: it need not. */
+  readonly since: Epoch;
+  /** Buckets and causal halves. */
+  readonly buckets: readonly BucketId[];
+}
+
+/** Answers a `ReleaseRequest` for the buckets of which the sender needs no record. */
+export interface Release extends Omit<ReleaseRequest, 'type'> {
+  readonly type: 'release';
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */
@@ -431,6 +445,8 @@ export type PeerMessage =
   | DecideAck
   | DecisionQuery
   | DigestReport
+  | ReleaseRequest
+  | Release
   | SizeReport
   | CausalMessage
   | ViewUpdate;
@@ -502,6 +518,10 @@ export class Heartbeat {
   readonly unheard: readonly Ordinal[] = [];
   /** Buckets with records that failed their checksum here (D7). */
   readonly damaged: readonly BucketId[] = [];
+  /** See `StorageServer.isRepairing`. */
+  readonly isRepairing: boolean = false;
+  /** See `CopyRelease.unreleased`. */
+  readonly unreleased: readonly LogId[] = [];
   /** Differences in buckets whose primary the server is. */
   readonly differences: readonly Difference[] = [];
   /** Sizes of the same buckets; empty in most heartbeats. */

@@ -62,6 +62,8 @@ export interface Alarm {
   /** Position in the log at which the replicas were compared; otherwise 0. */
   readonly sequence: Sequence;
   readonly detail: string;
+  /** The record that is lost. */
+  readonly key?: Key;
 }
 
 /** A deletion of keys that no request names. */
@@ -97,15 +99,21 @@ export class DamagedBucket extends Error {
  */
 export type Outlook = 'replaced' | 'repairing' | 'lost';
 
-const NO_VALUE = new Uint8Array(0);
-
-/** Stands for a damaged record in a page. A store that is given one treats the key as damaged. */
-export function damageMark(key: Key): StoredRecord {
-  return { key, value: NO_VALUE, version: 0 };
+/**
+ * Stands for a damaged record in a page. A store that is given one treats the key as damaged, and
+ * keeps the fingerprint: see `StateStore.fingerprint`.
+ */
+export function damageMark(key: Key, fingerprint = 0): StoredRecord {
+  const bytes = fingerprint === 0 ? [] : [24, 16, 8, 0].map((shift) => fingerprint >>> shift);
+  return { key, value: Uint8Array.from(bytes), version: 0 };
 }
 
 export function isDamageMark({ version, value }: StoredRecord): boolean {
-  return version === 0 && value.length === 0;
+  return version === 0 && value.length <= 4;
+}
+
+export function fingerprintIn(mark: StoredRecord): number {
+  return mark.value.reduce((sum, byte) => 256 * sum + byte, 0);
 }
 
 /** Selects a page of the records with keys in a range. */
@@ -282,6 +290,11 @@ export interface StateStore {
    */
   append(bucket: BucketId, record: StoredRecord): void;
   remove(bucket: BucketId, key: Key): void;
+  /**
+   * Returns a checksum (32 bits) of the record as it was written, which is equal on all servers.
+   * Most damage leaves it, so it proves that an old copy has the present record. 0: unknown.
+   */
+  fingerprint(bucket: BucketId, key: Key): number;
   /** Deletes every record of the bucket. */
   clear(bucket: BucketId): void;
   /** Records held and their size (key and value bytes), exact at every moment. */

@@ -125,6 +125,10 @@ export interface ServerContext {
   areLost(damage?: readonly DamagedBucket[]): boolean;
   /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
   isLost(key: Key, isHead?: boolean): boolean;
+  /** Buckets and causal halves with damage that is not repaired yet. */
+  readonly damaged: readonly BucketId[];
+  /** True if no other server needs this one's copy of a bucket or causal half (M2). */
+  isReleased(half: BucketId): boolean;
   /** Does work that no operation waits for. A damaged record must not end the process (D7). */
   guarded(work: () => void): void;
   refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;

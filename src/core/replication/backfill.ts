@@ -1,13 +1,13 @@
 import { NOBODY, type BucketId, type Key, type Ordinal } from '../common/ids.js';
 import { recordHash } from '../common/keyed-hash.js';
+import type { StoredRecord } from '../common/operation.js';
 import type { CopyPage, CopyPosition } from '../protocol/messages.js';
-import { DamagedBucket, damageMark, endOfPage } from '../protocol/outbox.js';
-import { isBlock } from '../records/history-block.js';
+import { DamagedBucket, damageMark, endOfPage, fingerprintIn } from '../protocol/outbox.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
 import { isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
-import { PAGE_RECORDS, versionOf } from './donor.js';
+import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
 import type { ReplicationContext } from './replication-context.js';
 import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
@@ -104,6 +104,8 @@ export class Backfill {
     private readonly learning: ReadonlySet<Learning>,
     /** Returns a number that no client can predict, and no other start of this server draws. */
     private readonly draw: () => number,
+    /** Called when a copy is complete, and each of its records is intact. */
+    private readonly onIntact: (buckets: readonly BucketId[]) => void,
   ) {}
 
   tick(): void {
@@ -234,7 +236,7 @@ export class Backfill {
       ? throttle.chunkBytes(view.parameters)
       : Math.round(pass.growth * throttle.mostChunkBytes);
     const start = first.cursor!;
-    const range = { start, end, buckets: [], keys: [] };
+    const range = { start, end, buckets: [], keys: [], fingerprints: [] };
     host.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
     return true;
   }
@@ -263,7 +265,18 @@ export class Backfill {
     // A record whose key is damaged is missing under its real one, which another donor may have.
     if (page.damaged.some(({ key }) => !isWanted(key)) && this.donorsOf(pass).length > 1)
       return false;
+    // Another donor may have the record, or the fingerprint that proves the own one.
+    const wouldReplace = (mark: StoredRecord): boolean =>
+      own!.keys.includes(mark.key) && !this.hasOwn(pass, mark);
+    if (pass.failures < this.donorsOf(pass).length - 1 && page.damaged.some(wouldReplace)) {
+      return false;
+    }
     return kept.length + records.length === total && records.every(({ key }) => isWanted(key));
+  }
+
+  /** True if the record that is damaged on the donor is intact here. */
+  private hasOwn({ first }: Pass, mark: StoredRecord): boolean {
+    return hasWritten(this.host.store, first.bucketInPool(mark.key), mark.key, fingerprintIn(mark));
   }
 
   private apply(pass: Pass, { end, records, matches, damaged }: CopyPage): void {
@@ -284,14 +297,14 @@ export class Backfill {
       bytes += size;
     }
     const damage: DamagedBucket[] = [];
-    for (const { key, version } of damaged) {
+    for (const mark of damaged) {
+      const { key } = mark;
       const bucket = first.bucketInPool(key);
       // A key that does not belong here is damaged itself, and names no record.
       if (!byBucket.has(bucket) || key < first.cursor! || !isBefore(key, end)) continue;
       gone.delete(key);
-      // The same version is the same record, except for a block with a gap.
-      if (version > 0 && !isBlock(key) && versionOf(store, bucket, key) === version) continue;
-      store.put(bucket, damageMark(key));
+      if (this.hasOwn(pass, mark)) continue;
+      store.put(bucket, damageMark(key, fingerprintIn(mark)));
       damage.push(new DamagedBucket(bucket, 'a record was damaged on its donor', key));
     }
     pass.reached = { end, damage };
@@ -318,7 +331,11 @@ export class Backfill {
   private moveCursor(pass: Pass): void {
     const { reached } = pass;
     if (reached === null) return;
-    reached.damage = reached.damage.filter((one) => this.host.noteDamage(one) === 'repairing');
+    reached.damage = reached.damage.filter((one) => {
+      const outlook = this.host.noteDamage(one);
+      if (outlook === 'lost') pass.byBucket.get(one.bucket)!.hasLost = true;
+      return outlook === 'repairing';
+    });
     if (reached.damage.length > 0) return;
     pass.reached = null;
     for (const { state } of pass.parts) {
@@ -351,6 +368,7 @@ export class Backfill {
       this.end(pass);
       for (const { state, learner } of pass.parts) {
         state.completeCopy();
+        if (!state.hasLost) this.onIntact(state.buckets);
         host.outbox.persist({ type: 'copied', log: state.id });
         learner.report(host);
       }

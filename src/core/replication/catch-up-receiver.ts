@@ -129,7 +129,8 @@ export class CatchUpReceiver {
       keepCommitted(state, state.knownCommitted, host.outbox);
       host.outbox.persist({ type: 'dropped', log, buckets: [] });
     }
-    const meta = { ...whole, buckets, life: transfer, backfill: { cursor: '', received } };
+    const backfill = { cursor: '', hasLost: false, received };
+    const meta = { ...whole, buckets, life: transfer, backfill };
     state.load(meta);
     state.clock.hear(host.now);
     this.busy = true;

@@ -1,4 +1,4 @@
-import type { BucketId, Key, LogId, Ordinal, Version } from '../common/ids.js';
+import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
 import { recordHash } from '../common/keyed-hash.js';
 import { sizeOf, type StoredRecord } from '../common/operation.js';
 import type { CopyPage, CopyPosition, CopyRequest } from '../protocol/messages.js';
@@ -53,8 +53,11 @@ export class Donor {
       host.send(from, { type: 'copyPage', id, sequence, ...body });
     };
     const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
-    if (!isHeld || this.reads >= READS_AT_ONCE) answer(null);
-    else if (isRepair && keys.length > 0) answer(this.read(repaired, keys, bytes));
+    const hasKeys = isRepair && keys.length > 0;
+    const isOutside = hasKeys && !host.running.rows[repaired]?.replicas.includes(host.self);
+    if (isOutside && !isHeld) answer(this.read(repaired, request, true));
+    else if (!isHeld || this.reads >= READS_AT_ONCE) answer(null);
+    else if (hasKeys) answer(this.read(repaired, request, false));
     else {
       this.reads += 1;
       const token = host.expect((completion) => {
@@ -67,17 +70,23 @@ export class Donor {
     }
   }
 
-  /** Reads the first keys, until their records have `bytes`. */
-  private read(bucket: BucketId, keys: readonly Key[], bytes: number): ScanPage {
+  /**
+   * Reads the first keys, until their records have `bytes`. `isOld`: this copy may be outdated, so
+   * a record without the requested fingerprint is as good as a damaged one.
+   */
+  private read(bucket: BucketId, request: CopyRequest, isOld: boolean): ScanPage {
+    const { store } = this.host;
     const records: StoredRecord[] = [];
     const damage: DamagedBucket[] = [];
-    for (const key of keys) {
-      if (sizeOf(records) > bytes) return { records, damage, more: true, passed: key };
+    for (const [at, key] of request.keys.entries()) {
+      if (sizeOf(records) > request.bytes) return { records, damage, more: true, passed: key };
+      const isUsable = !isOld || hasWritten(store, bucket, key, request.fingerprints[at] ?? 0);
       try {
-        const record = this.host.store.get(bucket, key);
+        if (!isUsable) throw new DamagedBucket(bucket, 'the copy is outdated', key);
+        const record = store.get(bucket, key);
         if (record !== undefined) records.push(record);
       } catch (error) {
-        this.host.noteDamage(error);
+        if (isUsable) this.host.noteDamage(error);
         records.push(damageMark(key));
         damage.push(error as DamagedBucket);
       }
@@ -97,7 +106,7 @@ export class Donor {
       return place === undefined;
     });
     const damaged = (page.damage ?? []).map(({ bucket, key = '' }) => {
-      return { key, value: NO_BYTES, version: versionOf(this.host.store, bucket, key, true) };
+      return damageMark(key, this.host.store.fingerprint(bucket, key));
     });
     const end = endOfPage(page, request);
     return { isRefused: false, end, records, matches, total: intact.length, damaged };
@@ -126,12 +135,18 @@ export class Donor {
 
 type Difference = Omit<CopyPage, 'type' | 'id' | 'sequence'>;
 
-/** Returns 0 if the record is absent or damaged. The head of a large value is stored apart. */
-export function versionOf(store: StateStore, bucket: BucketId, key: Key, isHead = false): Version {
+/** True if the store has an intact record with this fingerprint. */
+export function hasWritten(
+  store: StateStore,
+  bucket: BucketId,
+  key: Key,
+  fingerprint: number,
+): boolean {
+  if (fingerprint === 0 || store.fingerprint(bucket, key) !== fingerprint) return false;
   try {
-    return store.peek(bucket, key, isHead)?.version ?? 0;
+    return store.peek(bucket, key) !== undefined;
   } catch (error) {
-    if (error instanceof DamagedBucket) return 0;
+    if (error instanceof DamagedBucket) return false;
     throw error;
   }
 }

@@ -22,6 +22,7 @@ import {
 import { fromDecimal } from '../common/decimal.js';
 import {
   applyTransaction,
+  isBlock,
   isTransaction,
   type TransactionWrite,
 } from '../records/history-block.js';
@@ -30,6 +31,7 @@ import type { Origin, ReplicaMeta } from '../protocol/messages.js';
 import type { StoredRecord } from '../common/operation.js';
 import {
   DamagedBucket,
+  damageMark,
   PREFETCHED,
   type RecordCounts,
   type RecordWriter,
@@ -112,6 +114,8 @@ export class ReplicaState {
   exact = true;
   /** The records from this key on may be missing or outdated; null if the copy is complete. */
   cursor: Key | null = null;
+  /** True if the backfill has passed a record that no donor had intact. */
+  hasLost = false;
   /** What donors have sent since the replica was last in sync, repeats included. */
   received = { records: 0, bytes: 0 };
   /** True while no entry is applied, because a requested page could overwrite its effects. */
@@ -416,6 +420,8 @@ export class ReplicaState {
     } catch (error) {
       if (!(error instanceof DamagedBucket)) throw error;
       this.damage = error;
+      // The block lacks this transaction now, so a copy with its fingerprint does not repair it.
+      if (error.key !== undefined && isBlock(error.key)) store.put(bucket, damageMark(error.key));
     }
   }
 
@@ -457,7 +463,9 @@ export class ReplicaState {
       version: this.version,
       clockMs: this.committedMs,
       life: this.life,
-      ...(!this.exact && { backfill: { cursor: this.cursor, received: { ...this.received } } }),
+      ...(!this.exact && {
+        backfill: { cursor: this.cursor, hasLost: this.hasLost, received: { ...this.received } },
+      }),
       ...(this.expiresInDefault && { expiresInDefault: true }),
       dedup: this.dedup.rows(),
       intents: Array.from(this.intents.values()),
@@ -482,6 +490,7 @@ export class ReplicaState {
     this.expiresInDefault = meta?.expiresInDefault ?? false;
     this.exact = this.life === 0;
     this.cursor = meta?.backfill?.cursor ?? null;
+    this.hasLost = meta?.backfill?.hasLost ?? false;
     this.received = { records: 0, bytes: 0, ...meta?.backfill?.received };
     this.origins = meta?.origins ?? [];
     this.intents.clear();

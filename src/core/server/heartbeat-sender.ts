@@ -8,7 +8,6 @@ import {
   type DiskUse,
   Heartbeat,
   type LogSize,
-  REPORTED_DAMAGE,
   type TransferCount,
 } from '../protocol/messages.js';
 import { logsOf, MOST_SIZES, sizeIn } from '../protocol/namespace-sizes.js';
@@ -18,10 +17,13 @@ import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
 import { ROOT } from '../view/access.js';
+import type { CopyRelease } from './copy-release.js';
 import type { Scrub } from './scrub.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
 const CENSUS_MS = 5000;
+/** Most damaged buckets in a heartbeat. */
+const REPORTED_DAMAGE = 32;
 const MOST_LATE_MS = 3_600_000;
 const NOTHING = { records: 0, bytes: 0 };
 
@@ -51,7 +53,11 @@ export class HeartbeatSender {
   constructor(
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
-    private readonly checks: { readonly scrub: Scrub; readonly damaged: readonly BucketId[] },
+    private readonly checks: {
+      readonly scrub: Scrub;
+      readonly release: CopyRelease;
+      readonly isRepairing: boolean;
+    },
     /** Returns the nearly full shares that belong to no log. */
     private readonly usages: () => readonly Usage[],
   ) {}
@@ -116,7 +122,9 @@ export class HeartbeatSender {
         transfers,
         leaving: this.leaving,
         unheard: this.unheard(replicas),
-        damaged: this.checks.damaged.slice(0, REPORTED_DAMAGE),
+        damaged: host.damaged.slice(0, REPORTED_DAMAGE),
+        isRepairing: this.checks.isRepairing,
+        unreleased: this.checks.release.unreleased,
         differences: this.checks.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],

@@ -100,6 +100,7 @@ export class LogReplay {
       clear: (bucket) => {
         if (!isVoid(bucket)) store.clear(bucket);
       },
+      fingerprint: (bucket, key) => store.fingerprint(bucket, key),
       counts: (bucket) => store.counts(bucket),
       countsIn: (bucket, namespace) => store.countsIn(bucket, namespace),
       prefetch: (needed) => store.prefetch(needed),

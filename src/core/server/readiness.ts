@@ -12,7 +12,7 @@ const CUT_OFF_MS = 3000;
 /** The parts of a server that determine its readiness. */
 export type ServerFacts = Pick<
   StorageServer,
-  'view' | 'running' | 'self' | 'lease' | 'room' | 'held'
+  'view' | 'running' | 'self' | 'lease' | 'room' | 'held' | 'isRepairing'
 >;
 
 /** Why a server refuses requests for a bucket. With the last two, it still serves reads. */
@@ -85,6 +85,11 @@ export function exclusionOf({ view, self }: ServerFacts): string {
   if (member === undefined || member.state === MemberState.Up) return '';
   const why = 'it does not hear this server, or cannot connect to it';
   return `the view leader has this server as down: ${why} at ${member.address}`;
+}
+
+/** Returns why no other server may go although all are in sync (M3), or ''. */
+export function repairOf({ isRepairing }: ServerFacts): string {
+  return isRepairing ? 'it fetches damaged records from other replicas' : '';
 }
 
 /**

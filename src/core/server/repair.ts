@@ -2,11 +2,17 @@ import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import { describeRecord } from '../ordered/rows.js';
 import type { CopyPage } from '../protocol/messages.js';
-import { type Alarm, DamagedBucket, damageMark, type Outlook } from '../protocol/outbox.js';
+import {
+  type Alarm,
+  DamagedBucket,
+  damageMark,
+  fingerprintIn,
+  type Outlook,
+} from '../protocol/outbox.js';
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { isUp, learnersOf, type LogRow } from '../view/view.js';
+import { isUp, type LogRow } from '../view/view.js';
 
 /** Keys of one request. The donor reads them on its event loop. */
 const BATCH_KEYS = 64;
@@ -25,8 +31,9 @@ class Work {
   readonly waiting = new Set<Key>();
   /** The keys that are being fetched. True: an in-sync replica has no such key. */
   readonly batch = new Map<Key, boolean>();
-  /** Donors that have answered for the batch, in `epoch` of the row. */
+  /** Donors that were asked for the batch in `epoch` of the row, and those that have answered. */
   readonly asked = new Set<Ordinal>();
+  answered = new Set<Ordinal>();
   epoch: Epoch = 0;
   /** Set while rows may have vanished: the next key to compare with each donor; null at the end. */
   cursors: Map<Ordinal, Key | null> | null = null;
@@ -38,6 +45,13 @@ class Work {
   retryMs = -Infinity;
 
   constructor(readonly bucket: BucketId) {}
+}
+
+/** A key of which no donor had a copy in this epoch of its row. */
+interface Loss {
+  readonly bucket: BucketId;
+  readonly epoch: Epoch;
+  readonly answered: ReadonlySet<Ordinal>;
 }
 
 /** A request whose page is not installed yet. */
@@ -60,7 +74,8 @@ interface Fetch {
  * 1. A fetched record is installed only if it is the one that the log has at the commit point here.
  *    This replica asks at position P. The donor has applied P, and names a position Q that its
  *    records are not beyond. The page is installed at a position R >= Q, without the keys that an
- *    entry in (P, R] has written. The other keys have the same record from P to R.
+ *    entry in (P, R] has written. The other keys have the same record from P to R. A server
+ *    that does not follow the log sends a record only if it has the damaged one's fingerprint.
  * 2. An intact record is never deleted, and never replaced by an older one.
  * 3. A key is *lost* only after every in-sync replica that is up has answered without a copy, in
  *    the present epoch of its row. It then fails, until a write replaces it or a copy appears.
@@ -69,7 +84,9 @@ interface Fetch {
 export class Repair {
   private readonly works = new Map<BucketId, Work>();
   /** Lost keys, the one that was asked for last at the end. */
-  private readonly lost = new Map<Key, { readonly bucket: BucketId; readonly epoch: Epoch }>();
+  private readonly lost = new Map<Key, Loss>();
+  /** When each server last asked to give up a copy, monotonic ms. Meanwhile it is a donor. */
+  private readonly leavingMs = new Map<Ordinal, number>();
   /** Buckets with an alarm that is not resolved. */
   private readonly alarmed = new Set<BucketId>();
   private readonly fetches = new Map<ReplicaState, Fetch>();
@@ -78,6 +95,8 @@ export class Repair {
   /** Buckets whose repairs are being written to the disk; null if there are none. */
   private mended: Set<BucketId> | null = null;
   private askedAgainMs = -Infinity;
+  /** Epoch of the view in which the lost keys were last checked for a new row. */
+  private viewEpoch: Epoch = 0;
   /** True if operations that wait for a repair may go on. */
   private hasNews = false;
 
@@ -100,6 +119,38 @@ export class Repair {
 
   get isIdle(): boolean {
     return this.works.size === 0;
+  }
+
+  /** True while another replica may have the only intact copy of a record that is damaged here. */
+  get needsOthers(): boolean {
+    const isOpen = (work: Work): boolean => {
+      if (this.stateOf(work.bucket) === undefined) return false;
+      const hasDonors = this.others(this.rowOf(work.bucket)!.replicas).length > 0;
+      return hasDonors && (work.cursors !== null || this.isFetching(work));
+    };
+    return this.mended !== null || Array.from(this.works.values()).some(isOpen);
+  }
+
+  /** Returns the buckets that need nothing more from this server, which is asked for the others. */
+  settledWith(donor: Ordinal, buckets: readonly BucketId[]): BucketId[] {
+    const [asked, settled] = [new Set(buckets), new Set(buckets)];
+    for (const [key, { bucket, answered }] of this.lost) {
+      if (answered.has(donor) || !asked.has(bucket)) continue;
+      this.workFor(bucket).waiting.add(key);
+      settled.delete(bucket);
+    }
+    for (const work of this.works.values()) if (this.isFetching(work)) settled.delete(work.bucket);
+    this.leavingMs.set(donor, this.host.now);
+    return Array.from(settled);
+  }
+
+  /** True if a key waits that is not known to be lost. */
+  private isFetching({ bucket, waiting, batch }: Work): boolean {
+    const epoch = this.rowOf(bucket)?.epoch;
+    for (const keys of [waiting, batch.keys()]) {
+      for (const key of keys) if (this.lost.get(key)?.epoch !== epoch) return true;
+    }
+    return false;
   }
 
   /** True if rows of one of the buckets may have vanished here, so that absence proves nothing. */
@@ -154,9 +205,14 @@ export class Repair {
   }
 
   tick(): void {
-    const { now } = this.host;
+    const { now, view } = this.host;
     if (this.alarmed.size === 0) return;
     const { lost } = this;
+    // A replica may have returned.
+    for (const [key, { bucket, epoch }] of view.epoch === this.viewEpoch ? [] : lost) {
+      if (epoch !== this.rowOf(bucket)?.epoch) this.workFor(bucket).waiting.add(key);
+    }
+    this.viewEpoch = view.epoch;
     if (lost.size > 0 && now - this.askedAgainMs < AGAIN.ms) return;
     this.askedAgainMs = now;
     for (const [key, { bucket }] of Array.from(lost).slice(0, AGAIN.keys)) {
@@ -218,6 +274,7 @@ export class Repair {
     const row = this.rowOf(bucket)!;
     if (batch.size === 0 || work.epoch !== row.epoch) {
       asked.clear();
+      work.answered = new Set();
       work.epoch = row.epoch;
       for (const key of waiting) {
         if (batch.size >= BATCH_KEYS) break;
@@ -227,7 +284,10 @@ export class Repair {
       this.dropReplaced(work);
     }
     // A learner may be a replica that was slow or away, and still has all records.
-    const donors = this.others([...row.replicas, ...learnersOf(row)]);
+    const { replicas, target, before } = row;
+    const all = new Set([...replicas, ...target, ...before]);
+    for (const [one, atMs] of this.leavingMs) if (this.host.now - atMs < AGAIN.ms) all.add(one);
+    const donors = this.others(Array.from(all));
     const left = donors.filter((one) => !asked.has(one));
     if (batch.size > 0 && left.length > 0) {
       const keys = Array.from(batch.keys()).toSorted();
@@ -254,6 +314,7 @@ export class Repair {
       else if (isInSync && !damaged.has(key)) batch.set(key, true);
     }
     work.asked.add(donor);
+    work.answered.add(donor);
     this.dropReplaced(work);
   }
 
@@ -281,9 +342,9 @@ export class Repair {
         work.cursors ??= new Map();
         continue;
       }
-      lost.set(key, { bucket, epoch });
+      lost.set(key, { bucket, epoch, answered: work.answered });
       if (lost.size > MOST_KEYS) lost.delete(lost.keys().next().value!);
-      if (!isKnown) this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)));
+      if (!isKnown) this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)), key);
     }
     batch.clear();
   }
@@ -322,9 +383,10 @@ export class Repair {
         next = key;
       }
     }
-    for (const { key } of page.damaged) {
+    for (const mark of page.damaged) {
+      const { key } = mark;
       if (written.has(key) || this.own(bucket, key) !== undefined) continue;
-      this.host.store.put(bucket, damageMark(key));
+      this.host.store.put(bucket, damageMark(key, fingerprintIn(mark)));
       work.waiting.add(key);
     }
     work.cursors!.set(donor, next);
@@ -355,7 +417,8 @@ export class Repair {
     );
     const untilMs = host.now + patienceMs;
     this.fetches.set(state, { id, work, donor, keys, written, untilMs, page: null });
-    const range = { buckets: [work.bucket], keys, start, end: '' };
+    const fingerprints = keys.map((key) => host.store.fingerprint(work.bucket, key));
+    const range = { buckets: [work.bucket], keys, fingerprints, start, end: '' };
     const rest = { bytes: host.throttle.mostChunkBytes, seed: 0, hashes: [] };
     host.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
   }
@@ -410,8 +473,9 @@ export class Repair {
     return work;
   }
 
-  private alarm(kind: Alarm['kind'], bucket: BucketId, detail: string): void {
-    this.host.outbox.alarm({ kind, bucket, server: this.host.self, sequence: 0, detail });
+  private alarm(kind: Alarm['kind'], bucket: BucketId, detail: string, key?: Key): void {
+    const { self: server, outbox } = this.host;
+    outbox.alarm({ kind, bucket, server, sequence: 0, detail, ...(key !== undefined && { key }) });
   }
 }
 

@@ -145,10 +145,7 @@ export class Replicas {
     this.applyCommitted();
     if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
       this.planDueMs = null;
-      for (const row of this.running.logs.values()) {
-        const isOther = ![...row.replicas, ...row.target].includes(this.host.self);
-        if (isOther) this.takeRole(row, true, null);
-      }
+      this.reviewFormer();
     }
     for (const { state } of this.byLog.values()) {
       if (state.damage !== null) this.host.noteDamage(state.damage);
@@ -176,6 +173,14 @@ export class Replicas {
       }
       if (rest === 'queued') this.queued.add(primary);
       else this.queued.delete(primary);
+    }
+  }
+
+  /** Deletes the copies that the view does not want here, as far as they need not stay. */
+  reviewFormer(): void {
+    for (const row of this.running.logs.values()) {
+      const isOther = ![...row.replicas, ...row.target].includes(this.host.self);
+      if (isOther) this.takeRole(row, true, null);
     }
   }
 
@@ -652,7 +657,7 @@ export class Replicas {
       return !isCopy && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
-      if (this.planDueMs !== null) return [];
+      if (this.planDueMs !== null || !buckets.every((one) => this.host.isReleased(one))) return [];
       return state !== undefined || this.hasRecords(buckets) ? buckets : [];
     }
     return [];

@@ -4,7 +4,7 @@ import { BeaconSender } from '../replication/beacon-sender.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { CausalServer } from '../causal/causal-server.js';
 import { isCausal } from '../protocol/causal-messages.js';
-import { isCausalHalf } from '../protocol/causal-record.js';
+import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
@@ -67,6 +67,7 @@ import { Quotas } from './quotas.js';
 import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import { Replicas } from './replicas.js';
 import { CommitStalls } from './commit-stalls.js';
+import { CopyCheck, CopyRelease } from './copy-release.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
 import { lossOf, Repair } from './repair.js';
 import { describeRecord } from '../ordered/rows.js';
@@ -123,6 +124,16 @@ export class StorageServer implements ReplicationContext {
     (log) => this.replicas.get(log)?.state,
     (buckets) => this.repair.mayLackRows(buckets),
   );
+  readonly release = new CopyRelease(this);
+  private readonly copyCheck = new CopyCheck(this, (halves, donor) => [
+    ...this.repair.settledWith(
+      donor,
+      halves.filter((half) => !isCausalHalf(half)),
+    ),
+    ...halves.filter((half) => {
+      return isCausalHalf(half) && this.causal.mending.isSettledWith(donor, strongHalf(half));
+    }),
+  ]);
   readonly parking: ParkedOperations;
   readonly stalls: CommitStalls;
   private readonly open: OpenOperations;
@@ -196,7 +207,9 @@ export class StorageServer implements ReplicationContext {
       this.scrub.onForgotten(bucket);
       this.repair.onForgotten(bucket);
     });
-    this.backfill = new Backfill(this, this.replicas.learning, draw);
+    this.backfill = new Backfill(this, this.replicas.learning, draw, (buckets) => {
+      this.copyCheck.onCopied(buckets);
+    });
     this.reporter = new HeartbeatSender(this, this.incarnation, this, () => [
       ...this.open.nearlyFull(),
       ...this.outerUsages(),
@@ -321,6 +334,7 @@ export class StorageServer implements ReplicationContext {
       this.parking.retryAll();
     }
     this.repair.tick();
+    this.release.tick();
     this.scrub.tick(this.replicas.primaries);
     this.quotas.tick();
     this.reporter.tick();
@@ -458,9 +472,17 @@ export class StorageServer implements ReplicationContext {
     this.refuse(request, at, Code.Damaged, lossOf(what));
   }
 
-  /** Buckets and causal halves with damage that is not repaired yet. */
   get damaged(): BucketId[] {
-    return [...this.repair.damaged, ...this.causal.damaged];
+    return [...this.repair.damaged, ...this.causal.mending.alarmed];
+  }
+
+  /** True while this server fetches damaged records, so that no other replica may go (M3). */
+  get isRepairing(): boolean {
+    return this.repair.needsOthers || this.causal.mending.needsOthers;
+  }
+
+  isReleased(half: BucketId): boolean {
+    return this.release.isReleased(half);
   }
 
   areLost(damage: readonly DamagedBucket[] = []): boolean {
@@ -645,6 +667,14 @@ export class StorageServer implements ReplicationContext {
       case 'digestReport':
         this.scrub.onReport(from, message);
         break;
+      case 'releaseRequest':
+        this.copyCheck.onRequest(from, message);
+        break;
+      case 'release':
+        if (!this.release.onRelease(from, message)) break;
+        this.replicas.reviewFormer();
+        this.reporter.hurry();
+        break;
       case 'sizeReport':
         this.quotas.onReport(from, message);
         break;
@@ -720,6 +750,7 @@ export class StorageServer implements ReplicationContext {
     // Servers that got our beacons must learn that we have adopted this view.
     this.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
+    this.release.adopt(before);
     this.replicas.adopt(before);
     this.causal.adopt(before);
     this.pace.adopt();

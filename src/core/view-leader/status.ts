@@ -59,6 +59,8 @@ export interface MemberStatus {
   readonly isSilent: boolean;
   /** The other secondaries and learners of its logs from which it has received nothing lately. */
   readonly unheardSecondaries: Ordinal[];
+  /** It is fetching damaged records from other replicas. */
+  readonly isRepairing: boolean;
   /** Records of the running view change, planned and done, to other servers and from them. */
   readonly recordsToSend: number;
   readonly recordsSent: number;
@@ -425,6 +427,7 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       unheardSecondaries: otherSecondaries(view, ordinal).filter(
         (other) => !report?.heard.includes(other),
       ),
+      isRepairing: report?.isRepairing ?? false,
       ...work(ordinal, vectors, change),
     };
   });
@@ -453,12 +456,12 @@ function isDropping(view: View, inputs: StatusInputs): boolean {
   const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
-  for (const [server, { copies }] of reports) {
+  for (const [server, { copies, unreleased }] of reports) {
     const isUnwanted = copies.some(({ log }) => {
       const { target = [], replicas = [] } = view.logs.get(log) ?? {};
       return !target.includes(server) && target.every((one) => replicas.includes(one));
     });
-    if (isUnwanted && isLive(server)) return true;
+    if ((isUnwanted || unreleased.length > 0) && isLive(server)) return true;
   }
   return Array.from(copiesChangedAt).some(([server, epoch]) => {
     return isLive(server) && (reports.get(server)?.epoch ?? 0) < epoch;

@@ -12,7 +12,6 @@ import {
   type Heartbeat,
   type LeaderMessage,
   type Reconfigure,
-  REPORTED_DAMAGE,
   type ViewUpdate,
 } from '../protocol/messages.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
@@ -45,7 +44,6 @@ import {
   type ViewDelta,
   type ViewParameters,
 } from '../view/view.js';
-import { hasBucket } from '../view/bucket-spans.js';
 import { follows } from '../view/log-layout.js';
 import {
   finalize,
@@ -692,7 +690,8 @@ export class ViewLeader {
       if (swaps >= SWAPS) return false;
       const change = tidied(row, this.slow.isFit);
       if (change === null) continue;
-      const isNeeded = this.isNeededForRepair(row, change.replicas);
+      const leaving = row.replicas.filter((server) => !change.replicas.includes(server));
+      const isNeeded = leaving.some((server) => !this.isReleased(row, server));
       if (isNeeded || row.ending !== null || this.shrunk(row, change) !== change) waits = true;
       else {
         this.draft.setRow(row, change, 'primaries are as planned');
@@ -702,17 +701,16 @@ export class ViewLeader {
     return swaps === 0 && !waits;
   }
 
-  /** True if a replica that would leave may have the only intact copy of a record (M2). */
-  private isNeededForRepair({ replicas, buckets }: LogRow, staying: readonly Ordinal[]): boolean {
-    const damageOf = (server: Ordinal): readonly BucketId[] =>
-      this.reports.get(server)?.damaged ?? [];
-    const damaged = staying.flatMap(damageOf).filter((bucket) => hasBucket(buckets, bucket));
-    // A replica that is asked for a record reports its own damage, so a lost one delays nothing.
-    return replicas.some((server) => {
-      const own = damageOf(server);
-      if (staying.includes(server) || own.length >= REPORTED_DAMAGE) return false;
-      return damaged.some((bucket) => !own.includes(bucket));
-    });
+  /**
+   * True if the replicas that stay need no record from this one (M2; see `CopyRelease`). A server
+   * with a full disk stops writes, so it leaves at once, and keeps its copy until then.
+   */
+  private isReleased(row: LogRow, server: Ordinal): boolean {
+    const { draft } = this;
+    if (draft.isFull(server)) return true;
+    const report = this.reports.get(server);
+    if (report === undefined || draft.view.logs.get(row.log) !== row) return false;
+    return report.epoch >= draft.epochOf(row.log) && !report.unreleased.includes(row.log);
   }
 
   private planSoon(now: number): void {

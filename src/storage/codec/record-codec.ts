@@ -249,9 +249,10 @@ function writeMeta(out: ByteWriter, meta: ReplicaMeta): void {
   if (meta.causal !== null) writeCausalMeta(out, meta.causal);
   out.boolean(meta.backfill !== undefined);
   if (meta.backfill === undefined) return;
-  const { cursor, received } = meta.backfill;
+  const { cursor, hasLost, received } = meta.backfill;
   out.boolean(cursor !== null);
   if (cursor !== null) out.binary(cursor);
+  out.boolean(hasLost);
   out.number(received.records);
   out.number(received.bytes);
 }
@@ -266,6 +267,7 @@ function readMeta(input: ByteReader): ReplicaMeta {
     ...(input.boolean() && {
       backfill: {
         cursor: input.boolean() ? input.binary() : null,
+        hasLost: input.boolean(),
         received: { records: input.number(), bytes: input.number() },
       },
     }),

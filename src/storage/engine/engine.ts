@@ -25,6 +25,7 @@ import {
   tableBytesOf,
 } from './open.js';
 import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
+import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { digestsOf, Merge, pageOf, type Source } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { Housekeeping } from './pace.js';
@@ -264,6 +265,13 @@ export class Engine implements StateStore {
 
   remove(bucket: BucketId, key: Key): void {
     this.write(bucket, key, null, 0);
+  }
+
+  fingerprint(bucket: BucketId, key: Key): number {
+    const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
+    const place = this.memory.find(bucket, key);
+    if (place === NOWHERE) return fingerprintOfRow(rowKey, this.storedRow(bucket, rowKey));
+    return fingerprintOf(rowKey, this.memory.peek(place, key));
   }
 
   /** Returns the version that is replaced; 0: there was none, or a damaged one. */

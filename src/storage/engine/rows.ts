@@ -215,6 +215,16 @@ export function encodeRecord(rowKey: Buffer, value: Uint8Array, version: Version
   return sealed(rowKey, row);
 }
 
+/**
+ * Returns the checksum that a record's row was written with, as it would be in edition 0. A CRC is
+ * linear, so the effect of the edition on it does not depend on the content, which may be damaged.
+ */
+export function writtenChecksum(rowKey: Buffer, row: Buffer): number {
+  if (row.length < 4) return 0;
+  const neutral = Buffer.from(rowKey).fill(0, rowKey.length - 3);
+  return (row.readUInt32BE() ^ rowChecksum(rowKey, row) ^ rowChecksum(neutral, row)) >>> 0;
+}
+
 /** What the engine has of a record whose value is in `ValueFiles`. */
 export interface Link {
   readonly version: Version;
@@ -330,7 +340,7 @@ function sealed(rowKey: Buffer, row: Buffer): Buffer {
   return row;
 }
 
-function isIntact(rowKey: Buffer, row: Buffer): boolean {
+export function isIntact(rowKey: Buffer, row: Buffer): boolean {
   return row.length >= 4 && row.readUInt32BE() === rowChecksum(rowKey, row);
 }
 

@@ -1,4 +1,4 @@
-import { exclusionOf, StartGate } from '../../core/server/readiness.js';
+import { exclusionOf, LinkGate, repairOf, StartGate } from '../../core/server/readiness.js';
 import type { Violation } from '../checkers/history.js';
 import type { Prng } from '../checkers/prng.js';
 import type { ServerProcess } from './server-process.js';
@@ -13,7 +13,7 @@ export type Maintenance = 'restart' | 'new disk' | 'new host';
 
 /** Stops one server at a time, each as soon as all servers are ready (M3). */
 export class RollingOperator {
-  private readonly gates = new WeakMap<ServerProcess, StartGate>();
+  private readonly gates = new WeakMap<ServerProcess, readonly [StartGate, LinkGate]>();
 
   constructor(
     private readonly world: World,
@@ -59,9 +59,11 @@ export class RollingOperator {
 
   private isReady({ process }: Host): boolean {
     if (process === null) return false;
-    const gate = this.gates.get(process) ?? new StartGate();
-    this.gates.set(process, gate);
-    return gate.obstacle(process.machine) === '' && exclusionOf(process.machine) === '';
+    const [start, links] = this.gates.get(process) ?? [new StartGate(), new LinkGate()];
+    this.gates.set(process, [start, links]);
+    const { machine } = process;
+    const link = links.obstacle(machine, machine.now, true);
+    return start.obstacle(machine) + exclusionOf(machine) + repairOf(machine) + link === '';
   }
 
   /** Judges by the processes that really run, not by the states of the members in the view. */

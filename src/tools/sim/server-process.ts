@@ -63,7 +63,7 @@ export interface ServerWorld {
   operate(from: Node, to: Ordinal, operation: Operation, onAnswer: (result: Result) => void): void;
   onCausal(server: Ordinal, change: CausalChange): void;
   onOldDisk(server: Ordinal, kept: number): void;
-  onAlarm(alarm: Alarm): void;
+  onAlarm(alarm: Alarm, view: View): void;
 }
 
 /**
@@ -336,7 +336,7 @@ export class ServerProcess implements Outbox {
   }
 
   alarm(alarm: Alarm): void {
-    this.world.onAlarm(alarm);
+    this.world.onAlarm(alarm, this.machine.view);
   }
 
   deleted(deletion: IndirectDeletion): void {

@@ -3,9 +3,11 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
+import { recordHash } from '../../core/common/keyed-hash.js';
 import {
   DamagedBucket,
   damageMark,
+  fingerprintIn,
   isDamageMark,
   type KeptWrite,
   type PageRequest,
@@ -74,6 +76,12 @@ export function countsIn(held: Iterable<StoredRecord>, namespace: number): Recor
     bytes += key.length + value.length;
   }
   return { records, bytes };
+}
+
+/** Computes `StateStore.fingerprint` from the record as it was written. */
+export function fingerprintOf(record: StoredRecord | undefined): number {
+  if (record === undefined) return 0;
+  return isDamageMark(record) ? fingerprintIn(record) : recordHash(0, record) >>> 0;
 }
 
 /** Reads these keys as a page: see `PageRequest.passesDamage`. Throws DamagedBucket. */
@@ -179,6 +187,10 @@ export class SimulatedStore implements StateStore {
 
   remove(bucket: BucketId, key: Key): void {
     this.write({ bucket, key, record: null });
+  }
+
+  fingerprint(bucket: BucketId, key: Key): number {
+    return fingerprintOf(this.live.get(bucket)?.get(key));
   }
 
   clear(bucket: BucketId): void {

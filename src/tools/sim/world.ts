@@ -9,7 +9,7 @@ import type { Tenure } from '../../core/election/tenure.js';
 import type { PermissionChecker } from '../checkers/permissions.js';
 import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { Alarm } from '../../core/protocol/outbox.js';
-import type { View } from '../../core/view/view.js';
+import { isUp, type View } from '../../core/view/view.js';
 import { Coverage } from '../checkers/coverage.js';
 import { countAnswer } from '../checkers/operation-kinds.js';
 import { Watch } from './watch.js';
@@ -361,9 +361,19 @@ export class World implements ServerWorld, LeaderWorld {
     return from !== FORGER_NODE && (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
   }
 
-  /** Nothing in the simulation makes replicas differ, or damages all copies of a record (D7). */
-  onAlarm({ kind, bucket, sequence, detail }: Alarm): void {
+  /**
+   * Nothing in the simulation makes replicas differ, or damages all copies of a record (D7). A key
+   * may be lost only while its intact copies are on servers that are down or out of sync. It must
+   * be back at the end of the run.
+   */
+  onAlarm({ kind, bucket, sequence, detail, key = '' }: Alarm, view: View): void {
     if (kind !== 'differs' && kind !== 'lost') return;
+    const intact = this.hosts.filter(({ disk: { store } }) => {
+      return !store.isDamaged(bucket, key) && store.get(bucket, key) !== undefined;
+    });
+    const isAway = ({ disk: { ordinal } }: Host): boolean =>
+      !isUp(view, ordinal) || !view.rows[bucket]!.replicas.includes(ordinal);
+    if (kind === 'lost' && intact.length > 0 && intact.every(isAway)) return;
     const what = `a false alarm: bucket ${bucket} at entry ${sequence}: ${detail}`;
     this.watch.violations.push({ promise: 'D7', what, keys: [] });
   }

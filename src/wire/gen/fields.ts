@@ -975,6 +975,8 @@ export const FIELDS = {
     disk: [31, 'DiskUse'],
     sizes: [50, 'LogSize', 'repeated'],
     stall: [32, 'CommitStall'],
+    repairing: [51, 'bool'],
+    unreleased: [52, 'uint32', 'repeated'],
   },
   CommitStall: {
     buckets: [1, 'uint32', 'repeated'],
@@ -1120,6 +1122,7 @@ export const FIELDS = {
     isSilent: [40, 'bool'],
     disk: [41, 'DiskUse'],
     unheardSecondaries: [42, 'uint32', 'repeated'],
+    isRepairing: [43, 'bool'],
   },
   ViewChangeStatus: {
     phase: [1, 'string'],
@@ -1221,6 +1224,8 @@ export const FIELDS = {
     copyProgress: [35, 'CopyProgress'],
     copyRequest: [36, 'CopyRequest'],
     snapshotChunk: [37, 'SnapshotChunk'],
+    releaseRequest: [38, 'Release'],
+    release: [39, 'Release'],
   },
   SizeReport: {
     sizes: [1, 'LogSize', 'repeated'],
@@ -1394,6 +1399,7 @@ export const FIELDS = {
     hashes: [7, 'uint64', 'repeated'],
     buckets: [8, 'uint32', 'repeated'],
     keys: [9, 'bytes', 'repeated'],
+    fingerprints: [10, 'uint32', 'repeated'],
   },
   CopyPage: {
     id: [1, 'uint64'],
@@ -1447,6 +1453,10 @@ export const FIELDS = {
     coordinatorBucket: [3, 'uint32'],
     bucket: [4, 'uint32'],
     participants: [5, 'uint32', 'repeated'],
+  },
+  Release: {
+    since: [1, 'uint64'],
+    buckets: [2, 'uint32', 'repeated'],
   },
   DigestReport: {
     bucket: [1, 'uint32'],

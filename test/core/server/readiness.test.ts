@@ -106,7 +106,7 @@ describe('the next server may stop when all are ready (M3):', () => {
   function obstacleAfter(self: number, ...views: View[]): string | undefined {
     const { machine } = begin().node(1);
     const { running, lease, room } = machine;
-    const facts = { self, running, lease, room, held: () => machine.held() };
+    const facts = { self, running, lease, room, held: () => machine.held(), isRepairing: false };
     const gate = new StartGate();
     return views.map((view) => gate.obstacle({ ...facts, view })).at(-1);
   }

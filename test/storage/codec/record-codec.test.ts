@@ -179,7 +179,7 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
     type: fc.constant('installed' as const),
     log: small,
     meta: fc.tuple(meta, fc.option(binary), count).map(([rest, cursor, records]) => {
-      return { ...rest, backfill: { cursor, received: { records, bytes: 7 } } };
+      return { ...rest, backfill: { cursor, hasLost: records % 2 === 0, received: { records, bytes: 7 } } };
     }),
   }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),

@@ -487,7 +487,13 @@ export interface Heartbeat {
   /** Sizes of the namespaces in the logs whose primary the server is; empty if already reported. */
   sizes: LogSize[];
   /** Absent unless logs whose primary the server is make no progress. */
-  stall: CommitStall | undefined;
+  stall:
+    | CommitStall
+    | undefined;
+  /** The server is fetching damaged records from other replicas. */
+  repairing: boolean;
+  /** Logs that the server is to leave, and whose other replicas may still need records from it. */
+  unreleased: number[];
 }
 
 /** The logs of one primary in which entries or writes wait, and nothing is committed. */
@@ -732,6 +738,8 @@ export interface MemberStatus {
     | undefined;
   /** The other secondaries and learners of its logs from which it has received nothing lately. */
   unheardSecondaries: number[];
+  /** The server is fetching damaged records from other replicas. */
+  isRepairing: boolean;
 }
 
 export interface ViewChangeStatus {
@@ -5005,6 +5013,8 @@ function createBaseHeartbeat(): Heartbeat {
     disk: undefined,
     sizes: [],
     stall: undefined,
+    repairing: false,
+    unreleased: [],
   };
 }
 
@@ -5098,6 +5108,16 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.stall !== undefined) {
       CommitStall.encode(message.stall, writer.uint32(258).fork()).join();
+    }
+    if (message.repairing !== false) {
+      writer.uint32(408).bool(message.repairing);
+    }
+    if (message.unreleased.length !== 0) {
+      writer.uint32(418).fork();
+      for (const v of message.unreleased) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -5349,6 +5369,32 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.stall = CommitStall.decode(reader, reader.uint32());
             continue;
           }
+          case 51: {
+            if (tag !== 408) {
+              break;
+            }
+
+            message.repairing = reader.bool();
+            continue;
+          }
+          case 52: {
+            if (tag === 416) {
+              message.unreleased.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 418) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.unreleased.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5391,6 +5437,8 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.stall = (object.stall !== undefined && object.stall !== null)
       ? CommitStall.fromPartial(object.stall)
       : undefined;
+    message.repairing = object.repairing ?? false;
+    message.unreleased = object.unreleased?.map((e) => e) || [];
     return message;
   },
 };
@@ -7444,6 +7492,7 @@ function createBaseMemberStatus(): MemberStatus {
     isSilent: false,
     disk: undefined,
     unheardSecondaries: [],
+    isRepairing: false,
   };
 }
 
@@ -7500,6 +7549,9 @@ export const MemberStatus: MessageFns<MemberStatus> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    if (message.isRepairing !== false) {
+      writer.uint32(344).bool(message.isRepairing);
     }
     return writer;
   },
@@ -7655,6 +7707,14 @@ export const MemberStatus: MessageFns<MemberStatus> = {
 
             break;
           }
+          case 43: {
+            if (tag !== 344) {
+              break;
+            }
+
+            message.isRepairing = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -7690,6 +7750,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.isSilent = object.isSilent ?? false;
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.unheardSecondaries = object.unheardSecondaries?.map((e) => e) || [];
+    message.isRepairing = object.isRepairing ?? false;
     return message;
   },
 };

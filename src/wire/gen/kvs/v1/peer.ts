@@ -110,6 +110,8 @@ export interface PeerMessage {
     | { $case: "copyProgress"; value: CopyProgress }
     | { $case: "copyRequest"; value: CopyRequest }
     | { $case: "snapshotChunk"; value: SnapshotChunk }
+    | { $case: "releaseRequest"; value: Release }
+    | { $case: "release"; value: Release }
     | undefined;
 }
 
@@ -367,6 +369,11 @@ export interface CopyRequest {
   buckets: number[];
   /** Ascending keys of that bucket, which are read instead of the range, unless it is empty. */
   keys: Buffer[];
+  /**
+   * The checksum that each of these keys was written with; 0: unknown. A server that does not follow
+   * the log sends only records that have it.
+   */
+  fingerprints: number[];
 }
 
 export interface CopyPage {
@@ -382,7 +389,7 @@ export interface CopyPage {
   total: number;
   /** The records in the part that the learner lacks. */
   records: Record[];
-  /** The sender's damaged records in the part, without values. The version is 0 if it is unknown. */
+  /** The sender's damaged records in the part. The value is the fingerprint, if that is known. */
   damaged: Record[];
   /** The page has no effect of an entry of the first log after this one. */
   sequence: number;
@@ -439,6 +446,17 @@ export interface DecisionQuery {
   coordinatorBucket: number;
   bucket: number;
   participants: number[];
+}
+
+/**
+ * A server asks whether it may give up its copy of buckets. A replica names those of which it needs
+ * no record.
+ */
+export interface Release {
+  /** The replica has read all its records of the buckets in this epoch or a later one. */
+  since: number;
+  /** Buckets and their causal halves. */
+  buckets: number[];
 }
 
 /** Digest of a replica's records at this entry of the bucket's log. */
@@ -981,6 +999,12 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "snapshotChunk":
         SnapshotChunk.encode(message.message.value, writer.uint32(298).fork()).join();
         break;
+      case "releaseRequest":
+        Release.encode(message.message.value, writer.uint32(306).fork()).join();
+        break;
+      case "release":
+        Release.encode(message.message.value, writer.uint32(314).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1262,6 +1286,22 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "snapshotChunk", value: SnapshotChunk.decode(reader, reader.uint32()) };
             continue;
           }
+          case 38: {
+            if (tag !== 306) {
+              break;
+            }
+
+            message.message = { $case: "releaseRequest", value: Release.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 39: {
+            if (tag !== 314) {
+              break;
+            }
+
+            message.message = { $case: "release", value: Release.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1475,6 +1515,18 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "snapshotChunk": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "snapshotChunk", value: SnapshotChunk.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "releaseRequest": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "releaseRequest", value: Release.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "release": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "release", value: Release.fromPartial(object.message.value) };
         }
         break;
       }
@@ -3931,6 +3983,7 @@ function createBaseCopyRequest(): CopyRequest {
     hashes: [],
     buckets: [],
     keys: [],
+    fingerprints: [],
   };
 }
 
@@ -3970,6 +4023,13 @@ export const CopyRequest: MessageFns<CopyRequest> = {
     }
     for (const v of message.keys) {
       writer.uint32(74).bytes(v!);
+    }
+    if (message.fingerprints.length !== 0) {
+      writer.uint32(82).fork();
+      for (const v of message.fingerprints) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -4079,6 +4139,24 @@ export const CopyRequest: MessageFns<CopyRequest> = {
             message.keys.push(Buffer.from(reader.bytes()));
             continue;
           }
+          case 10: {
+            if (tag === 80) {
+              message.fingerprints.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 82) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.fingerprints.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4105,6 +4183,7 @@ export const CopyRequest: MessageFns<CopyRequest> = {
     message.hashes = object.hashes?.map((e) => e) || [];
     message.buckets = object.buckets?.map((e) => e) || [];
     message.keys = object.keys?.map((e) => e) || [];
+    message.fingerprints = object.fingerprints?.map((e) => e) || [];
     return message;
   },
 };
@@ -4912,6 +4991,87 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.participants = object.participants?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseRelease(): Release {
+  return { since: 0, buckets: [] };
+}
+
+export const Release: MessageFns<Release> = {
+  encode(message: Release, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.since !== 0) {
+      writer.uint32(8).uint64(message.since);
+    }
+    if (message.buckets.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.buckets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Release {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRelease();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.since = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.buckets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.buckets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Release>): Release {
+    return Release.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Release>): Release {
+    const message = createBaseRelease();
+    message.since = object.since ?? 0;
+    message.buckets = object.buckets?.map((e) => e) || [];
     return message;
   },
 };

@@ -1,0 +1,187 @@
+import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
+import { causalHalf, isCausalHalf, strongHalf } from '../protocol/causal-record.js';
+import type { Release, ReleaseRequest } from '../protocol/messages.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogRow, View } from '../view/view.js';
+
+/** A bucket or causal half that this server has, and that its target no longer wants here. */
+interface Leaving {
+  readonly target: readonly Ordinal[];
+  /** The servers that had the bucket together with this one; empty if they are unknown. */
+  readonly former: readonly Ordinal[];
+  /** Servers of the target that have not released this copy, with `ReleaseRequest.since`. */
+  readonly awaited: Map<Ordinal, Epoch>;
+}
+
+/**
+ * A copy is deleted, or leaves a replica set that shrinks, only after each server of the target has
+ * *released* it (M2). Being in sync is not enough, because a replica may have damage that no read
+ * has met yet. This is the side of the server that leaves; `CopyCheck` is the other one.
+ */
+export class CopyRelease {
+  private readonly leaving = new Map<BucketId, Leaving>();
+  private askedMs = -Infinity;
+
+  constructor(private readonly host: ReplicationContext) {}
+
+  isReleased(half: BucketId): boolean {
+    const isAwaited = (this.leaving.get(half)?.awaited.size ?? 0) > 0;
+    return !isAwaited || this.host.store.counts(half).records === 0;
+  }
+
+  /** Logs that are to leave this server, and only wait for their release. */
+  get unreleased(): LogId[] {
+    const logs = new Set<LogId>();
+    for (const half of this.leaving.keys()) {
+      const row = rowOfHalf(this.host.view, half)!;
+      if (isDue(row) && !this.isReleased(half)) logs.add(row.log);
+    }
+    return Array.from(logs);
+  }
+
+  /** Call before the roles of the host's view are taken. `before`: the view adopted last. */
+  adopt(before: View): void {
+    const { view, self, store } = this.host;
+    const began = view.change.number || view.epoch;
+    for (const [bucket, row] of view.rows.entries()) {
+      const old = before.rows[bucket];
+      if (row === old) continue;
+      const { target, replicas } = row;
+      for (const half of [bucket, causalHalf(bucket)]) {
+        const known = this.leaving.get(half);
+        this.leaving.delete(half);
+        if (target.includes(self)) continue;
+        if (!replicas.includes(self) && store.counts(half).records === 0) continue;
+        const former = known?.former ?? formerOf(row, self) ?? formerOf(old, self) ?? [];
+        const isReplaced = former.length > 0 && target.length >= former.length;
+        // A skipped view may have had another target.
+        const isKnown = isReplaced || view.epoch === before.epoch + 1;
+        if (isKnown && known !== undefined && isSameSet(known.target, target)) {
+          this.leaving.set(half, known);
+          continue;
+        }
+        const awaited = new Map(target.map((one) => [one, view.epoch]));
+        for (const one of isReplaced ? target : []) {
+          // If a new copy takes the place of this one, its backfill has read every record.
+          if (former.includes(one)) awaited.set(one, 0);
+          else if (!replicas.includes(one) || !replicas.includes(self)) awaited.set(one, began);
+        }
+        this.leaving.set(half, { target, former, awaited });
+      }
+    }
+    this.askedMs = -Infinity;
+  }
+
+  tick(): void {
+    const { host } = this;
+    if (this.leaving.size === 0 || host.now - this.askedMs < host.settings.resendMs) return;
+    this.askedMs = host.now;
+    const requests = new Map<string, { to: Ordinal; since: Epoch; buckets: BucketId[] }>();
+    for (const [half, copy] of this.leaving) {
+      const row = rowOfHalf(host.view, half)!;
+      if (this.isReleased(half)) {
+        const isGone = !row.replicas.includes(host.self) && host.store.counts(half).records === 0;
+        if (isGone) this.leaving.delete(half);
+        continue;
+      }
+      for (const [to, since] of isDue(row) ? copy.awaited : []) {
+        const request = requests.get(`${to} ${since}`) ?? { to, since, buckets: [] };
+        requests.set(`${to} ${since}`, request);
+        request.buckets.push(half);
+      }
+    }
+    for (const { to, ...request } of requests.values()) {
+      host.send(to, { type: 'releaseRequest', ...request });
+    }
+  }
+
+  /** Returns true if a copy is released by all servers now. */
+  onRelease(from: Ordinal, { since, buckets }: Release): boolean {
+    let isNews = false;
+    for (const half of buckets) {
+      const awaited = this.leaving.get(half)?.awaited;
+      if (awaited === undefined || since < (awaited.get(from) ?? Infinity)) continue;
+      awaited.delete(from);
+      isNews ||= awaited.size === 0;
+    }
+    return isNews;
+  }
+}
+
+/**
+ * Answers `CopyRelease`. A replica releases another server's copy when it has read all of its own
+ * records, has repaired their damage, and has asked that server for each record that is lost.
+ */
+export class CopyCheck {
+  /** Epoch in which each bucket and causal half was last read completely. */
+  private readonly readIn = new Map<BucketId, Epoch>();
+  private isReading = false;
+
+  constructor(
+    private readonly host: ReplicationContext,
+    /** Returns the buckets and causal halves whose repair needs nothing more from that server. */
+    private readonly settled: (halves: readonly BucketId[], donor: Ordinal) => readonly BucketId[],
+  ) {}
+
+  /** Call at the end of a backfill, which has read all records and found none lost. */
+  onCopied(buckets: readonly BucketId[]): void {
+    for (const bucket of buckets) {
+      for (const half of [bucket, causalHalf(bucket)]) this.readIn.set(half, this.host.view.epoch);
+    }
+  }
+
+  onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {
+    const { host } = this;
+    const { view, self } = host;
+    if (view.epoch < since) return;
+    const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
+    const settled = this.settled(own, from);
+    const isRead = (half: BucketId): boolean => (this.readIn.get(half) ?? 0) >= since;
+    this.read(settled.filter((half) => !isRead(half)));
+    const buckets = settled.filter(isRead);
+    if (buckets.length === 0) return;
+    const answer = (): void => host.outbox.sendAfter(from, { type: 'release', since, buckets });
+    // Repairs of strong records are not logged.
+    if (host.damaged.length === 0) answer();
+    else host.outbox.writeBack(host.expect(answer));
+  }
+
+  private read(halves: readonly BucketId[]): void {
+    const { host } = this;
+    if (this.isReading || halves.length === 0) return;
+    this.isReading = true;
+    const { epoch } = host.view;
+    const isCausal = isCausalHalf(halves[0]!);
+    const buckets = Array.from(new Set(halves))
+      .filter((half) => isCausalHalf(half) === isCausal)
+      .toSorted((a, b) => a - b);
+    const token = host.expect((completion) => {
+      this.isReading = false;
+      if (completion.type !== 'digested') return;
+      // A digest names only the first damaged records, so it is repeated after their repair.
+      const areLost = host.areLost(completion.damage);
+      for (const [at, half] of buckets.entries()) {
+        if (areLost || completion.digests[at] !== '') this.readIn.set(half, epoch);
+      }
+    });
+    host.outbox.digest(token, buckets);
+  }
+}
+
+function isDue({ ending, target, replicas }: LogRow): boolean {
+  return ending === null && target.every((one) => replicas.includes(one));
+}
+
+function rowOfHalf({ rows }: View, half: BucketId): LogRow | undefined {
+  return rows[isCausalHalf(half) ? strongHalf(half) : half];
+}
+
+/** Returns the servers of a log before the running view change, if `server` is among them. */
+function formerOf(row: LogRow | undefined, server: Ordinal): readonly Ordinal[] | undefined {
+  const servers = row?.before.length === 0 ? row.replicas : row?.before;
+  return servers?.includes(server) === true ? servers : undefined;
+}
+
+function isSameSet(one: readonly Ordinal[], other: readonly Ordinal[]): boolean {
+  return one.length === other.length && one.every((server) => other.includes(server));
+}
