@@ -141,6 +141,20 @@ test('ok-to-stop refuses a primary whose secondaries do not hear each other (M3)
   expect((await kvsClient(['server', 'ok-to-stop', '2'], fakes)).code).toBe(0);
 });
 
+test('ok-to-stop refuses a server from which another one may be repairing (M3)', async () => {
+  const all = [1, 2, 3];
+  const client = { view: () => Promise.resolve(viewOf(5, rowOf(1, all), all)) };
+  const members = all.map((ordinal) => ({
+    ...status.members[0]!,
+    member: member(ordinal, MemberState.Up),
+    isRepairing: ordinal === 3,
+  }));
+  const fakes = { client, status: { ...status, members } };
+  const { code, stdout } = await kvsClient(['server', 'ok-to-stop', '1'], fakes);
+  expect([code, stdout]).toEqual([4, expect.stringContaining('server 3 may need it to repair')]);
+  expect((await kvsClient(['server', 'ok-to-stop', '3'], fakes)).code).toBe(0);
+});
+
 describe('status', () => {
   test('is a screen for people', async () => {
     const { code, stdout } = await kvsClient(['status'], { status });

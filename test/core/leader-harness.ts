@@ -70,6 +70,8 @@ export class LeaderHarness implements LeaderOutbox {
   readonly stalls = new Map<number, CommitStall>();
   /** Servers without processor time left. */
   readonly busy = new Set<number>();
+  /** Returns the logs that each server reports as `Heartbeat.unreleased`. */
+  unreleased = (): number[] => [];
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
   /** Logs that cannot begin, because a transaction in a former log is in doubt. */
@@ -148,6 +150,7 @@ export class LeaderHarness implements LeaderOutbox {
       leaving,
       unheard,
       damaged: this.damaged.get(server) ?? [],
+      unreleased: this.unreleased(),
       census: this.census.get(server) ?? [],
       begun: this.begunAt(server),
       unverified: this.unverified.get(server) ?? [],

@@ -70,6 +70,7 @@ export class CopyRelease {
       }
     }
     this.askedMs = -Infinity;
+    this.tick();
   }
 
   tick(): void {

@@ -3,8 +3,9 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
-import { MemberState } from '../../../src/core/view/view.js';
+import { MemberState, tableOf } from '../../../src/core/view/view.js';
 import { MapStore, recover } from '../cluster.js';
+import { rowOf } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 import { causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { metaOf } from '../../../src/core/causal/bucket.js';
@@ -263,4 +264,16 @@ test('a damaged record fails while the holder of its intact copy is down, and th
   cluster.adopt(viewOfCarts(3, [1, 2]));
   cluster.pass(5000);
   expect(carts.held('k')).toEqual(['v', 'v']);
+});
+
+test('a server that leaves keeps its records until the others have what they lost (M2)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  new Session(carts, 'one').set(1, 'k', 'v');
+  cluster.pass(1000);
+  for (const server of [1, 2]) cluster.node(server).store.damaged.add(KEY);
+  cluster.adopt({ ...cluster.node(1).machine.view, ...tableOf([rowOf(9, [1, 2])]), epoch: 9 });
+  cluster.pass(10_000);
+  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
+  expect(carts.held('k')).toEqual(['v', 'v', 'v']);
 });

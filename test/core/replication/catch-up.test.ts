@@ -19,7 +19,8 @@ describe('catch-up', () => {
     cluster.adopt(viewOf(3, rowOf(3, [4, 2, 3]), [1, 2, 3, 4]));
     expect(text(cluster.run(2, cluster.get('k299')))).toBe('v');
     expect(cluster.run(2, cluster.get('k7'))?.server).toBe(4);
-    // The former holder gave its copy up.
+    // The former holder gives its copy up.
+    cluster.pass(300);
     expect(cluster.node(1).store.buckets.size).toBe(0);
   });
 

@@ -378,8 +378,11 @@ describe('giving a copy up', () => {
     cluster.pass(200);
     const node = cluster.node(3);
     const held = node.log.length;
-    cluster.deliver(viewOf(2, rowOf(2, [1, 2]), [1, 2, 3]), 3);
-    // The view and its consequence are logged, not flushed yet: the records are still there.
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), [1, 2, 3]));
+    for (const from of [1, 2]) {
+      node.machine.peer(from, { type: 'release', since: 2, buckets: [0] }, cluster.now, node);
+    }
+    // The consequence is logged, not flushed yet: the records are still there.
     expect(node.store.get(0, 'k')).toBeDefined();
     cluster.settle();
     expect(node.log.slice(held).map(({ type }) => type)).toEqual(['view', 'dropped']);

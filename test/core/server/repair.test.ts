@@ -5,9 +5,10 @@ import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import { blockRow, leaseRow } from '../../../src/core/ordered/rows.js';
 import { DamagedBucket, damageMark, isDamageMark } from '../../../src/core/protocol/outbox.js';
+import { repairOf } from '../../../src/core/server/readiness.js';
 import { type Cluster, Node, text, threeServers } from '../cluster.js';
 import { asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
-import { rowOf, viewOf } from '../views.js';
+import { LOG, rowOf, viewOf } from '../views.js';
 
 const ALL = [1, 2, 3];
 
@@ -242,20 +243,122 @@ describe('a move', () => {
     expect(held(cluster, 4)).toBe('abcd');
   });
 
-  test("keeps the learner's record if the damaged one is known to have its version", () => {
+  test("keeps the learner's record if it has the fingerprint of the damaged one", () => {
     const cluster = withDamage();
     const learner = new Node(cluster, 4, 1);
     cluster.nodes.set(4, learner);
     learner.store.put(0, cluster.node(1).store.get(0, 'a')!);
-    learner.store.put(0, { ...cluster.node(1).store.get(0, 'b')!, version: 0.5 });
+    learner.store.put(0, { ...cluster.node(1).store.get(0, 'b')!, version: 99 });
     for (const { store } of ALL.map((server) => cluster.node(server))) {
-      // As for large values, whose heads are stored apart.
-      jest.spyOn(store, 'peek').mockImplementation((_, key) => store.buckets.get(0)!.get(key));
       store.damaged.add('a').add('b');
     }
     beginMove(cluster);
     expect(held(cluster, 4)).toBe('a?cd');
   });
+});
+
+describe('a copy that is no longer wanted (M2)', () => {
+  const FOUR = [...ALL, 4];
+
+  function lastBeat(cluster: Cluster, server: number): unknown {
+    return cluster.node(server).toLeaderMessages.findLast(({ type }) => type === 'heartbeat');
+  }
+
+  /** Server 3 is cut off and replaced by server 4, which finds `a` and `b` lost. */
+  function withoutThird(cluster: Cluster): void {
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    for (const node of cluster.nodes.values()) node.forgets = true;
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2], [1, 2, 4]), FOUR), [1, 2, 4]);
+    cluster.run(1, cluster.set('b', 'B'));
+    cluster.pass(300);
+    for (const server of [1, 2]) cluster.node(server).store.damaged.add('a').add('b');
+  }
+
+  test('stays in a set that shrinks until the others have read and repaired theirs', () => {
+    const cluster = withDamage('a', 'a');
+    cluster.lost = ({ message }) => message.type === 'copyPage';
+    cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
+    cluster.pass(3000);
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [LOG] });
+    cluster.lost = () => false;
+    cluster.pass(6000);
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [] });
+    expect([held(cluster, 1), held(cluster, 2)]).toEqual(['abcd', 'abcd']);
+  });
+
+  test('gives the others its records that are still current, before it is deleted', () => {
+    const cluster = withDamage();
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), ALL), [1, 2]);
+    cluster.run(1, cluster.set('b', 'B'));
+    cluster.pass(300);
+    for (const server of [1, 2]) cluster.node(server).store.damaged.add('a').add('b');
+    cluster.register();
+    cluster.pass(3000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', '']);
+  });
+
+  test('stays while the others cannot fetch from it', () => {
+    const cluster = withDamage('a', 'a');
+    cluster.lost = ({ from, message }) => from === 3 && message.type === 'copyPage';
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), ALL));
+    cluster.pass(10_000);
+    expect(held(cluster, 3)).toBe('abcd');
+  });
+
+  test('repairs a successor that has copied the record as lost, also after its restart', () => {
+    const cluster = withDamage();
+    withoutThird(cluster);
+    cluster.pass(5000);
+    expect(held(cluster, 4)).toBe('??cd');
+    cluster.adopt(viewOf(3, rowOf(3, [4]), FOUR), [1, 2, 4]);
+    cluster.pass(5000);
+    expect([held(cluster, 1), held(cluster, 2)]).toEqual(['', '']);
+    cluster.restart(4, 2);
+    cluster.lost = () => false;
+    cluster.register();
+    cluster.pass(5000);
+    expect([held(cluster, 3), held(cluster, 4)]).toEqual(['', 'a?cd']);
+  });
+
+  test('does not bring back a block of the history that has grown since', () => {
+    const cluster = ordered();
+    const block = PREFIX + blockRow(2);
+    const { namespaces } = cluster.node(1).machine.view;
+    cluster.run(1, asked(transaction([put('a', '1')])));
+    cluster.pass(300);
+    cluster.adopt({ ...viewOf(3, rowOf(3, [1, 2]), ALL), namespaces }, [1, 2]);
+    for (const server of [1, 2]) cluster.node(server).store.damaged.add(block);
+    expect(cluster.run(1, asked(transaction([put('a', '2')])))?.code).toBe(Code.Ok);
+    cluster.pass(300);
+    cluster.register();
+    cluster.pass(3000);
+    expect(held(cluster, 3)).toBe('');
+    expect(() => cluster.node(1).store.get(0, block)).toThrow(DamagedBucket);
+  });
+
+  test('costs no further read if a new copy takes its place', () => {
+    const cluster = withDamage();
+    beginMove(cluster);
+    const digests = FOUR.map((server) => jest.spyOn(cluster.node(server), 'digest'));
+    cluster.adopt(viewOf(6, rowOf(6, [1, 2, 4]), FOUR));
+    cluster.pass(500);
+    expect(held(cluster, 3)).toBe('');
+    expect(digests.flatMap(({ mock }) => mock.calls)).toEqual([]);
+  });
+});
+
+test('a server is not ready while it repairs, but a lost key does not count (M3)', () => {
+  const cluster = withDamage('ab', 'ab', 'b');
+  const { machine } = cluster.node(1);
+  const deliver = delayPages(cluster);
+  finds(cluster, 1, 'a');
+  cluster.pass(300);
+  expect(repairOf(machine)).toMatch('fetches damaged records');
+  expect(cluster.node(1).toLeaderMessages.at(-1)).toMatchObject({ isRepairing: true });
+  deliver();
+  cluster.pass(6000);
+  expect([held(cluster, 1), repairOf(machine)]).toEqual(['a?cd', '']);
 });
 
 describe('rows that have vanished', () => {

@@ -26,15 +26,12 @@ describe('the settings of a cluster', () => {
   test('fewer replicas wait while one that leaves may have the only intact copy (M2)', () => {
     const harness = founded(3);
     const copies = (): number[] => harness.view.rows.map(({ replicas }) => replicas.length);
-    const [kept = 0, ...others] = harness.view.rows[5]!.replicas;
-    harness.damaged.set(kept, [5]);
-    harness.pass(500);
+    const logs = (): number[] => Array.from(harness.view.logs.keys());
+    harness.unreleased = logs;
     change(harness, { replicas: 1, minInSync: 1 });
     harness.pass(5000);
-    const holder = harness.view.rows[5]!.target[0]!;
-    expect([holder, copies()[5]]).toEqual([kept, 3]);
-    // The record is lost.
-    for (const server of others) harness.damaged.set(server, [5]);
+    expect(new Set(copies())).toEqual(new Set([3]));
+    harness.unreleased = () => [];
     harness.pass(5000);
     expect(new Set(copies())).toEqual(new Set([1]));
   });

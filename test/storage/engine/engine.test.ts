@@ -464,6 +464,31 @@ describe('the engine', () => {
     await engine.close();
   });
 
+  test('a fingerprint is the same in memory, on disk, in any edition and after damage', async () => {
+    const directory = await temporaryDirectory();
+    let engine = await open(directory);
+    const records = [record('large', 'v'.repeat(100_000), 2), record('small', 'value', 3)];
+    const prints = (): number[] => records.map(({ key }) => engine.fingerprint(1, key));
+    for (const one of records) engine.put(1, { ...one, version: 1 });
+    const older = prints();
+    for (const one of records) engine.put(1, one);
+    const written = prints();
+    expect(new Set([0, ...older, ...written]).size).toBe(5);
+    await engine.settled();
+    await refill(engine, 1, records);
+    engine.put(1, damageMark('copied', 2 ** 32 - 2));
+    await engine.close();
+    await raw(directory, async (rows) => {
+      const rowKey = recordKey(1, 1, 'small');
+      await rows.put(rowKey, (await rows.get(rowKey))!.fill(7, 4));
+    });
+    engine = await open(directory);
+    expect(() => engine.get(1, 'small')).toThrow(DamagedBucket);
+    expect(prints()).toEqual(written);
+    expect(['copied', 'absent'].map((key) => engine.fingerprint(1, key))).toEqual([2 ** 32 - 2, 0]);
+    await engine.close();
+  });
+
   test('a checkpoint is durable without the write-ahead file', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);

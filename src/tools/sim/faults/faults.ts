@@ -339,10 +339,10 @@ const INJECTORS: readonly Injector[] = [
 ];
 
 /**
- * Damaged records can be repaired only while another replica has them. So these faults have their
- * own runs without crashes.
+ * Damaged records can be repaired only while another server has them. So these faults have their
+ * own runs, in which no disk is lost.
  */
-const ROT: readonly Injector[] = [damageRecord, stepWall];
+const ROT: readonly Injector[] = [damageRecord, stepWall, damageRecord, changeView, restartPrimary];
 
 /** Also in runs of their own, because values with a time to live must expire in time. */
 export const RESTARTS: readonly Injector[] = [restartPrimary];

@@ -2,6 +2,7 @@ import { toBytes } from '../../checkers/history.js';
 import { BeaconSender } from '../../../core/replication/beacon-sender.js';
 import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
+import { CopyRelease } from '../../../core/server/copy-release.js';
 import { Repair } from '../../../core/server/repair.js';
 import { SimulatedStore } from '../store.js';
 import { changeView, damageRecord } from '../faults/faults.js';
@@ -65,5 +66,11 @@ export const STORAGE: readonly Sabotage[] = [
           for (const server of self['host'].view.members.keys()) asked.add(server);
         }
       }),
+  },
+  {
+    name: 'drop-unreleased',
+    breaks: 'M2: a copy is deleted although those that stay may be damaged',
+    faults: [damageRecord, damageRecord, changeView],
+    install: () => wrap(CopyRelease.prototype, 'isReleased', () => true),
   },
 ];
