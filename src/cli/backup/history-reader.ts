@@ -13,6 +13,7 @@ import {
   revisionOfPart,
   Row,
   type SpaceState,
+  spareRow,
   type Sweep,
   unpackFormer,
   unpackLease,
@@ -87,10 +88,9 @@ export class HistoryReader {
 
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
-    const rows = await this.rowsNamed([Row.state, Row.restore, Row.sweep]);
-    const sweep = rows.get(Row.sweep);
+    const names = [Row.state, Row.sweep, Row.restore];
+    const [row, sweep, restore] = await Promise.all(names.map((name) => this.sparedRow(name)));
     this.sweep = sweep === undefined ? null : unpackSweep(sweep);
-    const row = rows.get(Row.state);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;
     // The transactions of a backup follow each other without a gap.
@@ -100,7 +100,7 @@ export class HistoryReader {
       for await (const { modified } of this.newestKeys())
         this.oldest = Math.max(this.oldest, modified);
     }
-    return !rows.has(Row.restore);
+    return restore === undefined;
   }
 
   /** Yields the parts in order. Throws BrokenHistory or SnapshotGone. */
@@ -225,6 +225,12 @@ export class HistoryReader {
       const isNewest = row !== undefined && unpackVersion(key, row).modified === modified;
       return [{ version: versionToWire({ ...version, value }), present: present || isNewest }];
     };
+  }
+
+  private async sparedRow(name: string): Promise<Uint8Array | undefined> {
+    const { snapshot, bucket, prefix } = this;
+    const record = await snapshot.recordOrSpare(bucket, prefix + name, prefix + spareRow(name));
+    return record && bare(record);
   }
 
   private async rowsNamed(names: readonly string[]): Promise<Map<string, Uint8Array>> {

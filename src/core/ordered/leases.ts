@@ -367,7 +367,7 @@ export class Leases {
 
   /** Lists the leases after this one, without those that are being ended. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
-    this.reader.page(space, leaseRow(after), (rows, hasMore) => {
+    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { host, log } = this;
       if (rows === null) {
         host.onDamaged(request, operation, log.id);
@@ -377,22 +377,23 @@ export class Leases {
         host.route(request, operation);
         return;
       }
-      const own = rows.filter(({ name }) => name.startsWith(Row.lease));
       // A lease may have changed since the page was read.
-      const leases = own.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
+      const leases = rows.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
       if (leases.some(({ lease }) => this.mayHoldHidden(space, lease, true))) {
         this.spaces.awaitSweep(request, operation, space);
         return;
       }
-      const last = own.at(-1);
-      const isLast = !hasMore || last === undefined || own.length < rows.length;
+      const last = rows.at(-1);
+      const isLast = !hasMore || last === undefined;
       if (leases.length === 0 && !isLast) {
         this.list(request, operation, space, leaseIn(last.name));
         return;
       }
       const { revision } = this.spaces.rows.stateOf(space, true);
       this.spaces.answer(request, space, answerAt(revision, { leases }), !isLast);
-    });
+    };
+    const end = justAfter(Row.lease);
+    this.reader.page(space, leaseRow(after), onPage, LIMITS.scanRecords, false, end);
   }
 
   /**

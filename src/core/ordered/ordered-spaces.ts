@@ -49,6 +49,7 @@ import {
   packSweep,
   Row,
   type Sweep,
+  withSpares,
 } from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
@@ -260,8 +261,15 @@ export class OrderedSpaces implements SpaceWriter {
         this.host.guarded(() => this.leases.tick(space));
         this.history.tick(space);
       });
+      this.host.guarded(() => this.replaceLostRows(space));
     }
     this.sweeps.tick();
+  }
+
+  private replaceLostRows(space: Space): void {
+    const written = this.rows.fromSpares(space);
+    if (written.length === 0) return;
+    this.logRows(null, space, written, answerAt(this.rows.stateOf(space, false).revision));
   }
 
   end(): void {
@@ -462,8 +470,9 @@ export class OrderedSpaces implements SpaceWriter {
     replaced: Revision = 0,
   ): Entry {
     const { prefix } = space;
-    const entry = this.log.logRows(operation, prefix, stored, answer.revision);
-    this.rows.onLogged(entry, space, stored);
+    const all = withSpares(prefix, stored);
+    const entry = this.log.logRows(operation, prefix, all, answer.revision);
+    this.rows.onLogged(entry, space, all);
     if (stored.length > 1) this.leases.onWritten(space, stored);
     this.logged.set(entry.sequence, { prefix, answer, change, replaced });
     return entry;

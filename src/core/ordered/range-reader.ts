@@ -205,9 +205,8 @@ export class RangeReader {
     const readPresent = (first: DeletedPage | null): void => {
       const bound = first?.last ?? null;
       const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
-        // In reverse, other rows come after those of the keys.
-        const present = found?.filter(({ name }) => name > BEFORE_KEYS) ?? [];
-        const last = hasMore && present.length === found?.length ? present.at(-1)!.name : bound;
+        const present = found ?? [];
+        const last = hasMore ? present.at(-1)!.name : bound;
         const { deleted, parts } = this.rows.stateOf(space, true);
         if (found === null) done(null);
         else if (deleted <= revision) done({ rows: present, last });
@@ -215,7 +214,9 @@ export class RangeReader {
         else if (first !== null && parts === before.parts) merge(present, last, first);
         else readDeleted((again) => merge(present, last, again));
       };
-      const end = bound === null ? until : bound + (isReverse ? '' : '\0');
+      // In reverse, other rows come after those of the keys, and one of them may be lost.
+      const whole = isReverse && until === '' ? BEFORE_KEYS : until;
+      const end = bound === null ? whole : bound + (isReverse ? '' : '\0');
       this.page(space, from, onPage, limit, isReverse, end);
     };
     const merge = (

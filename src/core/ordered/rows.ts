@@ -2,6 +2,7 @@ import type { Key } from '../common/ids.js';
 import { int64Of } from '../common/int64.js';
 import type { StoredRecord } from '../common/operation.js';
 import { FIRST_REVISION, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
+import type { EntryWrite } from '../protocol/entry.js';
 import {
   ascending,
   BLOCK,
@@ -38,6 +39,7 @@ import { STAMP_BYTES } from '../records/stored-value.js';
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
  *   00 00 r              the backup that is being restored: see `Restores`
+ *   00 00 S, W, R        the spares of s, w and r: see `SPARED_ROWS`
  */
 export const Row = {
   state: '\0\0s',
@@ -50,6 +52,16 @@ export const Row = {
   held: '\0\0a',
   restore: '\0\0r',
 } as const;
+
+/**
+ * The rows that every request needs. Each has a *spare*: a row that the same entry gives the same
+ * value, and that is read if the row is lost (D7). The history lies between the two.
+ */
+export const SPARED_ROWS: readonly string[] = [Row.state, Row.sweep, Row.restore];
+
+export function spareRow(name: string): string {
+  return name.toUpperCase();
+}
 
 /** All other rows come before this name, and those of the keys after it. */
 export const BEFORE_KEYS = '\0\0\xff';
@@ -224,6 +236,16 @@ export const ENDED_LEASE: LeaseRow = {
   owner: '',
   endsWithKeys: true,
 };
+
+/** Returns the stored writes of a namespace, followed by those to their spares. */
+export function withSpares(prefix: Key, writes: readonly EntryWrite[]): readonly EntryWrite[] {
+  let all = writes;
+  for (const { key, value } of writes) {
+    const name = key.length === prefix.length + KIND_BYTES ? key.slice(prefix.length) : '';
+    if (SPARED_ROWS.includes(name)) all = [...all, { key: prefix + spareRow(name), value }];
+  }
+  return all;
+}
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {
@@ -497,6 +519,6 @@ function describeRow(stored: Key, show: (key: Key) => string): string {
   if (!isOrdered(stored)) return `key ${show(row)}`;
   if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
   if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
-  if (row === Row.sweep) return 'the last large delete';
+  if (row === Row.sweep || row === spareRow(Row.sweep)) return 'the last large delete';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

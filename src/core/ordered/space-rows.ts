@@ -11,6 +11,7 @@ import {
   visitRows,
 } from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
+import { packed } from '../records/packing.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
@@ -27,6 +28,8 @@ import {
   Row,
   skippedTo,
   type SpaceState,
+  SPARED_ROWS,
+  spareRow,
   storedKey,
   type Sweep,
   unpackFormer,
@@ -155,8 +158,20 @@ export class SpaceRows {
     return { ...stored, revision, compacted: revision, deleted: revision, block: 0, sweep };
   }
 
+  /** Returns the writes that replace lost rows by their spares, and lost spares by their rows. */
+  fromSpares(space: Space): EntryWrite[] {
+    return SPARED_ROWS.flatMap((name) => {
+      if (this.isLost(space, name) === this.isLost(space, spareRow(name))) return [];
+      const row = this.committed(space, name);
+      return row === null ? [] : { key: name, value: packed([], row) };
+    });
+  }
+
   committed({ bucket, prefix }: Space, name: string): Uint8Array | null {
-    const record = this.store().get(bucket, prefix + name);
+    const key = prefix + name;
+    const isSpared = this.isLostRecord(key) && SPARED_ROWS.includes(name);
+    const spare = isSpared ? this.store().get(bucket, prefix + spareRow(name)) : undefined;
+    const record = spare ?? this.store().get(bucket, key);
     return record === undefined ? null : this.bareOf(record);
   }
 

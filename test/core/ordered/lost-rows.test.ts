@@ -2,11 +2,29 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { only, type OrderedRequest, type Step } from '../../../src/core/common/ordered.js';
-import { blockRow, heldRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
+import { only, type OrderedRequest, RAISE, type Step } from '../../../src/core/common/ordered.js';
+import {
+  blockRow,
+  heldRow,
+  leaseRow,
+  Row,
+  spareRow,
+  valueRow,
+} from '../../../src/core/ordered/rows.js';
+import { DamagedBucket, damageMark } from '../../../src/core/protocol/outbox.js';
 import type { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
-import { ALL, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+import {
+  ALL,
+  asked,
+  holdSweeps,
+  keysOf,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  transaction,
+} from './namespace.js';
 
 const LARGE = 'x'.repeat(2000);
 
@@ -19,7 +37,10 @@ function ask(cluster: Cluster, request: OrderedRequest, at = 2) {
 /** Runs the requests, damages the rows everywhere, and lets server 2 take over without caches. */
 function afterLoss(requests: OrderedRequest[], rows: string[], historyMs = 1e12): Cluster {
   const cluster = ordered({ ms: historyMs, bytes: 1e12 });
-  for (const request of requests) cluster.run(1, asked(request));
+  for (const request of requests) {
+    cluster.run(1, asked(request));
+    cluster.settle();
+  }
   cluster.pass(300);
   for (const { store } of cluster.nodes.values()) {
     for (const row of rows) store.damaged.add(PREFIX + row);
@@ -97,4 +118,74 @@ test('without its newest block, a namespace repeats no revision, and watchers re
   expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(8);
   const watch = { type: 'changes', range: ALL, after: 6, waitMs: 0, previous: false } as const;
   expect(ask(cluster, watch)?.code).toBe(Code.Compacted);
+});
+
+function damageOf(cluster: Cluster): string[] {
+  return Array.from(cluster.nodes.values()).flatMap(({ store }) => Array.from(store.damaged));
+}
+
+test('without its state, a namespace keeps its revisions and its history', () => {
+  const cluster = afterLoss([...THREE_BLOCKS, { type: 'compact', revision: 4 }], [Row.state]);
+  expect(damageOf(cluster)).toEqual([]);
+  expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBe(8);
+  expect(keysOf(ask(cluster, read(ALL, 4)))).toEqual(['a', 'b', 'small']);
+  expect(ask(cluster, read(ALL, 3))?.code).toBe(Code.Compacted);
+});
+
+test('without its state and its newest block, a namespace repeats no revision', () => {
+  const cluster = afterLoss(THREE_BLOCKS, [Row.state, blockRow(6)]);
+  expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(8);
+});
+
+test('without the row of a large delete, its keys do not return', () => {
+  const fills = Array.from('abcde', (start) => {
+    return transaction(Array.from({ length: 250 }, (_, at) => put(`${start}${at}`, '')));
+  });
+  const removal = transaction([{ type: 'delete', range: ALL, countOnly: true }]);
+  const release = holdSweeps();
+  let cluster: Cluster;
+  try {
+    cluster = afterLoss([...fills, removal, transaction([put('new', '')])], [Row.sweep], 1);
+    expect(cluster.node(2).store.get(0, `${PREFIX}e249`)).toBeDefined();
+    expect(keysOf(ask(cluster, read()))).toEqual(['new']);
+  } finally {
+    release();
+  }
+  cluster.pass(2000);
+  expect(cluster.node(2).store.get(0, `${PREFIX}e249`)).toBeUndefined();
+  expect(damageOf(cluster)).toEqual([]);
+});
+
+test('without its row, a restore stays closed to clients, and can be finished', () => {
+  const part = { type: 'restore', ...RAISE, backup: 1 } as const;
+  const cluster = afterLoss([{ ...part, isLast: false }], [Row.restore]);
+  expect(ask(cluster, read())?.detail).toMatch('being restored');
+  expect(ask(cluster, part)?.ordered?.succeeded).toBe(true);
+  expect(ask(cluster, read())?.code).toBe(Code.Ok);
+  expect(rowsOf(cluster, spareRow(Row.restore))).toEqual([]);
+});
+
+test('a lost spare is written again once it is found', () => {
+  const cluster = afterLoss(THREE_BLOCKS, [spareRow(Row.state)]);
+  const { machine } = cluster.node(2);
+  machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + spareRow(Row.state)));
+  cluster.pass(1000);
+  expect(damageOf(cluster)).toEqual([]);
+  expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBe(8);
+});
+
+test('a lost row before the keys does not stop a read in reverse', () => {
+  const puts = [LARGE, 'small'].map((value) => transaction([put('a', value)]));
+  const cluster = afterLoss(puts, [valueRow('a', 2)]);
+  const options = { revision: 2, limit: 9, isReverse: true, keysOnly: true, countOnly: false };
+  expect(keysOf(ask(cluster, { type: 'read', range: ALL, options }))).toEqual(['a']);
+});
+
+test('a lost row after the leases does not stop their list', () => {
+  const grant = { type: 'grant', lease: 7, ttlMs: 60_000 } as const;
+  const cluster = afterLoss([grant], []);
+  // The first row after the leases is a part of the history.
+  for (const { store } of cluster.nodes.values()) store.put(0, damageMark(PREFIX + blockRow(-1)));
+  const listed = ask(cluster, { type: 'leases', after: 0 });
+  expect(listed).toMatchObject({ more: false, ordered: { leases: [{ lease: 7 }] } });
 });
