@@ -125,7 +125,7 @@ export interface Internals {
   /** Activates the newest protocol version. Fails with `UPGRADE_INCOMPLETE`. */
   finalizeUpgrade(): Promise<FinalizeUpgradeResponse>;
   /**
-   * Sends a part of a backup to an ordered namespace. Resolves to false, and changes nothing, if
+   * Sends a part of a backup to an ordered namespace. Resolves to false, and changes no key, if
    * that has transactions of its own.
    */
   restore(part: RestorePart): Promise<boolean>;

@@ -332,8 +332,8 @@ const OPERATIONS = {
   Range: { prefix: PLAIN_KEY, start: PLAIN_KEY, end: PLAIN_KEY, key: PLAIN_KEY },
   ClearRequest: { namespace: NAME },
   CountRequest: { namespace: NAME },
-  // A cursor has a key in base64.
-  ScanRequest: { namespace: NAME, limit: SMALL, cursor: size(0, 2 * LIMITS.keyBytes) },
+  // A cursor has up to two keys in base64.
+  ScanRequest: { namespace: NAME, limit: SMALL, cursor: size(0, 3 * LIMITS.keyBytes) },
   WatchRequest: { namespace: NAME, token: TEXT, progressMs: SMALL },
   GetServerViewRequest: {},
   GetWholeViewRequest: {},
@@ -352,7 +352,7 @@ const OPERATIONS = {
     deleted: many(2 * LIMITS.transactionParts),
   },
   OrderedRestore: {
-    backup: whole(1, Number.MAX_SAFE_INTEGER),
+    backup: whole(0, Number.MAX_SAFE_INTEGER),
     oldest: RESTORED,
     keys: RESTORED_ITEMS,
     changes: RESTORED_ITEMS,

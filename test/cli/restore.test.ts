@@ -1,7 +1,7 @@
 // Backups from the rows of one cluster through a stream of blocks into another one.
 import { PassThrough } from 'node:stream';
 
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { Backup } from '../../src/cli/backup/backup.js';
 import { blocksOf } from '../../src/cli/backup/blocks.js';
@@ -13,9 +13,10 @@ import { type BackupSource, streamSink } from '../../src/cli/backup/storage.js';
 import { FAKE_INTERNALS } from '../../src/client/internal.js';
 import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind } from '../../src/core/common/operation.js';
-import { only, type OrderedRequest } from '../../src/core/common/ordered.js';
+import { only, type OrderedRequest, RAISE } from '../../src/core/common/ordered.js';
 import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
 import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
+import { SpaceRows } from '../../src/core/ordered/space-rows.js';
 import { DamagedBucket, damageMark } from '../../src/core/protocol/outbox.js';
 import { Right, type User } from '../../src/core/view/access.js';
 import { DEFAULT_NAMESPACE, FIRST_ORDERED } from '../../src/core/view/namespace.js';
@@ -272,6 +273,14 @@ describe('the revisions that the lost cluster may have given out', () => {
     expect(stateOf(cluster)).toMatchObject({ trimmed: 2 * FLOOR + 1, historyBytes: 0 });
   });
 
+  test('are skipped by a restore that is under way, which a raise does not end', async () => {
+    const cluster = ordered();
+    cluster.run(1, asked((await partsOf(await save(source()))).parts[0]!));
+    cluster.pass(100);
+    expect(cluster.run(1, asked({ type: 'restore', ...RAISE }))?.code).toBe(Code.Ok);
+    expect(cluster.run(1, asked(read()))?.detail).toMatch('being restored');
+  });
+
   test('are skipped in a namespace that is created later', () => {
     const cluster = ordered();
     const { view } = cluster.node(1).machine;
@@ -338,6 +347,20 @@ test('a backup says that it may have the keys of a large delete whose row is dam
   const notes: string[] = [];
   await save(from, undefined, notes);
   expect(notes).toContainEqual(expect.stringMatching(/last large delete .*may have its keys/));
+});
+
+test('a backup takes a lost state from its spare', async () => {
+  const from = source();
+  const whole = await partsOf(await save(from));
+  // The snapshot comes before the primary writes the state again.
+  const held = jest.spyOn(SpaceRows.prototype, 'fromSpares').mockReturnValue([]);
+  for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + Row.state));
+  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + Row.state));
+  from.pass(100);
+  const bytes = await save(from).finally(() => held.mockRestore());
+  expect(from.node(1).machine.isLost(PREFIX + Row.state)).toBe(true);
+  expect(await verify(sourceOf(bytes))).toMatchObject({ damaged: 0 });
+  expect(await partsOf(bytes)).toEqual(whole);
 });
 
 test('a damaged key at the end of a page does not hide the keys before it', async () => {

@@ -4,7 +4,7 @@ import { type KvsClient, KvsError } from '../../client/index.js';
 import { type DetailedEntry, type Internals, internals } from '../../client/internal.js';
 import { int64Of } from '../../core/common/int64.js';
 import { LIMITS } from '../../core/common/limits.js';
-import type { KeyVersion, RestorePart } from '../../core/common/ordered.js';
+import { type KeyVersion, RAISE, type RestorePart } from '../../core/common/ordered.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import { deletionOf } from '../../core/records/range-lists.js';
 import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
@@ -99,7 +99,9 @@ export class Restore {
     // Only an existing namespace can be refused, so those come before the other changes.
     const missing = targets.filter(({ name }) => namespaceNamed(view, name) === undefined);
     for (const target of targets) if (!missing.includes(target)) await this.open(target, view);
-    const isNew = use === '' && view.clusterId !== contents.view.clusterId;
+    const isOther = view.clusterId !== contents.view.clusterId;
+    if (namespace === undefined && isOther) await this.raiseOthers(epoch);
+    const isNew = use === '' && isOther;
     if (namespace === undefined && (isNew || existing === 'replace'))
       await this.changeSettings(view);
     for (const target of missing) epoch = Math.max(epoch, await this.open(target, view));
@@ -123,6 +125,17 @@ export class Restore {
       if ((await keys.revision()) > firstRevision) return `namespace ${name} has revisions already`;
     }
     return '';
+  }
+
+  /**
+   * Raises the revisions of the ordered namespaces that the backup lacks, because the lost cluster
+   * may have created them later. Those that are created after `epoch` begin at the floor.
+   */
+  private async raiseOthers(epoch: number): Promise<void> {
+    for (const { name, history } of liveNamespaces(await this.inside.wholeView(epoch))) {
+      if (history === undefined || this.targets.some((one) => one.name === name)) continue;
+      await internals(this.client.namespace(name)).restore(RAISE);
+    }
   }
 
   private async changeSettings(view: View): Promise<void> {
@@ -155,9 +168,7 @@ export class Restore {
     this.spaces.set(number, keys);
     if (history !== undefined) {
       // Otherwise it would repeat fencing tokens of the lost cluster.
-      if (view.clusterId !== this.contents.view.clusterId) {
-        await keys.inside.restore({ ...first, isLast: true });
-      }
+      if (view.clusterId !== this.contents.view.clusterId) await keys.inside.restore(RAISE);
       this.callbacks.note(
         `namespace ${name} has revisions already, so it gets only present keys without a lease, ` +
           'as new writes; it has the history and the leases only if an earlier restore wrote them',

@@ -19,7 +19,7 @@ import type { ScanPosition } from './position.js';
 
 const LEAST_PAGE = 16;
 /** Most lost keys that an error names. */
-const NAMED_KEYS = 10;
+export const NAMED_KEYS = 10;
 /** Pause before the next attempt while client and server have different logs in their views. */
 export const REGROUP_MS = 25;
 
@@ -73,10 +73,7 @@ export class HashedPages implements Pages {
     const { lost, lostCount } = this;
     if (lostCount === 0 || (last !== undefined && lost[0]! > last !== this.position.isReverse))
       return;
-    const more = lostCount > lost.length ? ` and ${lostCount - lost.length} more` : '';
-    const keys = `${lost.map((key) => JSON.stringify(key)).join(', ')}${more}`;
-    const why = `the scan has left out damaged keys of which no replica has a copy: ${keys}`;
-    throw KvsError.ofCode(Code.Damaged, why);
+    throw leftOut(lost, lostCount);
   }
 
   async fetch(): Promise<readonly FoundKey[]> {
@@ -165,6 +162,14 @@ export class HashedPages implements Pages {
     position.hasMore = streams.some(({ records, after }) => records.length > 0 || after !== null);
     return page;
   }
+}
+
+/** Returns the error of a scan that has left out `count` lost keys, of which it names the first. */
+export function leftOut(first: readonly Key[], count: number): KvsError {
+  const more = count > first.length ? ` and ${count - first.length} more` : '';
+  const keys = `${first.map((key) => JSON.stringify(key)).join(', ')}${more}`;
+  const why = `the scan has left out damaged keys of which no replica has a copy: ${keys}`;
+  return KvsError.ofCode(Code.Damaged, why);
 }
 
 /** Returns the stream with the next record, if there is one. */

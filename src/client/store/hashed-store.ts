@@ -150,10 +150,10 @@ export class HashedStore implements Store {
     return this.reads(options).count(range, options.timeoutMs ?? this.connection.timeoutMs);
   }
 
-  scan(range: KeyRange, options: ScanOptions): Pages {
+  scan(range: KeyRange, options: ScanOptions, onLost?: (key: Key) => void): Pages {
     const position = new ScanPosition(range, options, false, this.scope);
     const { timeoutMs = this.connection.timeoutMs } = options;
-    return new HashedPages(this.reads(options), position, commonStart(range), timeoutMs);
+    return new HashedPages(this.reads(options), position, commonStart(range), timeoutMs, onLost);
   }
 
   watch(range: KeyRange, options: FollowOptions): AsyncGenerator<ChangeBatch, void> {

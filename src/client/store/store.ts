@@ -49,7 +49,8 @@ export interface Store {
   /** Calls `onDeleted` after each step with its number of keys. */
   clear(range: KeyRange, options: Fenced, onDeleted: (count: number) => void): Promise<void>;
   count(range: KeyRange, options: CallOptions & AtRevision): Promise<number>;
-  scan(range: KeyRange, options: ScanOptions & AtRevision): Pages;
+  /** `onLost`: see `HashedPages`. A page of an ordered namespace leaves out no key. */
+  scan(range: KeyRange, options: ScanOptions & AtRevision, onLost?: (key: Key) => void): Pages;
   /**
    * The first element has no changes, and marks the beginning. Up to then a request that times out
    * ends the watch; later ones are repeated. Throws when the signal is aborted.

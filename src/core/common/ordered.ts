@@ -222,7 +222,7 @@ export interface RestoredLease extends LeaseGrant {
 
 /** A part of a backup: see `OrderedRestore` in `ordered.proto`. */
 export interface RestorePart {
-  /** Identifies the backup; not 0. */
+  /** Identifies the backup. 0: see `RAISE`. */
   readonly backup: number;
   /** The oldest revision that can be read. */
   readonly oldest: Revision;
@@ -236,6 +236,16 @@ export interface RestorePart {
   readonly leases: readonly RestoredLease[];
   readonly isLast: boolean;
 }
+
+/** The part that only raises the revision of a namespace to the floor of versions (B1). */
+export const RAISE: RestorePart = {
+  backup: 0,
+  oldest: 0,
+  keys: [],
+  changes: [],
+  leases: [],
+  isLast: true,
+};
 
 /** Returns all versions of keys that a part of a backup has. */
 export function versionsOf({ keys, changes }: RestorePart): KeyVersion[] {

@@ -7,6 +7,7 @@ import {
   FIRST_REVISION,
   type KeyVersion,
   type LeaseId,
+  RAISE,
   type RestorePart,
   versionsOf,
   type Space,
@@ -70,8 +71,10 @@ export class Restores {
     const { host, log, spaces } = this;
     if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
     const state = spaces.rows.stateOf(space, true);
-    if (!isUnused(state) && !this.isUnderWay(space)) {
-      if (part.isLast) this.raise(request, operation, space);
+    const isUnderWay = this.isUnderWay(space);
+    if (part.backup === RAISE.backup || (!isUnused(state) && !isUnderWay)) {
+      // The end of a restore that is under way raises the revision.
+      if (part.isLast && !isUnderWay) this.raise(request, operation, space);
       else spaces.answer(request, space, answerAt(state.revision, { succeeded: false }));
       return;
     }
@@ -86,7 +89,7 @@ export class Restores {
       host.refuse(request, log.id, Code.TooLarge, why);
       return;
     }
-    if (!this.isUnderWay(space)) this.begin(space, part);
+    if (!isUnderWay) this.begin(space, part);
     const isOurs = this.backupOf(space) === part.backup;
     const { compacted } = spaces.rows.stateOf(space, false);
     if (isOurs && compacted !== part.oldest) {
@@ -106,7 +109,7 @@ export class Restores {
     this.backups.clear();
   }
 
-  /** Lets a namespace that is in use continue from the floor of versions. */
+  /** Lets a namespace continue from the floor of versions. */
   private raise(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;
     const { versionFloor = 0 } = host.view.parameters;

@@ -269,6 +269,7 @@ function grantObjection({ lease, ttlMs }: LeaseGrant): { code: Code; detail: str
 
 function restoreObjection(part: RestorePart): { code: Code; detail: string } | null {
   const { oldest, keys, changes, leases, isLast } = part;
+  if (part.backup === 0 && !isLast) return invalid('only a last part may name no backup');
   if (isLast && keys.length + changes.length + leases.length > 0) {
     return invalid('the last part of a backup has no keys, changes or leases');
   }

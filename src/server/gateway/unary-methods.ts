@@ -1,21 +1,18 @@
 import type { sendUnaryData } from '@grpc/grpc-js';
 
-import { Paged } from '../../client/scan/paged.js';
 import type { HashedStore } from '../../client/store/hashed-store.js';
 import { SessionStore } from '../../client/store/session-store.js';
-import type { FoundKey, Store } from '../../client/store/store.js';
+import type { Store } from '../../client/store/store.js';
 import { Code } from '../../core/common/codes.js';
-import { LIMITS } from '../../core/common/limits.js';
 import type { Result } from '../../core/common/operation.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { asBuffer, toBinary } from '../../wire/binary.js';
 import { recordToWire } from '../../wire/convert-operation.js';
-import type { KeyValueServiceService, Record as WireRecord } from '../../wire/gen/kvs/v1/kv.js';
+import type { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { GatewayCall, type IncomingCall } from './gateway-call.js';
 import type { Gateway } from './gateway.js';
 import {
   conditionsOf,
-  FULL_BYTES,
   invalid,
   keyRangeOf,
   keyWriteOf,
@@ -23,6 +20,7 @@ import {
   type NumberedRequest,
   serviceErrorOf,
 } from './requests.js';
+import { scanPage } from './scan-page.js';
 
 /** Share of the time until the deadline that is reserved for the answer. */
 const ANSWER_SHARE = 0.1;
@@ -107,23 +105,7 @@ const METHODS: {
 
   count: async (store, { range }) => ({ count: await store.count(keyRangeOf(range), NO_OPTIONS) }),
 
-  scan: async (store, { range, limit: wanted, reverse, keysOnly, cursor }) => {
-    const limit = Math.min(wanted || Infinity, LIMITS.scanRecords);
-    const pages = store.scan(keyRangeOf(range), { limit, reverse, keysOnly, cursor });
-    const scan = new Paged<FoundKey>(
-      (work) => work(() => pages),
-      (found) => found,
-      cursor,
-    );
-    const records: WireRecord[] = [];
-    let bytes = 0;
-    for await (const found of scan) {
-      records.push(recordToWire(found));
-      bytes += found.key.length + found.value.length;
-      if (bytes >= FULL_BYTES) break;
-    }
-    return { records, cursor: scan.cursor ?? '' };
-  },
+  scan: scanPage,
 };
 
 /** Returns the handlers of the unary methods on keys. */

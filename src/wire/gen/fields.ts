@@ -665,6 +665,7 @@ export const FIELDS = {
   ScanResponse: {
     records: [1, 'Record', 'repeated'],
     cursor: [2, 'string'],
+    lostKeys: [3, 'bytes', 'repeated'],
   },
   WatchRequest: {
     namespace: [1, 'string'],

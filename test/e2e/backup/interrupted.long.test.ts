@@ -45,3 +45,21 @@ test('an ordered namespace that is in use repeats no fencing token', async () =>
   // That cluster has lost no revision.
   await restoreIntoOwnCluster({ existing: 'keep' });
 });
+
+test('ordered namespaces that the backup lacks repeat no fencing token', async () => {
+  await renew();
+  const names = ['unused', 'used'];
+  for (const name of names) await kvs.admin.namespaces.create(name, { kind: 'ordered' });
+  await kvs.namespace('used').set('own', '');
+  await kvs.admin.namespaces.change('used', { maxBytes: 1 });
+  const revisions = () =>
+    Promise.all(names.map((name) => kvs.namespace(name, { kind: 'ordered' }).revision()));
+  const before = await revisions();
+  await restore({ namespace: 'carts' });
+  expect(await revisions()).toEqual(before);
+  // Each attempt gets one request further.
+  for (let requests = 1; !(await restore({ existing: 'keep' }, requests));) requests += 1;
+  await kvs.admin.namespaces.create('later', { kind: 'ordered' });
+  expect(await lowVersions()).toEqual([]);
+  expect(await kvs.namespace('used').get('own')).not.toBeNull();
+});

@@ -2,7 +2,9 @@
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 
+import { credentials } from '@grpc/grpc-js';
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
@@ -19,6 +21,11 @@ import {
   encodeRecord,
   recordKey,
 } from '../../../src/storage/engine/rows.js';
+import {
+  KeyValueServiceClient,
+  type ScanRequest,
+  type ScanResponse,
+} from '../../../src/wire/gen/kvs/v1/kv.js';
 import {
   clientOf,
   isRefused,
@@ -61,6 +68,33 @@ function flipBitIn(directory: string, value: Buffer): void {
   const bytes = readFileSync(file);
   bytes[bytes.indexOf(part)]! ^= 1;
   writeFileSync(file, bytes);
+}
+
+/** Requests pages from a server until the cursor is empty, or a request fails. */
+async function scanByGateway(address: string, namespace: string, limit: number, reverse: boolean) {
+  const gateway = new KeyValueServiceClient(address, credentials.createInsecure());
+  const scan = promisify<ScanRequest, ScanResponse>(gateway.scan.bind(gateway));
+  const seen = { listed: [] as string[], lost: [] as string[], error: '' };
+  let cursor = '';
+  try {
+    do {
+      const page = await scan({
+        namespace,
+        range: undefined,
+        limit,
+        reverse,
+        keysOnly: false,
+        cursor,
+      });
+      seen.listed.push(...page.records.map(({ key }) => String(key)));
+      seen.lost.push(...page.lostKeys.map(String));
+      ({ cursor } = page);
+    } while (cursor !== '');
+  } catch (error) {
+    seen.error = String(error);
+  }
+  gateway.close();
+  return seen;
 }
 
 test('with damage on every replica, only a key without an intact copy fails, also after a move', async () => {
@@ -115,6 +149,13 @@ test('with damage on every replica, only a key without an intact copy fails, als
     };
     await leaveAt('k2');
     await expect(leaveAt('z')).rejects.toMatchObject({ code: 'DAMAGED' });
+    for (const limit of [0, 1, 3]) {
+      for (const reverse of [false, true]) {
+        const { listed, lost, error } = await scanByGateway(addresses[0]!, kind, limit, reverse);
+        expect([listed, lost]).toEqual([reverse ? found.toReversed() : found, ['lost']]);
+        expect(error).toMatch(/left out damaged keys .*: "lost"(?! and)/);
+      }
+    }
   };
   await Promise.all(kinds.map(check));
   await cluster.addServer();

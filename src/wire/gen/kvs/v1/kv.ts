@@ -637,6 +637,12 @@ export interface ScanResponse {
   records: Record[];
   /** Requests the next page, from any server. Empty: the range has no more records. */
   cursor: string;
+  /**
+   * The first 10 keys that the page leaves out, because all their copies are damaged. The scan then
+   * continues to the end of the range, where a further request fails with DAMAGED. In an ordered
+   * namespace the page fails instead.
+   */
+  lostKeys: Buffer[];
 }
 
 export interface WatchRequest {
@@ -4403,7 +4409,7 @@ export const ScanRequest: MessageFns<ScanRequest> = {
 };
 
 function createBaseScanResponse(): ScanResponse {
-  return { records: [], cursor: "" };
+  return { records: [], cursor: "", lostKeys: [] };
 }
 
 export const ScanResponse: MessageFns<ScanResponse> = {
@@ -4413,6 +4419,9 @@ export const ScanResponse: MessageFns<ScanResponse> = {
     }
     if (message.cursor !== "") {
       writer.uint32(18).string(message.cursor);
+    }
+    for (const v of message.lostKeys) {
+      writer.uint32(26).bytes(v!);
     }
     return writer;
   },
@@ -4446,6 +4455,14 @@ export const ScanResponse: MessageFns<ScanResponse> = {
             message.cursor = reader.string();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.lostKeys.push(Buffer.from(reader.bytes()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4465,6 +4482,7 @@ export const ScanResponse: MessageFns<ScanResponse> = {
     const message = createBaseScanResponse();
     message.records = object.records?.map((e) => Record.fromPartial(e)) || [];
     message.cursor = object.cursor ?? "";
+    message.lostKeys = object.lostKeys?.map((e) => e) || [];
     return message;
   },
 };

@@ -269,7 +269,10 @@ export interface RestoredLease {
  * repeated. If the namespace has transactions of its own, nothing changes and `succeeded` is false.
  */
 export interface OrderedRestore {
-  /** Identifies the backup. */
+  /**
+   * Identifies the backup. 0, in a last part: only raises the revision above those of the lost
+   * cluster, unless the namespace is being restored.
+   */
   backup: number;
   /**
    * The oldest revision that can be read. Refused with COMPACTED if an earlier part of this backup
