@@ -492,7 +492,7 @@ export interface Heartbeat {
     | undefined;
   /** The server is fetching damaged records from other replicas. */
   repairing: boolean;
-  /** Logs that the server is to leave, and whose other replicas may still need records from it. */
+  /** Logs that are to leave the server, and whose replicas may still need records from it. */
   unreleased: number[];
 }
 
