@@ -65,6 +65,7 @@ const held = {
   bytes: 4096,
   isSilent: false,
   unheardSecondaries: [],
+  isRepairing: false,
   ...work,
 };
 const status: GetStatusResponse = {
@@ -138,6 +139,20 @@ test('ok-to-stop refuses a primary whose secondaries do not hear each other (M3)
   const { code, stdout } = await kvsClient(['server', 'ok-to-stop', '1'], fakes);
   expect([code, stdout]).toEqual([4, expect.stringContaining('servers 2 and 3 do not hear')]);
   expect((await kvsClient(['server', 'ok-to-stop', '2'], fakes)).code).toBe(0);
+});
+
+test('ok-to-stop refuses a server from which another one may be repairing (M3)', async () => {
+  const all = [1, 2, 3];
+  const client = { view: () => Promise.resolve(viewOf(5, rowOf(1, all), all)) };
+  const members = all.map((ordinal) => ({
+    ...status.members[0]!,
+    member: member(ordinal, MemberState.Up),
+    isRepairing: ordinal === 3,
+  }));
+  const fakes = { client, status: { ...status, members } };
+  const { code, stdout } = await kvsClient(['server', 'ok-to-stop', '1'], fakes);
+  expect([code, stdout]).toEqual([4, expect.stringContaining('server 3 may need it to repair')]);
+  expect((await kvsClient(['server', 'ok-to-stop', '3'], fakes)).code).toBe(0);
 });
 
 describe('status', () => {

@@ -14,14 +14,18 @@ import {
   packLease,
   packState,
   Row,
+  spareRow,
   unpackFormer,
   unpackLease,
   unpackState,
   unpackSweep,
   valueRow,
   versionIn,
+  withSpares,
 } from './rows.js';
 import { leaseRowsOf } from './transaction-writes.js';
+
+const SPARE_SWEEP = spareRow(Row.sweep);
 
 /**
  * Makes the rows of one ordered namespace fit together, when they are of different ages or missing,
@@ -49,8 +53,10 @@ export class MixedRows {
     };
     if (isUserKey(record.key)) this.visitKey(name, row, record.version);
     else if (name === Row.state) this.stored = unpackState(row).revision;
-    else if (name === Row.sweep) this.modified = Math.max(this.modified, unpackSweep(row).revision);
-    else if (name.startsWith(Row.lease)) {
+    else if (name === Row.sweep || (name === SPARE_SWEEP && this.read(Row.sweep) === 'damaged')) {
+      this.modified = Math.max(this.modified, unpackSweep(row).revision);
+      this.write({ key: Row.sweep, value: record.value }, record.version);
+    } else if (name.startsWith(Row.lease)) {
       put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '' }));
     } else if (!name.startsWith(Row.value) || !this.isNewestValue(name)) put(null);
   }
@@ -96,8 +102,9 @@ export class MixedRows {
   }
 
   private write({ key: name, value }: EntryWrite, version: Version): void {
-    const key = this.prefix + name;
-    if (value === null) this.store.remove(this.bucket, key);
-    else this.store.put(this.bucket, { key, value, version });
+    for (const { key } of withSpares(this.prefix, [{ key: this.prefix + name, value }])) {
+      if (value === null) this.store.remove(this.bucket, key);
+      else this.store.put(this.bucket, { key, value, version });
+    }
   }
 }

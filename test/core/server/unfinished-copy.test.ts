@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { OrderedRequest } from '../../../src/core/common/ordered.js';
-import { leaseRow, Row } from '../../../src/core/ordered/rows.js';
+import { leaseRow, Row, spareRow } from '../../../src/core/ordered/rows.js';
 import { Heartbeat, type HeldCopy } from '../../../src/core/protocol/messages.js';
 import type { LogRow } from '../../../src/core/view/view.js';
 import { type Cluster, Node, text, threeServers } from '../cluster.js';
@@ -175,6 +175,8 @@ describe('an ordered namespace in an unfinished copy', () => {
     for (const key of store.buckets.get(0)!.keys()) if (isMissing(key)) store.remove(0, key);
     adopt(cluster, lose(cluster, LOG));
     cluster.pass(5000);
+    const rows = [Row.state, spareRow(Row.state)].map((name) => store.get(0, PREFIX + name)?.value);
+    expect(rows[1]).toEqual(rows[0]);
     // A replay must not bring the former rows back.
     restart(cluster, 2);
     cluster.pass(5000);
