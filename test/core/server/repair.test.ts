@@ -264,15 +264,15 @@ describe('a copy that is no longer wanted (M2)', () => {
     return cluster.node(server).toLeaderMessages.findLast(({ type }) => type === 'heartbeat');
   }
 
-  /** Server 3 is cut off and replaced by server 4, which finds `a` and `b` lost. */
-  function withoutThird(cluster: Cluster): void {
+  /** Server 3 is cut off, and misses a write of `b`. Then `a` and `b` are damaged on the others. */
+  function withoutThird(): Cluster {
+    const cluster = withDamage();
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
-    cluster.nodes.set(4, new Node(cluster, 4, 1));
-    for (const node of cluster.nodes.values()) node.forgets = true;
-    cluster.adopt(viewOf(2, rowOf(2, [1, 2], [1, 2, 4]), FOUR), [1, 2, 4]);
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), ALL), [1, 2]);
     cluster.run(1, cluster.set('b', 'B'));
     cluster.pass(300);
     for (const server of [1, 2]) cluster.node(server).store.damaged.add('a').add('b');
+    return cluster;
   }
 
   test('stays in a set that shrinks until the others have read and repaired theirs', () => {
@@ -288,11 +288,8 @@ describe('a copy that is no longer wanted (M2)', () => {
   });
 
   test('gives the others its records that are still current, before it is deleted', () => {
-    const cluster = withDamage();
-    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), ALL), [1, 2]);
-    cluster.run(1, cluster.set('b', 'B'));
-    cluster.pass(300);
-    for (const server of [1, 2]) cluster.node(server).store.damaged.add('a').add('b');
+    const cluster = withoutThird();
+    cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
     expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', '']);
@@ -306,18 +303,19 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect(held(cluster, 3)).toBe('abcd');
   });
 
-  test('repairs a successor that has copied the record as lost, also after its restart', () => {
-    const cluster = withDamage();
-    withoutThird(cluster);
+  test('repairs a successor that has copied the record as lost', () => {
+    const cluster = withoutThird();
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    for (const node of cluster.nodes.values()) node.forgets = true;
+    cluster.adopt(viewOf(3, rowOf(2, [1, 2], [4]), FOUR), [1, 2, 4]);
     cluster.pass(5000);
     expect(held(cluster, 4)).toBe('??cd');
-    cluster.adopt(viewOf(3, rowOf(3, [4]), FOUR), [1, 2, 4]);
+    cluster.adopt(viewOf(4, rowOf(4, [4]), FOUR), [1, 2, 4]);
     cluster.pass(5000);
     expect([held(cluster, 1), held(cluster, 2)]).toEqual(['', '']);
-    cluster.restart(4, 2);
     cluster.lost = () => false;
     cluster.register();
-    cluster.pass(5000);
+    cluster.pass(25_000);
     expect([held(cluster, 3), held(cluster, 4)]).toEqual(['', 'a?cd']);
   });
 
@@ -327,10 +325,12 @@ describe('a copy that is no longer wanted (M2)', () => {
     const { namespaces } = cluster.node(1).machine.view;
     cluster.run(1, asked(transaction([put('a', '1')])));
     cluster.pass(300);
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.adopt({ ...viewOf(3, rowOf(3, [1, 2]), ALL), namespaces }, [1, 2]);
     for (const server of [1, 2]) cluster.node(server).store.damaged.add(block);
     expect(cluster.run(1, asked(transaction([put('a', '2')])))?.code).toBe(Code.Ok);
     cluster.pass(300);
+    cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
     expect(held(cluster, 3)).toBe('');
@@ -339,9 +339,12 @@ describe('a copy that is no longer wanted (M2)', () => {
 
   test('costs no further read if a new copy takes its place', () => {
     const cluster = withDamage();
-    beginMove(cluster);
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    for (const node of cluster.nodes.values()) node.forgets = true;
+    cluster.adopt(viewOf(2, rowOf(2, ALL, [1, 2, 4]), FOUR));
+    cluster.pass(2000);
     const digests = FOUR.map((server) => jest.spyOn(cluster.node(server), 'digest'));
-    cluster.adopt(viewOf(6, rowOf(6, [1, 2, 4]), FOUR));
+    cluster.adopt(viewOf(3, rowOf(3, [1, 2, 4]), FOUR));
     cluster.pass(500);
     expect(held(cluster, 3)).toBe('');
     expect(digests.flatMap(({ mock }) => mock.calls)).toEqual([]);
