@@ -84,6 +84,10 @@ export class MapStore implements StateStore {
     return fingerprintOf(this.buckets.get(bucket)?.get(key));
   }
 
+  fingerprintOf(_: BucketId, record: StoredRecord): number {
+    return fingerprintOf(record);
+  }
+
   clear(bucket: BucketId): void {
     this.buckets.delete(bucket);
   }

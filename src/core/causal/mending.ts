@@ -29,11 +29,16 @@ export class Mending {
   private readonly keys = new Map<BucketId, Map<Key, boolean>>();
   /** Servers whose records have been fetched since the last damage of each bucket. */
   private readonly compared = new Map<BucketId, Set<Ordinal>>();
+  /** Buckets of which rows have vanished, so that the store's counts are wrong. */
+  private readonly miscounted = new Set<BucketId>();
   /** Causal halves with an alarm that is not resolved. */
   readonly alarmed = new Set<BucketId>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'view' | 'store' | 'outbox' | 'parking'>,
+    private readonly host: Pick<
+      ServerContext,
+      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect'
+    >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
   ) {}
@@ -42,6 +47,7 @@ export class Mending {
     const { host } = this;
     const id = strongHalf(half);
     if (key === undefined) {
+      this.miscounted.add(id);
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
     }
@@ -51,8 +57,10 @@ export class Mending {
     const held = this.held(id, key);
     const wasLost = typeof held === 'object' && isLost(fromStored(held));
     // The store may have an intact record only in memory.
-    if (held === 'damaged') host.store.put(half, toStored(lostRecord(key, host.self)));
-    else if (held !== undefined && !wasLost) host.store.put(half, held);
+    if (held === 'damaged') {
+      const lost = lostRecord(key, host.self, host.store.fingerprint(half, key));
+      host.store.put(half, toStored(lost));
+    } else if (held !== undefined && !wasLost) host.store.put(half, held);
     const isInVain = wasLost && keys.get(key) === true;
     // Reads of a lost key must neither stop comparisons nor hide the vector, which learners need.
     if (!wasLost || !keys.has(key)) this.begin(id, message);
@@ -164,7 +172,11 @@ export class Mending {
     bucket.isHurt = false;
     this.damaged.delete(bucket.id);
     this.keys.set(bucket.id, new Map(this.stillLost(bucket.id).map((key) => [key, true])));
-    this.host.parking.retryAll();
+    const { host } = this;
+    host.parking.retryAll();
+    if (!this.miscounted.delete(bucket.id)) return;
+    const token = host.expect(() => undefined);
+    host.outbox.digest(token, [causalHalf(bucket.id)], true);
   }
 
   /** The other holders that are not given up. */

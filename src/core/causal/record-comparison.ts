@@ -20,7 +20,14 @@ import {
   recordsOf,
   stampBytes,
 } from './key-range.js';
-import { isLater, isLost, isSameWrite } from '../protocol/causal-record.js';
+import {
+  causalHalf,
+  type CausalRecord,
+  isLater,
+  isLost,
+  isSameWrite,
+  toStored,
+} from '../protocol/causal-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
 import type { Probes } from './probes.js';
@@ -280,7 +287,8 @@ export class RecordComparison {
   }
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
-    const { records, known, horizon, wanted, round, part, gone } = message;
+    const { known, horizon, wanted, round, part, gone } = message;
+    const records = this.withoutOutdated(message.records, from, bucket);
     const { host } = this;
     if (records.length > 0 || gone.length > 0 || known !== null) {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
@@ -303,7 +311,8 @@ export class RecordComparison {
     const theirs = round?.theirs ?? null;
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
-    const { records } = message;
+    const isWhole = covers(theirs.known, round.known);
+    const records = isWhole ? message.records : this.withoutOutdated(message.records, from, bucket);
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
     if (!isDone || work.end !== '') {
@@ -328,12 +337,23 @@ export class RecordComparison {
     const { horizon } = round;
     this.callbacks.change(bucket, { records, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
-    this.callbacks.onSynced(
-      bucket,
-      from,
-      covers(theirs.known, round.known),
-      theirs.known.size === 0,
-    );
+    this.callbacks.onSynced(bucket, from, isWhole, theirs.known.size === 0);
+  }
+
+  /** A server that has left the bucket may have an earlier write of a key that is lost here. */
+  private withoutOutdated(
+    records: readonly CausalRecord[],
+    from: Ordinal,
+    bucket: CausalBucket,
+  ): readonly CausalRecord[] {
+    const { view, store } = this.host;
+    const row = view.rows[bucket.id];
+    if (row === undefined || holdersOf(row).has(from)) return records;
+    return records.filter((record) => {
+      const held = bucket.knows(record) ? bucket.get(record.key, store) : null;
+      if (held === null || !isLost(held)) return true;
+      return store.fingerprintOf(causalHalf(bucket.id), toStored(record)) === held.ended;
+    });
   }
 
   /** Returns the differences among the records of the other server. */

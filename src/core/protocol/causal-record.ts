@@ -77,10 +77,13 @@ export function soundClock(clock: number): number {
   return clock < LAST_CLOCK ? clock : 0;
 }
 
-/** Stands for a damaged record until another replica sends that. Every write replaces it. */
-export function lostRecord(key: Key, writer: Ordinal): CausalRecord {
+/**
+ * Stands for a damaged record until another replica sends that. Every write replaces it. Its field
+ * `ended` has the `StateStore.fingerprint` of the damaged one.
+ */
+export function lostRecord(key: Key, writer: Ordinal, fingerprint = 0): CausalRecord {
   const order = { clock: 0, origin: 0, writer, number: 0 };
-  return { key, value: null, ...order, past: new Map(), epoch: 0, expires: 0, ended: 0 };
+  return { key, value: null, ...order, past: new Map(), epoch: 0, expires: 0, ended: fingerprint };
 }
 
 export function isLost({ number }: Pick<Stamp, 'number'>): boolean {

@@ -295,6 +295,8 @@ export interface StateStore {
    * Most damage leaves it, so it proves that an old copy has the present record. 0: unknown.
    */
   fingerprint(bucket: BucketId, key: Key): number;
+  /** Returns the fingerprint that this record would have. */
+  fingerprintOf(bucket: BucketId, record: StoredRecord): number;
   /** Deletes every record of the bucket. */
   clear(bucket: BucketId): void;
   /** Records held and their size (key and value bytes), exact at every moment. */

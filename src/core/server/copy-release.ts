@@ -116,6 +116,8 @@ export class CopyRelease {
 export class CopyCheck {
   /** Epoch in which each bucket and causal half was last read completely. */
   private readonly readIn = new Map<BucketId, Epoch>();
+  /** Those that are to be read. Requests share a read, because each passes all rows. */
+  private readonly unread = new Set<BucketId>();
   private isReading = false;
 
   constructor(
@@ -138,7 +140,8 @@ export class CopyCheck {
     const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
     const settled = this.settled(own, from);
     const isRead = (half: BucketId): boolean => (this.readIn.get(half) ?? 0) >= since;
-    this.read(settled.filter((half) => !isRead(half)));
+    for (const half of settled) if (!isRead(half)) this.unread.add(half);
+    this.read();
     const buckets = settled.filter(isRead);
     if (buckets.length === 0) return;
     const answer = (): void => host.outbox.sendAfter(from, { type: 'release', since, buckets });
@@ -147,17 +150,19 @@ export class CopyCheck {
     else host.outbox.writeBack(host.expect(answer));
   }
 
-  private read(halves: readonly BucketId[]): void {
+  private read(): void {
     const { host } = this;
-    if (this.isReading || halves.length === 0) return;
+    if (this.isReading || this.unread.size === 0) return;
     this.isReading = true;
+    const halves = Array.from(this.unread);
     const { epoch } = host.view;
     const isCausal = isCausalHalf(halves[0]!);
-    const buckets = Array.from(new Set(halves))
+    const buckets = halves
       .filter((half) => isCausalHalf(half) === isCausal)
       .toSorted((a, b) => a - b);
     const token = host.expect((completion) => {
       this.isReading = false;
+      for (const half of buckets) this.unread.delete(half);
       if (completion.type !== 'digested') return;
       // A digest names only the first damaged records, so it is repeated after their repair.
       const areLost = host.areLost(completion.damage);

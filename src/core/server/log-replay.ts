@@ -101,6 +101,7 @@ export class LogReplay {
         if (!isVoid(bucket)) store.clear(bucket);
       },
       fingerprint: (bucket, key) => store.fingerprint(bucket, key),
+      fingerprintOf: (bucket, record) => store.fingerprintOf(bucket, record),
       counts: (bucket) => store.counts(bucket),
       countsIn: (bucket, namespace) => store.countsIn(bucket, namespace),
       prefetch: (needed) => store.prefetch(needed),

@@ -87,6 +87,8 @@ export class Repair {
   private readonly lost = new Map<Key, Loss>();
   /** When each server last asked to give up a copy, monotonic ms. Meanwhile it is a donor. */
   private readonly leavingMs = new Map<Ordinal, number>();
+  /** Requests in a row that each donor outside of a replica set has failed. */
+  private readonly misses = new Map<Ordinal, number>();
   /** Buckets with an alarm that is not resolved. */
   private readonly alarmed = new Set<BucketId>();
   private readonly fetches = new Map<ReplicaState, Fetch>();
@@ -123,11 +125,8 @@ export class Repair {
 
   /** True while another replica may have the only intact copy of a record that is damaged here. */
   get needsOthers(): boolean {
-    const isOpen = (work: Work): boolean => {
-      if (this.stateOf(work.bucket) === undefined) return false;
-      const hasDonors = this.others(this.rowOf(work.bucket)!.replicas).length > 0;
-      return hasDonors && (work.cursors !== null || this.isFetching(work));
-    };
+    const isOpen = (work: Work): boolean =>
+      this.stateOf(work.bucket) !== undefined && this.hasDonors(work) && this.isFetching(work);
     return this.mended !== null || Array.from(this.works.values()).some(isOpen);
   }
 
@@ -144,8 +143,14 @@ export class Repair {
     return Array.from(settled);
   }
 
-  /** True if a key waits that is not known to be lost. */
-  private isFetching({ bucket, waiting, batch }: Work): boolean {
+  private hasDonors({ bucket }: Work): boolean {
+    return this.others(this.rowOf(bucket)?.replicas ?? []).length > 0;
+  }
+
+  /** True if a comparison runs, or a key waits that is not known to be lost. */
+  private isFetching(work: Work): boolean {
+    const { bucket, waiting, batch, cursors } = work;
+    if (cursors !== null && this.hasDonors(work)) return true;
     const epoch = this.rowOf(bucket)?.epoch;
     for (const keys of [waiting, batch.keys()]) {
       for (const key of keys) if (this.lost.get(key)?.epoch !== epoch) return true;
@@ -315,6 +320,7 @@ export class Repair {
     }
     work.asked.add(donor);
     work.answered.add(donor);
+    this.misses.delete(donor);
     this.dropReplaced(work);
   }
 
@@ -413,7 +419,7 @@ export class Repair {
     const written = (state.written = new Set());
     const patienceMs = Math.min(
       MOST_PATIENCE_MS,
-      host.settings.resendMs * 2 ** (work.failures + 1),
+      host.settings.resendMs * 2 ** (work.failures + (this.misses.get(donor) ?? 0) + 1),
     );
     const untilMs = host.now + patienceMs;
     this.fetches.set(state, { id, work, donor, keys, written, untilMs, page: null });
@@ -427,8 +433,10 @@ export class Repair {
     const { now, settings } = this.host;
     this.end(state);
     // A learner may never be able to answer.
-    if (this.rowOf(work.bucket)?.replicas.includes(donor) === false) work.asked.add(donor);
-    else {
+    if (this.rowOf(work.bucket)?.replicas.includes(donor) === false) {
+      work.asked.add(donor);
+      this.misses.set(donor, (this.misses.get(donor) ?? 0) + 1);
+    } else {
       work.failures += 1;
       work.retryMs = now + settings.resendMs;
     }

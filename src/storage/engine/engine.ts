@@ -274,6 +274,10 @@ export class Engine implements StateStore {
     return fingerprintOf(rowKey, this.memory.peek(place, key));
   }
 
+  fingerprintOf(bucket: BucketId, record: StoredRecord): number {
+    return fingerprintOf(recordKey(bucket, 0, record.key), record);
+  }
+
   /** Returns the version that is replaced; 0: there was none, or a damaged one. */
   private write(bucket: BucketId, key: Key, value: Uint8Array | null, version: Version): Version {
     const { memory } = this;

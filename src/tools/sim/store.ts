@@ -193,6 +193,10 @@ export class SimulatedStore implements StateStore {
     return fingerprintOf(this.live.get(bucket)?.get(key));
   }
 
+  fingerprintOf(_: BucketId, record: StoredRecord): number {
+    return fingerprintOf(record);
+  }
+
   clear(bucket: BucketId): void {
     this.write({ bucket, key: null, record: null });
   }

@@ -1,7 +1,8 @@
 // Damaged and lost records of causal namespaces (D5, D7).
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
+import { DamagedBucket, type Outbox } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { MemberState, tableOf } from '../../../src/core/view/view.js';
 import { MapStore, recover } from '../cluster.js';
@@ -276,4 +277,33 @@ test('a server that leaves keeps its records until the others have what they los
   cluster.pass(10_000);
   expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
   expect(carts.held('k')).toEqual(['v', 'v', 'v']);
+});
+
+test('a server that has left repairs a lost record, but not with an earlier write (D5)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const session = new Session(carts, 'one');
+  for (const key of ['k', 'same']) session.set(1, key, 'old');
+  cluster.pass(1000);
+  cluster.lost = ({ from, to }) => from === 3 || to === 3;
+  const view = { ...cluster.node(1).machine.view, ...tableOf([rowOf(9, [1, 2])]), epoch: 9 };
+  cluster.adopt(view, [1, 2]);
+  session.set(1, 'k', 'new');
+  cluster.pass(1000);
+  for (const server of [1, 2]) cluster.node(server).store.damaged.add(KEY).add(keyIn(1, 'same'));
+  cluster.lost = () => false;
+  cluster.register();
+  cluster.pass(20_000);
+  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
+  expect([session.get(1, 'same'), session.ask(1, 'k')?.code]).toEqual(['old', Code.Damaged]);
+});
+
+test('a bucket of which rows have vanished is counted again after its repair', () => {
+  const carts = new Carts([1, 2, 3]);
+  new Session(carts, 'one').set(1, 'k', 'v');
+  const node = carts.cluster.node(2);
+  const digest = jest.spyOn(node as Outbox, 'digest');
+  node.machine.noteDamage(new DamagedBucket(causalHalf(0), 'a row has vanished'));
+  carts.cluster.pass(3000);
+  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalHalf(0)], true);
 });
