@@ -368,11 +368,17 @@ export class World implements ServerWorld, LeaderWorld {
    */
   onAlarm({ kind, bucket, sequence, detail, key = '' }: Alarm, view: View): void {
     if (kind !== 'differs' && kind !== 'lost') return;
-    const intact = this.hosts.filter(({ disk: { store } }) => {
-      return !store.isDamaged(bucket, key) && store.get(bucket, key) !== undefined;
-    });
+    const { log, replicas } = view.rows[bucket]!;
     const isAway = ({ disk: { ordinal } }: Host): boolean =>
-      !isUp(view, ordinal) || !view.rows[bucket]!.replicas.includes(ordinal);
+      !isUp(view, ordinal) || !replicas.includes(ordinal);
+    const intact = this.hosts.filter((host) => {
+      const { store } = host.disk;
+      if (store.isDamaged(bucket, key)) return false;
+      // After a crash, only the log may have the record.
+      const state = host.process?.machine.held().get(log)?.state;
+      const mayReplay = !host.up || (state !== undefined && state.last > state.commitPoint);
+      return store.get(bucket, key) !== undefined || (mayReplay && isAway(host));
+    });
     if (kind === 'lost' && intact.length > 0 && intact.every(isAway)) return;
     const what = `a false alarm: bucket ${bucket} at entry ${sequence}: ${detail}`;
     this.watch.violations.push({ promise: 'D7', what, keys: [] });

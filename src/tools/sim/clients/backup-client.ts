@@ -11,6 +11,7 @@ import {
   snapshotRequest,
   SnapshotStep,
 } from '../../../core/common/snapshot.js';
+import { isDamageMark } from '../../../core/protocol/outbox.js';
 import { RESERVED } from '../../../core/view/namespace.js';
 import type { TakenBackup } from '../../checkers/backups.js';
 import type { History } from '../../checkers/history.js';
@@ -69,7 +70,7 @@ export class BackupClient {
         const page = yield [buckets[0]!, read];
         if (page?.found !== true) return false;
         // The backup reports that it lacks damaged records.
-        if (page.count > 0) return true;
+        if (page.records.some(isDamageMark)) return true;
         for (const record of page.records) records.set(record.key, record);
         [start, more] = [`${page.records.at(-1)?.key}\0`, page.more];
       }
