@@ -89,7 +89,7 @@ export class UnfinishedCopy {
       version,
       clockMs: state.clock.at(host.now),
       life: host.transferNumber(),
-      backfill: { cursor: null, received: { records: 0, bytes: 0 } },
+      backfill: { cursor: null, hasLost: state.hasLost, received: { records: 0, bytes: 0 } },
       ...(this.expiresInDefault && { expiresInDefault: true }),
     };
   }
