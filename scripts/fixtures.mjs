@@ -91,6 +91,8 @@ await withClusters(async (create) => {
   await cluster.killAll();
   const folders = cluster.daemons.map(({ name }) => `${name}/data`);
   const options = ['--owner=0', '--group=0', '--numeric-owner', '-C', join(server.directory, '..')];
+  // The reserve does not compress, and a start makes it again.
+  options.push('--exclude=reserve');
   execFileSync('tar', ['-czf', join(target, 'directories.tar.gz'), ...options, ...folders]);
   const text = JSON.stringify({ ...written, namespaces }, null, 2);
   writeFileSync(join(target, 'written.json'), `${text}\n`);

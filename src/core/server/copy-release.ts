@@ -116,7 +116,7 @@ export class CopyRelease {
 export class CopyCheck {
   /** Epoch in which each bucket and causal half was last read completely. */
   private readonly readIn = new Map<BucketId, Epoch>();
-  /** Those that are to be read. Requests share a read, because each passes all rows. */
+  /** Buckets and halves to read. Requests share a read, because each passes all rows. */
   private readonly unread = new Set<BucketId>();
   private isReading = false;
 

@@ -468,7 +468,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     let engine = await open(directory);
     const records = [record('large', 'v'.repeat(100_000), 2), record('small', 'value', 3)];
-    const prints = (): number[] => records.map(({ key }) => engine.fingerprint(1, key));
+    const prints = (): number[] => records.map((one) => engine.fingerprint(1, one.key));
     for (const one of records) engine.put(1, { ...one, version: 1 });
     const older = prints();
     for (const one of records) engine.put(1, one);
@@ -485,7 +485,10 @@ describe('the engine', () => {
     engine = await open(directory);
     expect(() => engine.get(1, 'small')).toThrow(DamagedBucket);
     expect(prints()).toEqual(written);
-    expect(['copied', 'absent'].map((key) => engine.fingerprint(1, key))).toEqual([2 ** 32 - 2, 0]);
+    expect(['copied', 'absent'].map((name) => engine.fingerprint(1, name))).toEqual([
+      2 ** 32 - 2,
+      0,
+    ]);
     await engine.close();
   });
 
