@@ -137,9 +137,9 @@ export class Replicas {
     }
     for (const row of this.host.view.logs.values()) {
       const { log, buckets } = row;
-      if (isComplete(this.byLog.get(log)?.state) || this.isGivingUp(row)) continue;
+      if (isComplete(this.byLog.get(log)?.state)) continue;
       const records = buckets.reduce((sum, bucket) => sum + store.counts(bucket).records, 0);
-      if (records === 0) continue;
+      if (records === 0 || this.isGivingUp(row)) continue;
       copies.push({ log, ballot: 0, last: 0, commitPoint: 0, records, exact: false });
     }
     return copies;
@@ -435,7 +435,7 @@ export class Replicas {
     const { self, view } = this.host;
     // The check of a log whose records are being deleted has yet to begin.
     const rows = Array.from(this.running.logs.values()).filter(({ log }) => {
-      return this.checking.has(log) || !this.byLog.has(log);
+      return this.checking.has(log) || !this.byLog.has(log) || this.unfinished.has(log);
     });
     const logs = rows.flatMap((row) => {
       if (!row.replicas.includes(self)) return [];

@@ -179,7 +179,10 @@ export class ServerRemoval {
       const isThere = ({ log }: { log: LogId }): boolean =>
         copies.get(log)?.has(best!.replicas[0]!) === true;
       // If it lacks one of them, that must not cost a new log the records that another server has.
-      const isLost = (one: LogRow): boolean => copies.has(one.log) && !isThere(one);
+      const isLost = ({ log }: LogRow): boolean => {
+        const own = copies.get(log)?.get(best!.replicas[0]!)?.records ?? 0;
+        return (survivorsIn(log)?.records ?? 0) > own;
+      };
       if (best === null || (!row.ending!.every(isThere) && group.some(isLost))) {
         return { row, survivors: survivorsIn(row.log), isEnding: false };
       }
