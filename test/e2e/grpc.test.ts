@@ -196,7 +196,7 @@ describe.each(['', 'hashed', 'ordered', 'causal'])('namespace "%s"', (name) => {
     expect(await stub.call('Count', { range })).toEqual({ count: 3 });
     const backwards = { range: { start: range.end, end: range.start } };
     expect(await stub.call('Count', backwards)).toEqual({ count: 0 });
-    expect(await stub.call('Scan', backwards)).toEqual({ records: [], cursor: '' });
+    expect(await stub.call('Scan', backwards)).toEqual({ records: [], cursor: '', lostKeys: [] });
   });
 });
 
