@@ -104,8 +104,7 @@ export class Backfill {
     private readonly learning: ReadonlySet<Learning>,
     /** Returns a number that no client can predict, and no other start of this server draws. */
     private readonly draw: () => number,
-    /** Called when a copy is complete, and each of its records is intact. */
-    private readonly onIntact: (buckets: readonly BucketId[]) => void,
+    private readonly onCopied: (state: ReplicaState) => void,
   ) {}
 
   tick(): void {
@@ -368,7 +367,7 @@ export class Backfill {
       this.end(pass);
       for (const { state, learner } of pass.parts) {
         state.completeCopy();
-        if (!state.hasLost) this.onIntact(state.buckets);
+        this.onCopied(state);
         host.outbox.persist({ type: 'copied', log: state.id });
         learner.report(host);
       }

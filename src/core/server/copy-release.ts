@@ -1,6 +1,7 @@
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import { causalHalf, isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
+import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { LogRow, View } from '../view/view.js';
 
@@ -9,8 +10,10 @@ interface Leaving {
   readonly target: readonly Ordinal[];
   /** The servers that had the bucket together with this one; empty if they are unknown. */
   readonly former: readonly Ordinal[];
-  /** Servers of the target that have not released this copy, with `ReleaseRequest.since`. */
-  readonly awaited: Map<Ordinal, Epoch>;
+  /** See `ReleaseRequest`. Not 0 if the copies become fewer. */
+  readonly since: Epoch;
+  /** Servers of the target that have not released this copy. */
+  readonly awaited: Set<Ordinal>;
 }
 
 /**
@@ -42,7 +45,6 @@ export class CopyRelease {
   /** Call before the roles of the host's view are taken. `before`: the view adopted last. */
   adopt(before: View): void {
     const { view, self, store } = this.host;
-    const began = view.change.number || view.epoch;
     for (const [bucket, row] of view.rows.entries()) {
       const old = before.rows[bucket];
       if (row === old) continue;
@@ -53,20 +55,15 @@ export class CopyRelease {
         if (target.includes(self)) continue;
         if (!replicas.includes(self) && store.counts(half).records === 0) continue;
         const former = known?.former ?? formerOf(row, self) ?? formerOf(old, self) ?? [];
-        const isReplaced = former.length > 0 && target.length >= former.length;
+        // Otherwise a new copy takes the place of this one: see `CopyCheck.owed`.
+        const since = target.length < former.length ? view.epoch : 0;
         // A skipped view may have had another target.
-        const isKnown = isReplaced || view.epoch === before.epoch + 1;
-        if (isKnown && known !== undefined && isSameSet(known.target, target)) {
-          this.leaving.set(half, known);
-          continue;
-        }
-        const awaited = new Map(target.map((one) => [one, view.epoch]));
-        for (const one of isReplaced ? target : []) {
-          // If a new copy takes the place of this one, its backfill has read every record.
-          if (former.includes(one)) awaited.set(one, 0);
-          else if (!replicas.includes(one) || !replicas.includes(self)) awaited.set(one, began);
-        }
-        this.leaving.set(half, { target, former, awaited });
+        const isKnown = since === 0 || view.epoch === before.epoch + 1;
+        const isSame = isKnown && known !== undefined && isSameSet(known.target, target);
+        this.leaving.set(
+          half,
+          isSame ? known : { target, former, since, awaited: new Set(target) },
+        );
       }
     }
     this.askedMs = -Infinity;
@@ -85,7 +82,8 @@ export class CopyRelease {
         if (isGone) this.leaving.delete(half);
         continue;
       }
-      for (const [to, since] of isDue(row) ? copy.awaited : []) {
+      const { since, awaited } = copy;
+      for (const to of isDue(row) ? awaited : []) {
         const request = requests.get(`${to} ${since}`) ?? { to, since, buckets: [] };
         requests.set(`${to} ${since}`, request);
         request.buckets.push(half);
@@ -100,22 +98,26 @@ export class CopyRelease {
   onRelease(from: Ordinal, { since, buckets }: Release): boolean {
     let isNews = false;
     for (const half of buckets) {
-      const awaited = this.leaving.get(half)?.awaited;
-      if (awaited === undefined || since < (awaited.get(from) ?? Infinity)) continue;
-      awaited.delete(from);
-      isNews ||= awaited.size === 0;
+      const copy = this.leaving.get(half);
+      if (copy === undefined || since < copy.since || !copy.awaited.delete(from)) continue;
+      isNews ||= copy.awaited.size === 0;
     }
     return isNews;
   }
 }
 
 /**
- * Answers `CopyRelease`. A replica releases another server's copy when it has read all of its own
- * records, has repaired their damage, and has asked that server for each record that is lost.
+ * Answers `CopyRelease`. A replica releases another server's copy when it has read its own records
+ * where that is due, has repaired their damage, and has asked that server for each record that is lost.
  */
 export class CopyCheck {
   /** Epoch in which each bucket and causal half was last read completely. */
   private readonly readIn = new Map<BucketId, Epoch>();
+  /**
+   * Buckets and halves that are new to this server, and that no backfill has found intact. A
+   * restart forgets them, because a read that each restart repeats could keep a move from ending.
+   */
+  private readonly owed = new Set<BucketId>();
   /** Buckets and halves to read. Requests share a read, because each passes all rows. */
   private readonly unread = new Set<BucketId>();
   private isReading = false;
@@ -126,10 +128,22 @@ export class CopyCheck {
     private readonly settled: (halves: readonly BucketId[], donor: Ordinal) => readonly BucketId[],
   ) {}
 
-  /** Call at the end of a backfill, which has read all records and found none lost. */
-  onCopied(buckets: readonly BucketId[]): void {
-    for (const bucket of buckets) {
-      for (const half of [bucket, causalHalf(bucket)]) this.readIn.set(half, this.host.view.epoch);
+  /** `before`: the view adopted last. */
+  adopt(before: View): void {
+    const { view, self } = this.host;
+    for (const [bucket, old] of before.rows.entries()) {
+      const row = view.rows[bucket];
+      if (row === old || row?.target.includes(self) !== true) continue;
+      const had = [old.target, old.replicas, row.before].some((all) => all.includes(self));
+      if (!had) this.owed.add(bucket).add(causalHalf(bucket));
+    }
+  }
+
+  /** Call at the end of a backfill, which has read all records. */
+  onCopied({ buckets, hasLost }: ReplicaState): void {
+    for (const half of [...buckets, ...buckets.map(causalHalf)]) {
+      if (hasLost) this.owed.add(half);
+      else this.owed.delete(half);
     }
   }
 
@@ -139,7 +153,8 @@ export class CopyCheck {
     if (view.epoch < since) return;
     const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
     const settled = this.settled(own, from);
-    const isRead = (half: BucketId): boolean => (this.readIn.get(half) ?? 0) >= since;
+    const isRead = (half: BucketId): boolean =>
+      !this.owed.has(half) && (this.readIn.get(half) ?? 0) >= since;
     for (const half of settled) if (!isRead(half)) this.unread.add(half);
     this.read();
     const buckets = settled.filter(isRead);
@@ -167,7 +182,9 @@ export class CopyCheck {
       // A digest names only the first damaged records, so it is repeated after their repair.
       const areLost = host.areLost(completion.damage);
       for (const [at, half] of buckets.entries()) {
-        if (areLost || completion.digests[at] !== '') this.readIn.set(half, epoch);
+        if (!areLost && completion.digests[at] === '') continue;
+        this.readIn.set(half, epoch);
+        this.owed.delete(half);
       }
     });
     host.outbox.digest(token, buckets);

@@ -207,8 +207,8 @@ export class StorageServer implements ReplicationContext {
       this.scrub.onForgotten(bucket);
       this.repair.onForgotten(bucket);
     });
-    this.backfill = new Backfill(this, this.replicas.learning, draw, (buckets) => {
-      this.copyCheck.onCopied(buckets);
+    this.backfill = new Backfill(this, this.replicas.learning, draw, (state) => {
+      this.copyCheck.onCopied(state);
     });
     this.reporter = new HeartbeatSender(this, this.incarnation, this, () => [
       ...this.open.nearlyFull(),
@@ -750,6 +750,7 @@ export class StorageServer implements ReplicationContext {
     // Servers that got our beacons must learn that we have adopted this view.
     this.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
+    this.copyCheck.adopt(before);
     this.release.adopt(before);
     this.replicas.adopt(before);
     this.causal.adopt(before);

@@ -337,18 +337,26 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect(() => cluster.node(1).store.get(0, block)).toThrow(DamagedBucket);
   });
 
-  test('costs no further read if a new copy takes its place', () => {
-    const cluster = withDamage();
-    cluster.nodes.set(4, new Node(cluster, 4, 1));
-    for (const node of cluster.nodes.values()) node.forgets = true;
-    cluster.adopt(viewOf(2, rowOf(2, ALL, [1, 2, 4]), FOUR));
-    cluster.pass(2000);
-    const digests = FOUR.map((server) => jest.spyOn(cluster.node(server), 'digest'));
-    cluster.adopt(viewOf(3, rowOf(3, [1, 2, 4]), FOUR));
-    cluster.pass(500);
-    expect(held(cluster, 3)).toBe('');
-    expect(digests.flatMap(({ mock }) => mock.calls)).toEqual([]);
-  });
+  test.each([[], [3], [4], [1, 3, 4]].map((servers) => [servers]))(
+    'costs no further read if a new copy takes its place, with restarts of %j (M1)',
+    (restarted) => {
+      const cluster = withDamage();
+      cluster.nodes.set(4, new Node(cluster, 4, 1));
+      for (const node of cluster.nodes.values()) node.forgets = true;
+      cluster.adopt(viewOf(2, rowOf(2, ALL, [1, 2, 4]), FOUR));
+      cluster.pass(2000);
+      cluster.lost = ({ message }) => message.type === 'releaseRequest';
+      cluster.adopt(viewOf(3, rowOf(3, [1, 2, 4]), FOUR));
+      for (const server of restarted) cluster.restart(server, 2);
+      cluster.register();
+      expect(held(cluster, 3)).toBe('abcd');
+      const digests = FOUR.map((server) => jest.spyOn(cluster.node(server), 'digest'));
+      cluster.lost = () => false;
+      cluster.pass(500);
+      expect(cluster.node(3).machine.release.unreleased).toEqual([]);
+      expect(digests.flatMap(({ mock }) => mock.calls)).toEqual([]);
+    },
+  );
 });
 
 test('a server is not ready while it repairs, but a lost key does not count (M3)', () => {
