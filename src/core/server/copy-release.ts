@@ -108,7 +108,7 @@ export class CopyRelease {
 
 /**
  * Answers `CopyRelease`. A replica releases another server's copy when it has read its own records
- * where that is due, has repaired their damage, and has asked that server for each record that is lost.
+ * where that is due, has repaired their damage, and has asked that server for each lost record.
  */
 export class CopyCheck {
   /** Epoch in which each bucket and causal half was last read completely. */
