@@ -231,6 +231,14 @@ export class ViewLeader {
     if (!isLost) this.detector.heard(ordinal, now);
     // Reports from before its restart do not count any more.
     if (known?.incarnation !== incarnation || this.starts.get(ordinal) !== request.start) {
+      // An old disk repeats an incarnation. Its answer must have a pending admission nevertheless.
+      if (
+        known?.incarnation === incarnation &&
+        this.starts.has(ordinal) &&
+        this.draft.changesRows
+      ) {
+        this.draft.setMember(known, `server ${ordinal} restarted`);
+      }
       this.starts.set(ordinal, request.start);
       this.reports.delete(ordinal);
       this.draft.voidProposals((learner) => learner === ordinal);

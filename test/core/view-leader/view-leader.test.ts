@@ -412,6 +412,17 @@ test('a supposition is bounded', () => {
   expect(founded(2).leader.preview(supposed).ok).toBe(false);
 });
 
+test('an admission that waits for its epoch is published when an old disk registers (D2)', () => {
+  const harness = founded(3);
+  harness.register(4);
+  harness.pass(2000);
+  const isAdmitted = (): boolean => harness.view.rows.some(({ replicas }) => replicas.includes(4));
+  harness.admit(harness.logs().find(({ target }) => target.includes(4))!);
+  expect(isAdmitted()).toBe(false);
+  harness.register(4, { incarnation: 1, start: 2 });
+  expect(isAdmitted()).toBe(true);
+});
+
 test('an old copy of a disk may count its start like the last one: what was proposed is void', () => {
   const harness = founded(2);
   harness.register(3);
