@@ -150,6 +150,10 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
       return { type: 'vote', ...value, client: toBinary(value.client), code };
     },
   },
+  voteProgress: {
+    toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
+    fromWire: (value) => ({ type: 'voteProgress', ...value, client: toBinary(value.client) }),
+  },
   decide: {
     toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
     fromWire: (value) => ({ type: 'decide', ...value, client: toBinary(value.client) }),

@@ -601,7 +601,9 @@ const PEERS = {
     participants: PARTICIPANTS,
     writes: many(LIMITS.setrWrites),
     log: LOG,
+    waitedMs: whole(0, 2 ** 32 - 1),
   },
+  VoteProgress: TRANSACTION,
   Vote: {
     ...TRANSACTION,
     version: NUMBER,

@@ -424,7 +424,10 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     log,
     participants: some(small),
     writes: some(write),
+    waitedMs: small,
+    hasNext: flag,
   }),
+  voteProgress: of('voteProgress', { ...transaction, isLocked: flag }),
   vote: fc.oneof(
     of('vote', {
       ...transaction,

@@ -21,7 +21,7 @@ export const RESOURCES = {
   causalWrites: { name: 'bytes of causal writes before the disk', bound: 16 * MIB, share: 1 / 2 },
   clientIds: { name: 'client ids of a log', bound: 2 ** 18, share: 1 / 16 },
   prepared: { name: 'bytes of prepared transactions of a log', bound: 8 * MIB, share: 1 / 2 },
-  votes: { name: 'waiting votes of a log', bound: 128, share: 1 / 2 },
+  votes: { name: 'bytes of waiting votes of a log', bound: 32 * MIB, share: 1 / 2 },
   pages: { name: 'pages of ordered keys being read in a log', bound: 32, share: 1 / 2 },
   leases: { name: 'leases of a namespace', bound: 2 ** 21, share: 1 / 2 },
 } as const satisfies Record<string, Resource>;

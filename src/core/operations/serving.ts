@@ -197,8 +197,7 @@ export class Serving {
     const { keys = [], holdMs = 0 } = operation.reads ?? {};
     const { host, primary } = this;
     if (holdMs > 0) for (const key of keys) this.holds.hold(key, host.now, holdMs);
-    if (keys.some((key) => this.blocked(request, operation, key))) return;
-    if (this.unleased(request, operation)) return;
+    if (this.isAnyLocked(request, operation, keys) || this.unleased(request, operation)) return;
     const { state } = primary;
     const stored: StoredRecord[] = [];
     let bytes = 0;
@@ -362,14 +361,15 @@ export class Serving {
   private commit(request: number, operation: Operation): void {
     const { state } = this.primary;
     const asked = changesOf(operation);
-    if (asked.some(({ key }) => this.blocked(request, operation, key))) return;
+    const keys = asked.map(({ key }) => key);
+    if (this.isAnyLocked(request, operation, keys)) return;
     if (this.awaitsReader(request, operation, asked)) return;
     const excess = this.replaced.excessOf(asked);
     if (excess !== '') {
       this.host.refuse(request, state.id, Code.TooLarge, excess);
       return;
     }
-    this.endWhatIsDue(asked.map(({ key }) => key));
+    this.endWhatIsDue(keys);
     const abort = this.abortOf(operation, asked);
     const commit = abort === null;
     const writes = commit ? this.stored(asked) : [];
@@ -648,6 +648,14 @@ export class Serving {
     this.participant.hasten(holder);
     this.park(request, operation, 'a distributed commit holds the key', key);
     return true;
+  }
+
+  /** Like `blocked`, and keeps later transactions from taking the keys in turn (T1). */
+  private isAnyLocked(request: number, operation: Operation, keys: readonly Key[]): boolean {
+    const isLocked = keys.some((key) => this.blocked(request, operation, key));
+    if (!isLocked) this.participant.waiting.deleteOperation(request);
+    else if (keys.length > 1) this.participant.waiting.addOperation(request, keys);
+    return isLocked;
   }
 
   /** Returns false if the write of one key was answered or refused, or waits. */

@@ -353,6 +353,19 @@ export interface VoteRequest {
   readonly log: LogId;
   readonly participants: readonly BucketId[];
   readonly writes: readonly ConditionalWrite[];
+  /** Age of the transaction, ms. The oldest one gets a key first. */
+  readonly waitedMs: number;
+  /** True if another log is asked as soon as this one has locked its keys. */
+  readonly hasNext: boolean;
+}
+
+/** Participant to coordinator, before its vote. */
+export interface VoteProgress extends TransactionId {
+  readonly type: 'voteProgress';
+  readonly coordinatorBucket: BucketId;
+  readonly bucket: BucketId;
+  /** True: the keys are locked, and the intent is being logged. False: the request waits. */
+  readonly isLocked: boolean;
 }
 
 export interface Vote {
@@ -440,6 +453,7 @@ export type PeerMessage =
   | CopyRequest
   | CopyPage
   | VoteRequest
+  | VoteProgress
   | Vote
   | Decide
   | DecideAck

@@ -65,6 +65,8 @@ export type PlaceId = LogId | BucketId;
 export interface WaitingOperations {
   /** Returns when the request first waited on this server; the present time if it has not. */
   sinceMs(request: number): number;
+  /** True if the request has waited, and is neither answered nor forwarded yet. */
+  has(request: number): boolean;
   /**
    * Keeps an operation until `retry`, or refuses it with `code` when its time is over. `key`: the
    * key that it waits for, if any.

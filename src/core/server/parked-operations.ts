@@ -58,6 +58,10 @@ export class ParkedOperations {
     return this.since.get(request) ?? this.host.now;
   }
 
+  has(request: number): boolean {
+    return this.since.has(request);
+  }
+
   /** Returns how long the oldest write has waited in a log, ms; 0 if none waits. */
   oldestWriteMs(at: PlaceId): number {
     let ms = 0;

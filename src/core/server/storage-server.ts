@@ -657,6 +657,7 @@ export class StorageServer implements ReplicationContext {
         this.repair.onPage(from, message);
         break;
       case 'voteRequest':
+      case 'voteProgress':
       case 'vote':
       case 'decide':
       case 'decideAck':

@@ -3,7 +3,13 @@ import { transactionKey } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
-import type { DecideAck, DecisionQuery, TransactionId, Vote } from '../protocol/messages.js';
+import type {
+  DecideAck,
+  DecisionQuery,
+  TransactionId,
+  Vote,
+  VoteProgress,
+} from '../protocol/messages.js';
 import {
   changesOf,
   type ConditionalWrite,
@@ -30,13 +36,19 @@ interface Transaction {
   readonly key: Key;
   /** Bucket of that key, by which participants find this log. */
   readonly home: BucketId;
-  /** One bucket of each log that takes part. Messages go to its primary. */
+  /** One bucket of each log that takes part, by ascending log. Messages go to its primary. */
   readonly participants: readonly BucketId[];
   /** Empty once it is decided, because a participant may not confirm that for a long time. */
   parts: ReadonlyMap<BucketId, Part>;
   readonly requests: { request: number; operation: Operation }[];
   /** voting · deciding: the decision is being logged · decided: it is being sent to participants */
   phase: 'voting' | 'deciding' | 'decided';
+  /** Number of participants that were asked. All but the last of them have locked their keys. */
+  asked: number;
+  /** True while the last of them reports that it waits. */
+  isWaiting: boolean;
+  /** Number of reports of the others that they wait again. */
+  relapses: number;
   readonly votes: Set<BucketId>;
   readonly confirmed: Set<BucketId>;
   version: Version;
@@ -50,12 +62,15 @@ interface Transaction {
   askAgainMs: number;
   /** Epoch of the last request. A newer view may have other primaries, which are asked at once. */
   askedEpoch: Epoch;
-  /** End of voting. An unreachable participant must not keep the locks of the others. */
-  readonly deadlineMs: number;
+  readonly beganMs: number;
+  /** When a participant last reported progress. */
+  heardMs: number;
+  /** When the last of `requests` times out. */
+  deadlineMs: number;
 }
 
-/** The longest a vote may take, ms. */
-const VOTING_MS = 5000;
+/** Longest silence of the participants, ms. An unreachable one must not keep the others' locks. */
+const SILENCE_MS = 5000;
 /** Limit of the growing pause between two vote requests, in multiples of `resendMs`. */
 const MOST_RESENDS = 4;
 const ABORTED = { committed: false, version: 0 };
@@ -66,6 +81,9 @@ const ABORTED = { committed: false, version: 0 };
  * transaction takes effect when the decision entry is committed on this log's replicas. Then the
  * client is answered, and the decision is resent until every participant has confirmed it. The
  * first no decides at once. An abort is logged before it is sent, so no late message revives it.
+ *
+ * The logs lock their keys one after the other, in ascending order. So a transaction waits only in
+ * a higher log than those in which it holds keys, and no cycle of waits exists (T1).
  */
 export class Coordinator {
   private readonly transactions = new Map<string, Transaction>();
@@ -97,17 +115,36 @@ export class Coordinator {
     const known = this.transactions.get(key);
     if (known !== undefined) {
       known.requests.push({ request, operation });
+      known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;
     }
     const parts = this.partsOf(changesOf(operation));
     const participants = Array.from(parts.keys());
-    // After that the client does not wait any more, but other operations may wait for its keys.
-    const votingMs = Math.min(VOTING_MS, operation.timeoutMs);
     const { key: first } = operation;
     const home = this.primary.state.bucketOf(first);
-    const transaction = this.create(key, operation, first, home, participants, parts, votingMs);
+    const transaction = this.create(key, operation, first, home, participants, parts);
+    // After that the client does not wait any more, but other operations may wait for its keys.
+    transaction.deadlineMs = this.host.now + operation.timeoutMs;
     transaction.requests.push({ request, operation });
-    this.askVotes(transaction);
+    this.askNext(transaction);
+  }
+
+  onProgress(message: VoteProgress): void {
+    const transaction = this.find(message);
+    if (transaction?.phase !== 'voting' || transaction.votes.has(message.bucket)) return;
+    transaction.heardMs = this.host.now;
+    const isLast = message.bucket === transaction.participants[transaction.asked - 1];
+    if (isLast && message.isLocked) this.askNext(transaction);
+    else if (isLast) transaction.isWaiting = true;
+    // A failover has lost its intent. A single report may have been overtaken by a later one.
+    else if (!message.isLocked && ++transaction.relapses > 1) this.abortUnordered(transaction);
+  }
+
+  /** Ends a transaction that waits in a lower log than one in which it holds keys. */
+  private abortUnordered(transaction: Transaction): void {
+    transaction.code = Code.Conflict;
+    transaction.detail = 'a failover has released some of its keys';
+    this.decide(transaction, false);
   }
 
   onVote(message: Vote): void {
@@ -126,7 +163,10 @@ export class Coordinator {
     if (!transaction.votes.has(message.bucket)) transaction.deleted += message.deleted;
     transaction.votes.add(message.bucket);
     transaction.version = Math.max(transaction.version, message.version);
-    if (transaction.votes.size < transaction.participants.length) return;
+    transaction.heardMs = this.host.now;
+    const { participants, asked } = transaction;
+    if (message.bucket === participants[asked - 1]) this.askNext(transaction);
+    if (transaction.votes.size < participants.length) return;
     const { code, detail } = this.objection(transaction);
     transaction.code = code;
     transaction.detail = detail;
@@ -164,7 +204,11 @@ export class Coordinator {
     if (!this.primary.ready) return;
     const transaction = this.find(message);
     if (transaction !== undefined) {
-      if (transaction.phase === 'decided') this.tellOne(transaction, message.bucket);
+      const { phase, participants, asked, isWaiting } = transaction;
+      if (phase === 'decided') this.tellOne(transaction, message.bucket);
+      // The intent is from an earlier coordinator.
+      const isAhead = !participants.slice(0, asked).includes(message.bucket);
+      if (phase === 'voting' && isWaiting && isAhead) this.abortUnordered(transaction);
       return;
     }
     const { client, clientSequence } = message;
@@ -240,10 +284,8 @@ export class Coordinator {
     const { now, settings, view } = this.host;
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
-      if (
-        transaction.phase === 'voting' &&
-        (revocation !== null || now >= transaction.deadlineMs)
-      ) {
+      const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
+      if (transaction.phase === 'voting' && (revocation !== null || isLate)) {
         transaction.code = revocation?.code ?? Code.Unavailable;
         transaction.detail = revocation?.detail ?? 'a participant did not vote in time';
         this.decide(transaction, false);
@@ -275,7 +317,6 @@ export class Coordinator {
     home: BucketId,
     participants: readonly BucketId[],
     parts: ReadonlyMap<BucketId, Part>,
-    votingMs = VOTING_MS,
   ): Transaction {
     const { client, clientSequence, resolvedBelow } = id;
     const transaction: Transaction = {
@@ -286,6 +327,9 @@ export class Coordinator {
       parts,
       requests: [],
       phase: 'voting',
+      asked: 0,
+      isWaiting: false,
+      relapses: 0,
       votes: new Set(),
       confirmed: new Set(),
       version: 0,
@@ -296,7 +340,9 @@ export class Coordinator {
       toldMs: this.host.now,
       askAgainMs: this.host.settings.resendMs,
       askedEpoch: this.host.view.epoch,
-      deadlineMs: this.host.now + votingMs,
+      beganMs: this.host.now,
+      heardMs: this.host.now,
+      deadlineMs: Infinity,
     };
     this.transactions.set(name, transaction);
     return transaction;
@@ -306,7 +352,7 @@ export class Coordinator {
     return this.transactions.get(transactionKey(id.client, id.clientSequence));
   }
 
-  /** Groups writes by log. Each group has the bucket of its first key. */
+  /** Groups writes by log, in ascending order. Each group has the bucket of its first key. */
   private partsOf(writes: readonly ConditionalWrite[]): Map<BucketId, Part> {
     const { view } = this.host;
     const byLog = new Map<LogId, ConditionalWrite[]>();
@@ -317,29 +363,52 @@ export class Coordinator {
       else list.push(write);
     }
     return new Map(
-      Array.from(byLog, ([log, part]) => {
-        return [bucketOf(part[0]?.key ?? '', view), { log, writes: part }];
-      }),
+      Array.from(byLog)
+        .toSorted(([one], [other]) => one - other)
+        .map(([log, part]) => [bucketOf(part[0]?.key ?? '', view), { log, writes: part }]),
     );
+  }
+
+  private askNext(transaction: Transaction): void {
+    const { participants, votes } = transaction;
+    transaction.isWaiting = false;
+    // A yes may come unasked, for the intent of an earlier coordinator.
+    while (transaction.asked < participants.length) {
+      transaction.asked += 1;
+      if (votes.has(participants[transaction.asked - 1]!)) continue;
+      transaction.toldMs = this.host.now;
+      transaction.askAgainMs = this.host.settings.resendMs;
+      this.askVote(transaction, transaction.asked - 1);
+      return;
+    }
   }
 
   private askVotes(transaction: Transaction): void {
     transaction.toldMs = this.host.now;
-    const { id, parts, votes } = transaction;
-    for (const [bucket, { log, writes }] of parts) {
-      if (votes.has(bucket)) continue;
-      this.host.sendToPrimary(bucket, {
-        type: 'voteRequest',
-        client: id.client,
-        clientSequence: id.clientSequence,
-        resolvedBelow: id.resolvedBelow,
-        coordinatorBucket: transaction.home,
-        bucket,
-        log,
-        participants: transaction.participants,
-        writes,
-      });
+    for (let at = 0; at < transaction.asked; at += 1) {
+      if (!transaction.votes.has(transaction.participants[at]!)) this.askVote(transaction, at);
     }
+  }
+
+  private askVote({ id, parts, participants, home, beganMs }: Transaction, at: number): void {
+    const bucket = participants[at]!;
+    const { log, writes } = parts.get(bucket)!;
+    const left = participants.length - 1 - at;
+    // This log locks its keys without a message, so as the last one it waits for the votes.
+    const isOwnLast = parts.get(participants.at(-1)!)!.log === this.primary.state.id;
+    this.host.sendToPrimary(bucket, {
+      type: 'voteRequest',
+      client: id.client,
+      clientSequence: id.clientSequence,
+      resolvedBelow: id.resolvedBelow,
+      coordinatorBucket: home,
+      bucket,
+      log,
+      participants,
+      writes,
+      waitedMs: Math.round(this.host.now - beganMs),
+      hasNext: left > Number(isOwnLast),
+    });
   }
 
   private decide(transaction: Transaction, commit: boolean): void {

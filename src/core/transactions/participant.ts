@@ -9,7 +9,7 @@ import {
   type TransactionBody,
 } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
+import type { BucketId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
 import type { Decide, DecideAck, Vote, VoteRequest } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
@@ -19,7 +19,7 @@ import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { ownerOf, Shares } from '../common/shares.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
-import { hasLowerLot, WaitingVotes } from './waiting-votes.js';
+import { type WaitingVote, WaitingVotes } from './waiting-votes.js';
 
 /** The writes in this log of a transaction that it also coordinates. The decision applies them. */
 interface Claim {
@@ -56,7 +56,7 @@ export class Participant {
   private readonly claims = new Map<string, Claim>();
   /** Bytes of the intents. They have a bound, because a snapshot carries all in one message. */
   private readonly prepared: Shares;
-  private readonly waiting: WaitingVotes;
+  readonly waiting: WaitingVotes;
   /** Refusals that wait for a round of beacons, because the lease is missing, and since when. */
   private readonly confirming = new Map<string, number>();
 
@@ -66,7 +66,7 @@ export class Participant {
     private readonly host: ReplicationContext,
   ) {
     this.prepared = Shares.of('prepared', host.settings.bounds);
-    this.waiting = new WaitingVotes(Shares.of('votes', host.settings.bounds));
+    this.waiting = new WaitingVotes(host, this.locks);
   }
 
   get shares(): Shares[] {
@@ -91,34 +91,43 @@ export class Participant {
     const { primary } = this;
     // The coordinator repeats the request.
     if (!primary.ready) return;
+    const key = transactionKey(message.client, message.clientSequence);
+    const isRepeated = this.waiting.has(key) || message.waitedMs >= this.host.settings.resendMs;
+    const place = this.waiting.placeOf(key, message);
+    if (this.judge(place)) this.waiting.delete(key);
+    else {
+      this.waiting.add(place);
+      if (isRepeated && place.heardMs === this.host.now) this.report(message, false);
+    }
+  }
+
+  /** Votes, or logs the intent. Returns false if the request has to wait. */
+  private judge(place: WaitingVote): boolean {
+    const { primary } = this;
+    const { name: key, request: message } = place;
     const { client, clientSequence } = message;
-    const key = transactionKey(client, clientSequence);
-    this.waiting.delete(key);
     const held = this.held.get(key);
     if (held !== undefined) {
       if (held.durable) this.voteYes(held.intent);
-      return;
+      return true;
     }
-    if (primary.state.dedup.lookup(client, clientSequence) !== 'new') return;
+    if (primary.state.dedup.lookup(client, clientSequence) !== 'new') return true;
     const isOurs = this.isHere(message.coordinatorBucket);
     // This log has voted already, or the transaction is decided.
-    if (isOurs && (this.claims.has(key) || !this.serving.coordinator.isVoting(key))) return;
+    if (isOurs && (this.claims.has(key) || !this.serving.coordinator.isVoting(key))) return true;
     if (primary.isEnding && !isOurs) {
       this.vote(message, null, Code.Conflict, 'a log that takes part is about to end');
-      return;
+      return true;
     }
     if (message.log !== primary.state.id) {
       this.vote(message, null, Code.Conflict, REGROUPED);
-      return;
+      return true;
     }
-    const no = this.objection(message, key);
-    if (no === 'wait') {
-      this.waiting.add(key, message);
-      return;
-    }
+    const no = this.objection(place);
+    if (no === 'wait') return false;
     if (no !== null) {
       this.vote(message, null, no.code, no.detail);
-      return;
+      return true;
     }
     const deleted = this.serving.deletedBy(message.writes);
     const intent = isOurs ? null : this.logIntent(message, deleted);
@@ -128,7 +137,17 @@ export class Participant {
       const version = primary.state.version + 1;
       this.claims.set(key, { writes: message.writes, version, decided: false });
       this.vote(message, { version, deleted, writes: message.writes.length }, Code.Ok, '');
-    } else this.hold(key, intent, false);
+    } else {
+      this.hold(key, intent, false);
+      if (message.hasNext) this.report(message, true);
+    }
+    return true;
+  }
+
+  private report(request: VoteRequest, isLocked: boolean): void {
+    const { client, clientSequence, coordinatorBucket, bucket } = request;
+    const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked };
+    this.host.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
   }
 
   /** Call when this log has decided a transaction. Returns the writes for the entry. */
@@ -211,7 +230,7 @@ export class Participant {
   private letOthers(writes: readonly { readonly key: Key }[]): void {
     const keys = writes.map(({ key }) => key);
     this.host.parking.retry(this.primary.state.id, keys);
-    this.judgeAgain();
+    this.waiting.wake(keys);
   }
 
   /** Queries the decision now, because an operation waits for this transaction. */
@@ -246,14 +265,7 @@ export class Participant {
     for (const key of this.confirming.keys()) {
       if (!this.waiting.has(key)) this.confirming.delete(key);
     }
-    this.judgeAgain();
-  }
-
-  /** Retries waiting vote requests. */
-  private judgeAgain(): void {
-    if (this.waiting.size === 0) return;
-    // Sent as messages, because the handler of messages catches errors of damaged records.
-    for (const message of this.waiting.take()) this.host.send(this.host.self, message);
+    this.waiting.tick();
   }
 
   private hold(key: string, intent: Entry, durable: boolean): void {
@@ -263,10 +275,8 @@ export class Participant {
   }
 
   /** Why the writes cannot commit; null if they can; 'wait' if this is not known yet. */
-  private objection(
-    message: VoteRequest,
-    transaction: string,
-  ): { code: Code; detail: string } | null | 'wait' {
+  private objection(place: WaitingVote): { code: Code; detail: string } | null | 'wait' {
+    const { request: message, name: transaction } = place;
     if (!this.primary.writable) {
       return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
     }
@@ -277,16 +287,16 @@ export class Participant {
     const isUnknown = ({ key }: ConditionalWrite) =>
       isNamed(key) && !namespaces.has(namespaceOf(key));
     if (message.writes.some(isUnknown)) return 'wait';
-    const full = this.exhaustedShare(message.client);
+    const crowded = this.serving.newClients.objection(message.client, this.host.now);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
-    if (full !== '') return { code: Code.Conflict, detail: full };
+    if (crowded !== '') return { code: Code.Conflict, detail: crowded };
+    if (!this.prepared.hasRoom(ownerOf(message.client))) return 'wait';
     if (message.writes.some(({ key }) => this.serving.held(key))) return 'wait';
     // Before any record is read, so that no value expires that another commit is about to renew.
-    for (const { key } of message.writes) {
-      const holder = this.locks.holder(key);
-      if (holder === undefined) continue;
-      if (this.mayWaitFor(holder, transaction)) return 'wait';
-      return { code: Code.Conflict, detail: 'another commit holds one of the keys' };
+    if (!this.waiting.isDue(place)) {
+      // Their coordinators may be gone.
+      for (const key of place.keys) this.hasten(this.locks.holder(key) ?? '');
+      return 'wait';
     }
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
@@ -296,13 +306,6 @@ export class Participant {
       if (objection !== null) return objection;
     }
     return null;
-  }
-
-  /** Returns the refusal if the client's user has used up a share of this log, or ''. */
-  private exhaustedShare(client: ClientId): string {
-    const owner = ownerOf(client);
-    if (!this.prepared.hasRoom(owner)) return this.prepared.refusal(owner);
-    return this.serving.newClients.objection(client, this.host.now);
   }
 
   private objectionTo(
@@ -323,15 +326,6 @@ export class Participant {
     this.confirming.set(transaction, sinceMs);
     this.host.hastenBeacons();
     return 'wait';
-  }
-
-  private mayWaitFor(holder: string, transaction: string): boolean {
-    const decided = this.held.get(holder)?.decided ?? null;
-    if (decided !== null || this.claims.get(holder)?.decided === true) return true;
-    if (!hasLowerLot(holder, transaction)) return false;
-    // Its coordinator may be gone.
-    this.hasten(holder);
-    return true;
   }
 
   private logIntent(message: VoteRequest, deleted: number): Entry {

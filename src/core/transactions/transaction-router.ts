@@ -1,13 +1,20 @@
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, LogId } from '../common/ids.js';
-import type { Decide, DecideAck, DecisionQuery, Vote, VoteRequest } from '../protocol/messages.js';
+import type {
+  Decide,
+  DecideAck,
+  DecisionQuery,
+  Vote,
+  VoteProgress,
+  VoteRequest,
+} from '../protocol/messages.js';
 import type { Primary } from '../replication/primary.js';
 import type { Coordinator } from './coordinator.js';
 import type { Participant } from './participant.js';
 import type { ServedLog } from './served-log.js';
 import { logOf } from '../view/log-layout.js';
 
-export type CommitMessage = VoteRequest | Vote | Decide | DecideAck | DecisionQuery;
+export type CommitMessage = VoteRequest | VoteProgress | Vote | Decide | DecideAck | DecisionQuery;
 
 /** A log with its coordinator and its participant. */
 interface TransactionLog extends ServedLog {
@@ -27,6 +34,9 @@ export class TransactionRouter {
     switch (message.type) {
       case 'voteRequest':
         this.partnerOf(message.bucket)?.participant.onVoteRequest(message);
+        break;
+      case 'voteProgress':
+        this.partnerOf(message.coordinatorBucket)?.coordinator.onProgress(message);
         break;
       case 'vote':
         this.partnerOf(message.coordinatorBucket)?.coordinator.onVote(message);

@@ -1,54 +1,128 @@
-import { murmur3 } from '../common/hash.js';
-import { ownerOf, type Shares } from '../common/shares.js';
+import type { Key } from '../common/ids.js';
+import { sizeOf } from '../common/operation.js';
+import { ownerOf, Shares } from '../common/shares.js';
 import type { VoteRequest } from '../protocol/messages.js';
+import type { ServerContext } from '../protocol/server-context.js';
+import type { KeyLocks } from './key-locks.js';
+import { KeyQueues, type Waiter } from './key-queues.js';
 
-/**
- * A transaction waits only for transactions with lower lots, or decided ones, so there is no
- * deadlock (wait-die of Rosenkrantz, Stearns and Lewis, System level concurrency control for
- * distributed database systems, 1978, with lots for ages: there is no common clock, and a retry
- * draws anew).
- */
-export function hasLowerLot(transaction: string, other: string): boolean {
-  return murmur3(transaction) < murmur3(other);
+/** Memory of a waiting vote request beside its keys and values, bytes. */
+const REQUEST_BYTES = 1024;
+/** A coordinator that has not repeated a request for this multiple of `resendMs` is gone. */
+const FORGOTTEN_RESENDS = 8;
+
+/** A vote request, with its place in the queues. */
+export interface WaitingVote extends Waiter {
+  readonly name: string;
+  readonly bytes: number;
+  /** The last copy that came from the coordinator. */
+  request: VoteRequest;
+  /** When that copy arrived, monotonic ms. */
+  heardMs: number;
 }
 
 /**
- * Vote requests that cannot be answered yet, by transaction. The coordinator repeats each of them,
- * and sends an abort when it gives up.
+ * The requests that wait for keys of a log. A release wakes only the next one of each key (T1).
+ *
+ * An operation on several keys of this log alone needs no locks, but a moment at which all its keys
+ * are free. It waits in `ParkedOperations`, and has a place here so that such a moment comes.
  */
 export class WaitingVotes {
-  private readonly requests = new Map<string, VoteRequest>();
+  readonly shares: Shares;
+  private readonly votes = new Map<string, WaitingVote>();
+  private readonly operations = new Map<number, Waiter>();
+  private readonly queues = new KeyQueues<Waiter | WaitingVote>();
 
-  constructor(readonly shares: Shares) {}
+  constructor(
+    private readonly host: ServerContext,
+    private readonly locks: KeyLocks,
+  ) {
+    this.shares = Shares.of('votes', host.settings.bounds);
+  }
 
   get size(): number {
-    return this.requests.size;
+    return this.votes.size + this.operations.size;
   }
 
-  has(transaction: string): boolean {
-    return this.requests.has(transaction);
+  has(name: string): boolean {
+    return this.votes.has(name);
   }
 
-  /** Drops the request if its user has no room. Call `delete` before. */
-  add(transaction: string, request: VoteRequest): void {
-    const owner = ownerOf(request.client);
-    if (!this.shares.hasRoom(owner)) return;
-    this.shares.add(owner, 1);
-    this.requests.set(transaction, request);
+  /** Returns the place that the request has, or would have. */
+  placeOf(name: string, request: VoteRequest): WaitingVote {
+    const { now } = this.host;
+    const known = this.votes.get(name);
+    if (known === undefined) {
+      const keys = request.writes.map(({ key }) => key);
+      const bytes = REQUEST_BYTES + sizeOf(request.writes);
+      return { name, request, keys, bytes, sinceMs: now - request.waitedMs, heardMs: now };
+    }
+    if (known.request === request) return known;
+    // After a failover, a coordinator may have grouped the writes by other logs.
+    if (known.request.log === request.log) return Object.assign(known, { request, heardMs: now });
+    this.delete(name);
+    return this.placeOf(name, request);
   }
 
-  delete(transaction: string): void {
-    const request = this.requests.get(transaction);
-    if (request === undefined) return;
-    this.shares.add(ownerOf(request.client), -1);
-    this.requests.delete(transaction);
+  /** True if the keys are free, and no older request waits for one of them. */
+  isDue(waiter: Waiter): boolean {
+    const isFree = (key: Key): boolean => this.locks.holder(key) === undefined;
+    return this.queues.isFirst(waiter) && waiter.keys.every(isFree);
   }
 
-  /** Removes all requests and returns them, lowest lot first, because others may wait for it. */
-  take(): VoteRequest[] {
-    const all = Array.from(this.requests, ([key, request]) => ({ lot: murmur3(key), request }));
-    this.requests.clear();
-    this.shares.clear();
-    return all.toSorted((left, right) => left.lot - right.lot).map(({ request }) => request);
+  /** Drops the request if its user has no room. The coordinator repeats it with its age. */
+  add(vote: WaitingVote): void {
+    const owner = ownerOf(vote.request.client);
+    if (this.votes.has(vote.name) || !this.shares.hasRoom(owner)) return;
+    this.shares.add(owner, vote.bytes);
+    this.votes.set(vote.name, vote);
+    this.queues.add(vote);
+  }
+
+  delete(name: string): void {
+    const vote = this.votes.get(name);
+    if (vote === undefined) return;
+    this.shares.add(ownerOf(vote.request.client), -vote.bytes);
+    this.votes.delete(name);
+    this.queues.delete(vote);
+    this.wake(vote.keys);
+  }
+
+  addOperation(request: number, keys: readonly Key[]): void {
+    if (this.operations.has(request)) return;
+    const waiter = { keys, sinceMs: this.host.parking.sinceMs(request) };
+    this.operations.set(request, waiter);
+    this.queues.add(waiter);
+  }
+
+  deleteOperation(request: number): void {
+    const waiter = this.operations.size === 0 ? undefined : this.operations.get(request);
+    if (waiter === undefined) return;
+    this.operations.delete(request);
+    this.queues.delete(waiter);
+    this.wake(waiter.keys);
+  }
+
+  /** Judges the next request of each key again. */
+  wake(keys: readonly Key[]): void {
+    if (this.votes.size === 0) return;
+    for (const waiter of this.queues.firstOf(keys)) if ('name' in waiter) this.judge(waiter);
+  }
+
+  /** Drops requests that nobody waits for, and judges those that wait for more than keys. */
+  tick(): void {
+    const { now, settings, parking } = this.host;
+    for (const request of this.operations.keys()) {
+      if (!parking.has(request)) this.deleteOperation(request);
+    }
+    for (const vote of this.votes.values()) {
+      if (now - vote.heardMs >= FORGOTTEN_RESENDS * settings.resendMs) this.delete(vote.name);
+      else this.judge(vote);
+    }
+  }
+
+  private judge(vote: WaitingVote): void {
+    // Sent as a message, because the handler of messages catches errors of damaged records.
+    if (this.isDue(vote)) this.host.send(this.host.self, vote.request);
   }
 }

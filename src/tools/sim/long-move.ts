@@ -26,7 +26,7 @@ const MOVED_WITHIN_MS = 120_000;
 const MOST_REPEATS = 0.2;
 
 /** A copy takes seconds and a hundred pages, while a log keeps less than a second of writes. */
-function settingsOf(random: Prng): Settings {
+export function calmSettings(random: Prng): Settings {
   const drawn = drawSettings(random);
   return {
     ...drawn,
@@ -77,7 +77,7 @@ export class LongMove {
     private readonly random: Prng,
     sabotage: ProcessSabotage,
   ) {
-    this.world = new World(settingsOf(random.fork('settings')), random.fork('world'), sabotage);
+    this.world = new World(calmSettings(random.fork('settings')), random.fork('world'), sabotage);
     const length = KEYS_PER_SERVER * this.world.settings.servers;
     this.keys = Array.from({ length }, (_, at) => `key${at}`);
     this.cold = new Set(this.keys.filter((_, at) => at % HOT_EVERY > 0));

@@ -64,6 +64,7 @@ import {
   work,
 } from './clients/workload.js';
 import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
+import { Contention } from './contention.js';
 import { LongMove } from './long-move.js';
 import { World } from './world.js';
 
@@ -88,6 +89,8 @@ const WITH_RANGE_OWNER = 0.4;
 const WITH_BACKUPS = 0.3;
 /** Share of the runs that end with a long move in a second cluster. */
 const WITH_LONG_MOVE = 0.1;
+/** Share of the runs that end with contending transactions in a second cluster. */
+const WITH_CONTENTION = 0.05;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -206,6 +209,7 @@ class Run {
       failed.during(() => this.live(faults));
       this.judge();
       this.moveLong();
+      this.contend();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.violations.push({ promise: 'bug', what, keys: [] });
@@ -245,7 +249,8 @@ class Run {
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
     const { ordered = 0, watchers = 0 } = this.limits;
     const impossible = ordered + watchers > 0 ? LYING_DISK_KINDS : [];
-    coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)), 'fault long move');
+    coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
+    coverage.expect('fault long move', 'fault contention');
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
   }
@@ -394,6 +399,14 @@ class Run {
     const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
     if (isDrawn) this.world.coverage.count('fault long move');
     if (isDrawn || sabotage.longMove) violations.push(...new LongMove(random, sabotage).run());
+  }
+
+  private contend(): void {
+    const { sabotage, violations } = this;
+    const random = this.random.fork('contention');
+    const isDrawn = sabotage === HONEST && random.chance(WITH_CONTENTION);
+    if (isDrawn) this.world.coverage.count('fault contention');
+    if (isDrawn || sabotage.contention) violations.push(...new Contention(random, sabotage).run());
   }
 
   private addClient(random: Prng, script: Script): void {

@@ -1228,6 +1228,7 @@ export const FIELDS = {
     snapshotChunk: [37, 'SnapshotChunk'],
     releaseRequest: [38, 'Release'],
     release: [39, 'Release'],
+    voteProgress: [40, 'VoteProgress'],
   },
   SizeReport: {
     sizes: [1, 'LogSize', 'repeated'],
@@ -1422,6 +1423,15 @@ export const FIELDS = {
     participants: [6, 'uint32', 'repeated'],
     writes: [7, 'Write', 'repeated'],
     log: [8, 'uint32'],
+    waitedMs: [9, 'uint32'],
+    hasNext: [10, 'bool'],
+  },
+  VoteProgress: {
+    client: [1, 'bytes'],
+    clientSequence: [2, 'uint64'],
+    coordinatorBucket: [3, 'uint32'],
+    bucket: [4, 'uint32'],
+    isLocked: [5, 'bool'],
   },
   Vote: {
     client: [1, 'bytes'],

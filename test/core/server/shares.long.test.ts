@@ -15,6 +15,7 @@ import {
 import type { Heartbeat } from '../../../src/core/protocol/messages.js';
 import { DEDUP_AGE_MS } from '../../../src/core/protocol/request-results.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
+import { KeyLocks } from '../../../src/core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../src/core/transactions/waiting-votes.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import type { View } from '../../../src/core/view/view.js';
@@ -205,24 +206,19 @@ const FILLS: Record<ResourceName, () => void> = {
   },
 
   votes() {
-    const votes = new WaitingVotes(Shares.of('votes'));
-    for (const user of ['eve', 'ann']) {
+    const { machine } = new Cluster([1], { votes: 128 * 1024 }).node(1);
+    const votes = new WaitingVotes(machine, new KeyLocks());
+    const kept = ['eve', 'ann'].map((user) => {
+      const before = votes.size;
       for (let at = 0; at < 200; at += 1) {
-        votes.add(user + at, {
-          type: 'voteRequest',
-          client: clientIdOf(user, 'c'),
-          clientSequence: at,
-          resolvedBelow: 0,
-          coordinatorBucket: 0,
-          bucket: 0,
-          log: 0,
-          participants: [],
-          writes: [],
-        });
+        const id = { client: clientIdOf(user, 'c'), clientSequence: at, resolvedBelow: 0 };
+        const where = { coordinatorBucket: 0, bucket: 0, log: 0, participants: [] };
+        const rest = { writes: [], waitedMs: 0, hasNext: false };
+        votes.add(votes.placeOf(user + at, { type: 'voteRequest', ...id, ...where, ...rest }));
       }
-    }
-    const ofAnn = votes.take().map(({ client }) => client === clientIdOf('ann', 'c'));
-    expect([ofAnn.length, ofAnn.filter(Boolean).length]).toEqual([64 + 32, 32]);
+      return votes.size - before;
+    });
+    expect(kept).toEqual([64, 32]);
   },
 
   pages() {

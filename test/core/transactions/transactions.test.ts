@@ -41,33 +41,62 @@ describe('setr', () => {
     for (const key of keys) expect(text(cluster.run(3, cluster.get(key)))).toBeNull();
   });
 
-  test('of commits that meet one that holds a key, some wait and the others are conflicts', () => {
+  test('commits that meet one that holds a key wait, and follow in the order of age (T1)', () => {
     const cluster = two();
     const writes = keys.map((key) => write(key));
     // It cannot be decided.
     cluster.lost = ({ message }) => message.type === 'vote';
-    cluster.submit(1, cluster.setr(writes));
-    cluster.settle();
-    const later = Array.from({ length: 12 }, () => cluster.submit(1, cluster.setr(writes)));
-    cluster.lost = ({ message }) => message.type === 'vote' && message.yes;
-    cluster.settle();
-    const codes = later.map((request) => cluster.results.get(request)?.code);
-    expect(new Set(codes)).toEqual(new Set([undefined, Code.Conflict]));
+    const requests = Array.from({ length: 12 }, (_, at) => {
+      const request = cluster.submit(1, cluster.setr(at % 2 ? writes.toReversed() : writes));
+      cluster.pass(20);
+      return request;
+    });
+    expect(requests.filter((request) => cluster.results.has(request))).toEqual([]);
     cluster.lost = () => false;
     cluster.pass(1000);
-    const waited = later.filter((_, index) => codes[index] === undefined);
-    const results = waited.map((request) => cluster.results.get(request)?.code);
-    expect(new Set(results)).toEqual(new Set([Code.Ok]));
+    const results = requests.map((request) => cluster.results.get(request)!);
+    expect(new Set(results.map(({ code }) => code))).toEqual(new Set([Code.Ok]));
+    const versions = results.map(({ version }) => version);
+    expect(versions).toEqual(versions.toSorted((a, b) => a - b));
   });
 
-  test('deadlock is avoided: one of two conflicting transactions continues at once', () => {
+  test('commits that name the same keys in opposite orders both take effect (T1)', () => {
     const cluster = two();
-    const writes = keys.map((key) => write(key));
-    const there = cluster.submit(1, cluster.setr(writes));
-    const back = cluster.submit(2, cluster.setr(writes.toReversed()));
+    const there = cluster.submit(1, cluster.setr([write('a'), write('b')]));
+    const back = cluster.submit(2, cluster.setr([write('b'), write('a')]));
     cluster.settle();
     const codes = [there, back].map((request) => cluster.results.get(request)?.code);
-    expect(codes.toSorted()).toEqual([Code.Ok, Code.Conflict].toSorted());
+    expect(codes).toEqual([Code.Ok, Code.Ok]);
+  });
+
+  test('a commit waits for as long as its client, while the queue is alive (T1)', () => {
+    const cluster = two();
+    resolving(cluster, [write('a'), write('b')]);
+    const patient = Object.assign(cluster.setr([write('a'), write('b')]), { timeoutMs: 30_000 });
+    const request = cluster.submit(1, patient);
+    cluster.pass(12_000);
+    cluster.lost = () => false;
+    cluster.pass(3000);
+    expect(cluster.results.get(request)?.code).toBe(Code.Ok);
+  });
+
+  test('a new coordinator gives up keys that it holds out of order, instead of waiting', () => {
+    const cluster = two();
+    const first = Object.assign(cluster.setr([write('a'), write('b')]), { timeoutMs: 30_000 });
+    const isAnswer = new Set(['vote', 'decisionQuery']);
+    cluster.lost = ({ message }) => isAnswer.has(message.type);
+    cluster.submit(1, first);
+    cluster.settle();
+    // Its lock of `a` ends, and its intent for `b` stays.
+    cluster.restart(1, 2);
+    cluster.pass(3000);
+    const other = cluster.submit(1, cluster.setr([write('a'), write('b')]));
+    const again = cluster.submit(1, first);
+    cluster.pass(300);
+    cluster.lost = () => false;
+    cluster.pass(1000);
+    const codes = [again, other].map((request) => cluster.results.get(request)?.code);
+    expect(codes).toEqual([Code.Conflict, Code.Ok]);
   });
 
   test('an abort that comes before the intent is durable is remembered', () => {
@@ -81,7 +110,7 @@ describe('setr', () => {
     expect(cluster.run(3, cluster.get('b'))).toMatchObject({ code: Code.Ok, found: false });
   });
 
-  test('a key of a commit that is decided is waited for, whatever the lots', () => {
+  test('a key of a commit that is decided is waited for', () => {
     const cluster = two();
     resolving(cluster, [write('a'), write('b')]);
     // Each begins with a key of bucket 0 that no other one wants.
@@ -187,7 +216,7 @@ describe('setr', () => {
     for (const key of ['a', 'b']) expect(text(cluster.run(1, cluster.get(key)))).toBeNull();
   });
 
-  test('intents beyond 8 MiB in a bucket are refused, and taken later (U3)', () => {
+  test('intents beyond 8 MiB in a log wait until there is room (U3)', () => {
     const cluster = two();
     const { view } = cluster.node(1).machine;
     const names = Array.from({ length: 100 }, (_, index) => `name-${index}`);
@@ -203,15 +232,11 @@ describe('setr', () => {
     cluster.lost = ({ message }) => message.type === 'vote' && message.yes;
     const commits = Array.from({ length: 6 }, (_, number) => commit(number));
     cluster.settle();
-    const none = undefined;
-    expect(commits.map(codeOf)).toEqual([none, none, none, none, Code.Conflict, Code.Conflict]);
+    const intents = entriesIn(cluster.node(2).log).filter(({ kind }) => kind === EntryKind.Intent);
+    expect(intents).toHaveLength(4);
     cluster.lost = () => false;
     cluster.pass(1000);
-    const { Ok, Conflict } = Code;
-    expect(commits.map(codeOf)).toEqual([Ok, Ok, Ok, Ok, Conflict, Conflict]);
-    const again = commit(4);
-    cluster.settle();
-    expect(codeOf(again)).toBe(Ok);
+    expect(commits.map(codeOf)).toEqual(commits.map(() => Code.Ok));
   });
 
   test('a vote that no coordinator counts locks nothing', () => {
@@ -227,6 +252,8 @@ describe('setr', () => {
       log: LOG,
       participants: [0, 1],
       writes: [write('a')],
+      waitedMs: 0,
+      hasNext: false,
     };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();
@@ -280,21 +307,18 @@ describe('setr', () => {
   });
 
   test('more than may wait are asked for again', () => {
-    const cluster = two();
+    const cluster = two({ votes: 4096 });
     resolving(cluster, [write('a'), write('b')]);
-    const later = Array.from({ length: 300 }, (_, index) =>
+    const later = Array.from({ length: 12 }, (_, index) =>
       cluster.submit(1, cluster.setr([write(`${index}`), write('b')])),
     );
     cluster.settle();
-    const asked: number[] = [];
-    cluster.lost = ({ message }) => {
-      if (message.type === 'voteRequest') asked.push(message.clientSequence);
-      return false;
-    };
+    const waiting = cluster.node(2).machine.primaryOf(LOG + 1)!.serving.participant.waiting;
+    expect(waiting.shares.total).toBeLessThan(4096 + 2048);
+    cluster.lost = () => false;
     cluster.pass(4000);
     const codes = later.map((request) => cluster.results.get(request)?.code);
-    expect(new Set(codes)).not.toContain(undefined);
-    expect(asked.length).toBeGreaterThan(0);
+    expect(new Set(codes)).toEqual(new Set([Code.Ok]));
   });
 
   test('a commit whose client waits no more lets go of its keys', () => {

@@ -3,6 +3,7 @@ import { expect } from '@jest/globals';
 
 import { ConditionKind, type Operation, type Result } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
+import type { ResourceBounds } from '../../../src/core/common/shares.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { FIRST_ORDERED, Mode } from '../../../src/core/view/namespace.js';
 import { Cluster } from '../cluster.js';
@@ -16,8 +17,8 @@ export function write(key: string, condition: ConditionKind = ConditionKind.None
 }
 
 /** Three servers, two buckets with different primaries. `a` is in bucket 0, `b` in bucket 1. */
-export function two(): Cluster {
-  const cluster = new Cluster([1, 2, 3]);
+export function two(bounds: ResourceBounds = {}): Cluster {
+  const cluster = new Cluster([1, 2, 3], bounds);
   cluster.adopt(viewOfTwo());
   cluster.pass(300);
   return cluster;

@@ -1,6 +1,7 @@
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
+import { WaitingVotes } from '../../../core/transactions/waiting-votes.js';
 import { SnapshotReads } from '../../../core/operations/snapshot-reads.js';
 import { unmetIn } from '../../../core/common/condition.js';
 import { changesOf, OperationKind } from '../../../core/common/operation.js';
@@ -26,6 +27,26 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'forget-locks',
     breaks: 'D3: a distributed commit does not hold its keys',
     install: () => wrap(KeyLocks.prototype, 'holder', () => undefined),
+  },
+  {
+    name: 'youngest-first',
+    breaks: 'T1: the youngest transaction gets a key, so that old ones starve',
+    contention: true,
+    install: () =>
+      wrap(WaitingVotes.prototype, 'placeOf', (original, self, [name, request]) => {
+        const place = original(name, request);
+        return self.has(name) ? place : { ...place, sinceMs: -place.sinceMs };
+      }),
+  },
+  {
+    name: 'lock-in-any-order',
+    breaks: 'T1: transactions lock their logs in different orders, and wait for each other',
+    contention: true,
+    install: () =>
+      wrap(Coordinator.prototype, 'partsOf', (original, self, args) => {
+        const parts = Array.from(original(...args));
+        return new Map(self['host'].self % 2 === 0 ? parts : parts.toReversed());
+      }),
   },
   {
     name: 'forget-intents',

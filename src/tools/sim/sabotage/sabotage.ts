@@ -35,6 +35,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly backups?: boolean;
   /** True if a `LongMove` is needed. Other sabotages run without it. */
   readonly longMove?: boolean;
+  /** True if a `Contention` is needed. Other sabotages run without it. */
+  readonly contention?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

@@ -112,6 +112,7 @@ export interface PeerMessage {
     | { $case: "snapshotChunk"; value: SnapshotChunk }
     | { $case: "releaseRequest"; value: Release }
     | { $case: "release"; value: Release }
+    | { $case: "voteProgress"; value: VoteProgress }
     | undefined;
 }
 
@@ -405,6 +406,20 @@ export interface VoteRequest {
   writes: Write[];
   /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
   log: number;
+  /** Age of the transaction, in milliseconds. The oldest one gets a key first. */
+  waitedMs: number;
+  /** Another log is asked as soon as this one has locked its keys. */
+  hasNext: boolean;
+}
+
+/** From a participant to the coordinator, before its vote. */
+export interface VoteProgress {
+  client: Buffer;
+  clientSequence: number;
+  coordinatorBucket: number;
+  bucket: number;
+  /** True: the keys are locked, and the intent is being logged. False: the request waits. */
+  isLocked: boolean;
 }
 
 export interface Vote {
@@ -1005,6 +1020,9 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "release":
         Release.encode(message.message.value, writer.uint32(314).fork()).join();
         break;
+      case "voteProgress":
+        VoteProgress.encode(message.message.value, writer.uint32(322).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1302,6 +1320,14 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "release", value: Release.decode(reader, reader.uint32()) };
             continue;
           }
+          case 40: {
+            if (tag !== 322) {
+              break;
+            }
+
+            message.message = { $case: "voteProgress", value: VoteProgress.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1527,6 +1553,12 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "release": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "release", value: Release.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "voteProgress": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "voteProgress", value: VoteProgress.fromPartial(object.message.value) };
         }
         break;
       }
@@ -4346,6 +4378,8 @@ function createBaseVoteRequest(): VoteRequest {
     participants: [],
     writes: [],
     log: 0,
+    waitedMs: 0,
+    hasNext: false,
   };
 }
 
@@ -4378,6 +4412,12 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     }
     if (message.log !== 0) {
       writer.uint32(64).uint32(message.log);
+    }
+    if (message.waitedMs !== 0) {
+      writer.uint32(72).uint32(message.waitedMs);
+    }
+    if (message.hasNext !== false) {
+      writer.uint32(80).bool(message.hasNext);
     }
     return writer;
   },
@@ -4469,6 +4509,22 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             message.log = reader.uint32();
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.waitedMs = reader.uint32();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.hasNext = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4494,6 +4550,111 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     message.participants = object.participants?.map((e) => e) || [];
     message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.log = object.log ?? 0;
+    message.waitedMs = object.waitedMs ?? 0;
+    message.hasNext = object.hasNext ?? false;
+    return message;
+  },
+};
+
+function createBaseVoteProgress(): VoteProgress {
+  return { client: Buffer.alloc(0), clientSequence: 0, coordinatorBucket: 0, bucket: 0, isLocked: false };
+}
+
+export const VoteProgress: MessageFns<VoteProgress> = {
+  encode(message: VoteProgress, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.client.length !== 0) {
+      writer.uint32(10).bytes(message.client);
+    }
+    if (message.clientSequence !== 0) {
+      writer.uint32(16).uint64(message.clientSequence);
+    }
+    if (message.coordinatorBucket !== 0) {
+      writer.uint32(24).uint32(message.coordinatorBucket);
+    }
+    if (message.bucket !== 0) {
+      writer.uint32(32).uint32(message.bucket);
+    }
+    if (message.isLocked !== false) {
+      writer.uint32(40).bool(message.isLocked);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): VoteProgress {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseVoteProgress();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.client = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.clientSequence = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.coordinatorBucket = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.bucket = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isLocked = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<VoteProgress>): VoteProgress {
+    return VoteProgress.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VoteProgress>): VoteProgress {
+    const message = createBaseVoteProgress();
+    message.client = object.client ?? Buffer.alloc(0);
+    message.clientSequence = object.clientSequence ?? 0;
+    message.coordinatorBucket = object.coordinatorBucket ?? 0;
+    message.bucket = object.bucket ?? 0;
+    message.isLocked = object.isLocked ?? false;
     return message;
   },
 };
