@@ -4,7 +4,14 @@ import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
-import { isRead, type Operation, readdressed, type Result } from '../core/common/operation.js';
+import {
+  isOfLog,
+  isRead,
+  type Operation,
+  readdressed,
+  type Result,
+} from '../core/common/operation.js';
+import { causalHalves } from '../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   type KeptPageRequest,
@@ -16,7 +23,7 @@ import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/
 import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
 import { type ProcessIdentity, StorageServer } from '../core/server/storage-server.js';
-import { isOrdered } from '../core/view/namespace.js';
+import { isOrdered, Mode, namespaceOf } from '../core/view/namespace.js';
 import { ChangePhase, type View } from '../core/view/view.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
@@ -209,9 +216,29 @@ export class Driver implements Outbox {
     if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {
       this.storage.store.prefetch(operations);
     }
-    const isFirst = this.arrived.size === 0;
-    const from = answers.from ?? this;
     const made = { operations, ids, answers, arrivedMs, isCounted, at: 0 };
+    // Operations on whole logs arrive alone, and in no order with others: see `ScanQueue`.
+    const sorted = operations.length === 1 ? this.sortFor(operations[0]!) : null;
+    if (sorted === null) this.enqueue(made);
+    else sorted.then(() => this.enqueue(made)).catch(this.fatal);
+  }
+
+  /**
+   * Prepares the store for a scan, count or clear. Returns null if it is ready. The state machine
+   * cannot wait for that, because its checks must hold at the instant at which it reads.
+   */
+  private sortFor(operation: Operation): Promise<void> | null {
+    if (!isOfLog(operation) || operation.snapshot !== null) return null;
+    const { view, running } = this.machine;
+    const isCausal = view.namespaces.get(namespaceOf(operation.key))?.mode === Mode.Causal;
+    const buckets = (isCausal ? view : running).rows[operation.bucket]?.buckets;
+    if (buckets === undefined) return null;
+    return this.storage.store.sortForScan(isCausal ? causalHalves(buckets) : buckets);
+  }
+
+  private enqueue(made: Arrived): void {
+    const isFirst = this.arrived.size === 0;
+    const from = made.answers.from ?? this;
     const before = this.arrived.get(from);
     if (before === undefined) this.arrived.set(from, [made]);
     else before.push(made);

@@ -9,6 +9,8 @@ import { DEFAULT_SERVER_SETTINGS } from '../../src/core/protocol/server-context.
 import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
 import { LogReplay } from '../../src/core/server/log-replay.js';
 import { Code } from '../../src/core/common/codes.js';
+import { causalHalves } from '../../src/core/protocol/causal-record.js';
+import { keyIn, Mode } from '../../src/core/view/namespace.js';
 import { makeLogger } from '../../src/runtime/logger.js';
 import { Driver } from '../../src/server/driver.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
@@ -16,7 +18,7 @@ import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../../src/storage/storage
 
 const COUNT = 500;
 
-test('operations that take long let everything else have its turn, and keep their order', async () => {
+async function opened() {
   const directory = mkdtempSync(join(tmpdir(), 'kvs-driver-'));
   const fail = (error: Error): never => {
     throw error;
@@ -37,6 +39,16 @@ test('operations that take long let everything else have its turn, and keep thei
       log: makeLogger('silent', 'json', ''),
     },
   );
+  const close = async (): Promise<void> => {
+    await driver.stop();
+    await storage.close();
+    rmSync(directory, { recursive: true });
+  };
+  return { driver, store: storage.store, close };
+}
+
+test('operations that take long let everything else have its turn, and keep their order', async () => {
+  const { driver, close } = await opened();
   const served: string[] = [];
   // Each reads from a slow disk.
   jest.spyOn(driver.machine, 'submit').mockImplementation((request, { key }) => {
@@ -64,7 +76,47 @@ test('operations that take long let everything else have its turn, and keep thei
   expect(before).toBeLessThan(COUNT / 2);
   expect(served).toEqual(keys);
   expect(answered).toEqual(ids);
-  await driver.stop();
-  await storage.close();
-  rmSync(directory, { recursive: true });
+  await close();
 });
+
+test.each([
+  ['ScanLog', 'Strong'],
+  ['Clear', 'Strong'],
+  ['Count', 'Strong'],
+  ['Count', 'Causal'],
+] as const)(
+  '%s of %s keys lets others pass while the newest writes are sorted',
+  async (kind, mode) => {
+    const { driver, store, close } = await opened();
+    const { machine } = driver;
+    const buckets = [0, 1];
+    const view = {
+      ...machine.view,
+      rows: [{ buckets }],
+      namespaces: new Map([[1, { mode: Mode[mode] }]]),
+    };
+    const replaced = jest.replaceProperty(machine, 'view', view as never);
+    jest.spyOn(machine, 'running', 'get').mockReturnValue(view as never);
+    jest.spyOn(machine, 'flush').mockReturnValue();
+    const read = mode === 'Causal' ? causalHalves(buckets) : buckets;
+    for (let at = 0; at < 5000; at += 1) {
+      store.put(read[at % 2]!, { key: keyIn(1, `${at}`), value: new Uint8Array(1), version: 1 });
+    }
+    const served: [OperationKind, isSorted: boolean][] = [];
+    jest.spyOn(machine, 'submit').mockImplementation((request, operation) => {
+      served.push([operation.kind, store.sortForScan(read) === null]);
+      driver.answer(request, Result.of({ code: Code.Ok }));
+    });
+    const ask = (one: OperationKind): Promise<unknown> =>
+      new Promise((answer) => {
+        driver.submit([Operation.of({ kind: one, key: keyIn(1, ''), bucket: 0 })], [1], { answer });
+      });
+    await Promise.all([ask(OperationKind[kind]), ask(OperationKind.Get)]);
+    expect(served).toEqual([
+      [OperationKind.Get, false],
+      [OperationKind[kind], true],
+    ]);
+    replaced.restore();
+    await close();
+  },
+);

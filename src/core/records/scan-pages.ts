@@ -3,18 +3,13 @@ import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyRange } from '../common/ordered.js';
-import {
-  type Operation,
-  type AnsweredRecord,
-  sizeOf,
-  type StoredRecord,
-} from '../common/operation.js';
+import type { AnsweredRecord, Operation, StoredRecord } from '../common/operation.js';
 
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
 const NO_VALUE = new Uint8Array(0);
-/** One step of a count ends with the page that reaches this size, so that it ends in time. */
-const COUNT_STEP = { records: 16_384, bytes: 16 * 1024 * 1024 } as const;
+/** One step of a count ends with the page that reaches one of these, so that it ends in time. */
+const COUNT_STEP = { records: 16_384, ms: 100 } as const;
 /** Size of the pages that a server reads for itself. */
 export const WALK_PAGE = { records: 2048, bytes: 1024 * 1024 } as const;
 
@@ -106,7 +101,7 @@ export function walk(
   host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost'>,
   buckets: readonly BucketId[],
   range: KeyRange,
-  page: (records: readonly StoredRecord[]) => boolean,
+  page: (records: readonly StoredRecord[], more: boolean) => boolean,
   done: (whole: boolean) => void,
 ): void {
   const token = host.expect((completion) => {
@@ -115,7 +110,7 @@ export function walk(
       return;
     }
     const { records, more } = completion;
-    const goesOn = page(records);
+    const goesOn = page(records, more);
     if (goesOn && more) walk(host, buckets, restOf(range, records.at(-1)!.key), page, done);
     else done(goesOn);
   });
@@ -124,6 +119,7 @@ export function walk(
     start: range.start,
     end: range.end,
     isHead: true,
+    isBulk: true,
     passesDamage: true,
     ...WALK_PAGE,
   });
@@ -138,19 +134,19 @@ interface Counted {
 
 /** Counts among the first records of the operation's range. `done` gets null if one is damaged. */
 export function countStep(
-  host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost'>,
+  host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost' | 'now'>,
   buckets: readonly BucketId[],
   operation: Operation,
   isCounted: (record: StoredRecord) => boolean,
   done: (step: Counted | null) => void,
 ): void {
-  let [count, read, bytes] = [0, 0, 0];
+  const untilMs = host.now + COUNT_STEP.ms;
+  let [count, read] = [0, 0];
   const last: AnsweredRecord[] = [];
-  const page = (records: readonly StoredRecord[]): boolean => {
+  const page = (records: readonly StoredRecord[], more: boolean): boolean => {
     for (const record of records) if (isCounted(record)) count += 1;
     read += records.length;
-    bytes += sizeOf(records);
-    if (read < COUNT_STEP.records && bytes < COUNT_STEP.bytes) return true;
+    if (!more || (read < COUNT_STEP.records && host.now < untilMs)) return true;
     last.push({ key: records.at(-1)!.key, value: NO_VALUE, version: 0 });
     return false;
   };

@@ -28,7 +28,7 @@ import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } fr
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { digestsOf, Merge, pageOf, type Source } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
-import { Housekeeping } from './pace.js';
+import { Housekeeping, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
@@ -79,6 +79,8 @@ const DELETES_PER_RECORD = 16;
  * hold few of all records, so a copy of a whole page of them would mostly be thrown away.
  */
 const BULK_FROM_LAYERS = 1 / 8;
+/** Rows of a layer that are sorted in one turn of the event loop: about 2 ms. */
+const SORTED_AT_ONCE = 2048;
 const WHOLE = { start: '', end: '', records: Infinity, bytes: Infinity } as const;
 
 const TABLE_BYTES = 4 * 1024 * 1024;
@@ -148,6 +150,7 @@ export class Engine implements StateStore {
   );
   /** Results of `editionsOf` since the last drain or clear. The list of a log never changes. */
   private editions = new WeakMap<readonly BucketId[], State['editions']>();
+  private readonly turns = new TurnQueue();
   private readonly stored: StoredRows;
   private readonly snapshots: Snapshots;
   private failure: StorageError | null = null;
@@ -331,12 +334,34 @@ export class Engine implements StateStore {
 
   /** See `Outbox.scan`. Rejects with DamagedBucket. */
   async scan(request: PageRequest): Promise<ScanPage> {
-    const part = request.isBulk === true ? BULK_FROM_LAYERS : 1;
+    const { isBulk = false, isHead = false } = request;
+    const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
+    // Counts and sweeps take turns. Moves have a limit of their own.
+    const turn = isBulk && isHead ? this.turns.next : undefined;
     // Deletes beyond the page would make its cost depend on the size of the layers.
     for (let deletes = DELETES_PER_RECORD * (request.records + 1); ; deletes *= 8) {
-      const page = await pageOf(this.merge(copied, deletes), request);
+      const page = await pageOf(this.merge(copied, deletes), request, turn);
       if (page.records.length > 0 || !page.more || page.passed !== undefined) return page;
+    }
+  }
+
+  /**
+   * Sorts the newest writes of these buckets in short turns. A `scan` would sort them at once,
+   * which can take seconds. Returns null if that would be short.
+   */
+  sortForScan(buckets: readonly BucketId[]): Promise<void> | null {
+    const rows = this.draining.unordered(buckets) + this.active.unordered(buckets);
+    // Writes may arrive faster than they are sorted, so the number of turns has a limit.
+    return rows > SORTED_AT_ONCE ? this.sort(buckets, (2 * rows) / SORTED_AT_ONCE) : null;
+  }
+
+  private async sort(buckets: readonly BucketId[], mostTurns: number): Promise<void> {
+    for (let turns = 0; turns < mostTurns; turns += 1) {
+      await this.turns.next();
+      const layer = [this.draining, this.active].find((one) => one.unordered(buckets) > 0);
+      layer?.ordered(buckets, this.memory, SORTED_AT_ONCE);
+      if (this.draining.unordered(buckets) + this.active.unordered(buckets) === 0) return;
     }
   }
 

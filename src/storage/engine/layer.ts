@@ -6,6 +6,9 @@ import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
 import { LARGE_BYTES } from './value-entries.js';
 
+/** Longer lists are not merged, because a merge cannot pause. */
+const MOST_MERGED = 16_384;
+
 interface OrderedRow {
   readonly key: Key;
   readonly bucket: BucketId;
@@ -14,7 +17,8 @@ interface OrderedRow {
 
 /**
  * The key order of the rows of some buckets, computed when a scan needs it. Each list is at least
- * twice as long as the next one, so frequent scans do not merge a row more often than rare ones.
+ * twice as long as the next one, or has `MOST_MERGED` rows. So frequent scans do not merge a row
+ * more often than rare ones.
  */
 class RowOrder {
   private readonly lists: OrderedRow[][] = [];
@@ -23,29 +27,30 @@ class RowOrder {
   /** Number of all rows that the lists have. */
   size = 0;
   /** `Layer.added` when the lists were last completed. */
-  private added = 0;
+  added = 0;
 
   constructor(private readonly buckets: readonly BucketId[]) {
     this.known = buckets.map(() => 0);
   }
 
-  of(layer: Layer, memory: RowMemory): readonly (readonly OrderedRow[])[] {
+  /** Adds at most `most` rows to the lists, and returns them. */
+  of(layer: Layer, memory: RowMemory, most: number): readonly (readonly OrderedRow[])[] {
     const { buckets, known, lists } = this;
     if (this.added === layer.added) return lists;
-    this.added = layer.added;
     let added: OrderedRow[] = [];
     for (const [index, bucket] of buckets.entries()) {
       const rows = layer.buckets.get(bucket)?.rows;
       if (rows === undefined || rows.length === known[index]) continue;
-      for (const place of rows.slice(known[index])) {
-        added.push({ key: memory.key(place), bucket, place });
-      }
-      known[index] = rows.length;
+      const places = rows.slice(known[index], known[index]! + most - added.length);
+      for (const place of places) added.push({ key: memory.key(place), bucket, place });
+      known[index]! += places.length;
+      if (added.length === most) break;
     }
+    if (added.length < most) this.added = layer.added;
     if (added.length === 0) return lists;
     added.sort((left, right) => (left.key < right.key ? -1 : 1));
     this.size += added.length;
-    while (lists.length > 0 && lists.at(-1)!.length < 2 * added.length) {
+    while (lists.length > 0 && lists.at(-1)!.length < Math.min(2 * added.length, MOST_MERGED)) {
       added = merged(lists.pop()!, added);
     }
     lists.push(added);
@@ -115,8 +120,21 @@ export class Layer {
     return this.buckets.get(bucket)?.cleared ?? false;
   }
 
-  /** Returns the rows of these buckets in several lists, each in key order. */
-  ordered(buckets: readonly BucketId[], memory: RowMemory): readonly (readonly OrderedRow[])[] {
+  /** Returns an upper bound of the number of rows that `ordered` has to sort. */
+  unordered(buckets: readonly BucketId[]): number {
+    if (this.empty) return 0;
+    return this.added - (this.orders.get(spansOf(buckets).join())?.added ?? 0);
+  }
+
+  /**
+   * Returns the rows of these buckets in several lists, each in key order. Leaves out what it
+   * would have to sort beyond `most` rows.
+   */
+  ordered(
+    buckets: readonly BucketId[],
+    memory: RowMemory,
+    most = Infinity,
+  ): readonly (readonly OrderedRow[])[] {
     if (this.empty) return [];
     const name = spansOf(buckets).join();
     let order = this.orders.get(name);
@@ -125,7 +143,7 @@ export class Layer {
       order = new RowOrder(buckets);
       this.orders.set(name, order);
     }
-    return order.of(this, memory);
+    return order.of(this, memory, most);
   }
 
   /** True if the orders have each row more than twice, on average. */

@@ -36,6 +36,13 @@ export class Pace {
   }
 }
 
+/** Lets one of several long tasks continue in each turn of the event loop, in order of arrival. */
+export class TurnQueue {
+  private last: Promise<void> = Promise.resolve();
+
+  readonly next = (): Promise<void> => (this.last = this.last.then(() => turn()));
+}
+
 /**
  * One budget of time for the passes over all rows: digests, and the deletion of void rows. After a
  * move several begin at once, and with a budget each they would fill the event loop.

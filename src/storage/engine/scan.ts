@@ -174,13 +174,17 @@ export function decoded(
   }
 }
 
-/** Reads a page, and closes the merge. A page of a merge that was cut may be empty with `more`. */
+/**
+ * Reads a page, and closes the merge. A page of a merge that was cut may be empty with `more`.
+ * `turn` is awaited before the rows of each read are decoded.
+ */
 export async function pageOf(
   merge: Merge,
   limits: Pick<PageRequest, 'records' | 'bytes' | 'rows' | 'isBulk' | 'passesDamage'>,
+  turn?: () => Promise<void>,
 ): Promise<ScanPage> {
   const damage: DamagedBucket[] = [];
-  const page = await fill(merge, limits, damage);
+  const page = await fill(merge, limits, damage, turn);
   if (damage.length === 0) return page;
   // The next page begins after the last key, and the damage of a record may be in its key.
   const end = page.more ? page.records.findLastIndex((one) => !isDamageMark(one)) + 1 : 0;
@@ -194,6 +198,7 @@ async function fill(
   merge: Merge,
   limits: Parameters<typeof pageOf>[1],
   damage: DamagedBucket[],
+  turn?: () => Promise<void>,
 ): Promise<ScanPage> {
   const records: StoredRecord[] = [];
   let bytes = 0;
@@ -201,6 +206,7 @@ async function fill(
     limits.isBulk === true ? merge.readBulk(count, limits.bytes - bytes) : merge.read(count);
   try {
     do {
+      if (turn !== undefined) await turn();
       for (let record = merge.next(); record !== null; record = merge.next()) {
         if (records.length >= limits.records || (records.length > 0 && bytes >= limits.bytes)) {
           return { records, more: true };

@@ -201,6 +201,19 @@ describe('a log with many records', () => {
     expect(rest).toMatchObject({ more: false, count: keys.length - first.count });
   });
 
+  test('ends a step of a count early if the server is slow, unless the range has ended', () => {
+    const cluster = filled(3000);
+    const slowCount = (key: string): Result | undefined => {
+      const count = Object.assign(operation(OperationKind.Count, 0, 0), { key });
+      const request = cluster.submit(1, count);
+      cluster.now += 100;
+      cluster.settle();
+      return cluster.results.get(request);
+    };
+    expect(slowCount('')).toMatchObject({ more: true, records: [{ key: keys[2047] }] });
+    expect(slowCount(keys[2048]!)).toMatchObject({ more: false, count: 3000 - 2048 });
+  });
+
   test('reads only the keys near one that expires', () => {
     const cluster = filled(5000);
     const expire = (key: string): void => {

@@ -32,6 +32,18 @@ test('a scan puts only rows in order that are new since the last one', () => {
   expect(keys).toHaveBeenCalledTimes(1001);
 });
 
+test('rows can be put in order in parts, and long lists are not merged', () => {
+  const [layer, memory] = [new Layer(), new RowMemory(2 ** 20)];
+  for (let at = 0; at < 40_960; at += 1) write(layer, memory, `${(at * 7) % 40_960}`, 1);
+  while (layer.unordered([BUCKET]) > 0) layer.ordered([BUCKET], memory, 4096);
+  const lengths = layer.ordered([BUCKET], memory).map(({ length }) => length);
+  expect(lengths).toEqual([16_384, 16_384, 8192]);
+  const keys = recordsOf([layer], memory, { ...ALL, records: Infinity }).writes.map(
+    ({ key }) => key,
+  );
+  expect(keys).toEqual(Array.from({ length: 40_960 }, (_, at) => `${at}`).toSorted());
+});
+
 const step = fc.oneof(
   {
     weight: 20,

@@ -1,11 +1,15 @@
 // One key order across buckets: the engine, and the simulator's store that stands in for it.
+import { setImmediate as turn } from 'node:timers/promises';
+
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
+import { walk } from '../../../src/core/records/scan-pages.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { Pace } from '../../../src/storage/engine/pace.js';
+import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
@@ -120,6 +124,56 @@ test('a page of all buckets needs one iterator, which reads one row more than th
     101,
   ]);
   iterators.mockRestore();
+  await engine.close();
+});
+
+/** Returns the most calls that a spy gets in one turn of the event loop, until `work` ends. */
+async function mostInOneTurn(
+  spy: { mock: { calls: unknown[] }; mockClear(): unknown },
+  work: Promise<unknown>,
+): Promise<number> {
+  const ended = work.then(() => true);
+  for (let most = 0; ;) {
+    const isOver = await Promise.race([ended, turn(false)]);
+    most = Math.max(most, spy.mock.calls.length);
+    spy.mockClear();
+    if (isOver) return most;
+  }
+}
+
+test('the newest writes are sorted in short turns, and a scan has those that came meanwhile', async () => {
+  const engine = await open(await temporaryDirectory());
+  for (const name of MANY.slice(1)) engine.put(bucketFor(name), record(name));
+  const sorted = jest.spyOn(RowMemory.prototype, 'key');
+  const both = Promise.all([engine.sortForScan(BUCKETS), engine.sortForScan(BUCKETS)]);
+  expect(await mostInOneTurn(sorted, both)).toBe(2048);
+  engine.put(bucketFor(MANY[0]!), record(MANY[0]!));
+  expect(engine.sortForScan(BUCKETS)).toBeNull();
+  expect(await keysIn(engine, { records: Infinity })).toEqual(MANY);
+  expect(sorted).toHaveBeenCalledTimes(1);
+  sorted.mockRestore();
+  await engine.close();
+});
+
+test('many walks together decode the rows of one read in each turn of the event loop', async () => {
+  const engine = await filled(await temporaryDirectory());
+  const counted = (): Promise<number> =>
+    new Promise((resolve) => {
+      let [count, complete] = [0, (_: unknown): unknown => undefined];
+      const scan = (_: number, request: PageRequest): unknown =>
+        engine.scan(request).then((found) => complete({ type: 'scanned', ...found }));
+      const host = {
+        outbox: { scan },
+        expect: (done: never) => (complete = done),
+        areLost: () => true,
+      };
+      const add = ({ length }: readonly unknown[]): boolean => (count += length) > 0;
+      walk(host as never, BUCKETS, ALL, add, () => resolve(count));
+    });
+  const decoded = jest.spyOn(engine.values, 'decode');
+  const counts = Promise.all(Array.from({ length: 8 }, counted));
+  expect(await mostInOneTurn(decoded, counts)).toBeLessThanOrEqual(512);
+  expect(new Set(await counts)).toEqual(new Set([MANY.length]));
   await engine.close();
 });
 
