@@ -96,10 +96,11 @@ class Call implements Asker, OrderedCall {
     public attemptMs: number,
     private readonly router: CallKeeper,
   ) {
-    const { ordered } = operation;
+    const { ordered, isQueued, timeoutMs } = operation;
     // The server answers a watch when a key changes, or when this time is over.
     const waitMs = ordered !== null && 'waitMs' in ordered ? ordered.waitMs : 0;
-    this.patienceMs = ATTEMPT_MS + waitMs;
+    // A second attempt of a queued get would take a turn that no update uses.
+    this.patienceMs = ATTEMPT_MS + (isQueued ? timeoutMs : waitMs);
   }
 
   get isLongPoll(): boolean {

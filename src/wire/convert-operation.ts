@@ -91,6 +91,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     identity: operation.identity,
     reverse: operation.isReverse,
     keysOnly: operation.keysOnly,
+    queued: operation.isQueued,
     end: fromBinary(operation.end),
     ...(operation.context === null ? {} : { context: contextToWire(operation.context) }),
     ...(operation.ordered === null ? {} : { ordered: orderedToWire(operation.ordered) }),
@@ -161,6 +162,7 @@ export function operationFromWire(
   draft.ordered = operation.ordered === undefined ? null : orderedFromWire(operation.ordered);
   draft.isReverse = operation.reverse;
   draft.keysOnly = operation.keysOnly;
+  draft.isQueued = operation.queued;
   draft.end = toBinary(operation.end);
   return draft;
 }

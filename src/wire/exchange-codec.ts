@@ -73,7 +73,8 @@ export function writeOperation(
   const { ordered } = operation;
   const isHot = ordered === null || isHotRequest(ordered);
   const hasRange = operation.prefix !== '' || operation.end !== '';
-  const isRare = operation.snapshot !== null || hasRange || operation.keysOnly || !isHot;
+  const hasFlag = operation.keysOnly || operation.isQueued;
+  const isRare = operation.snapshot !== null || hasRange || hasFlag || !isHot;
   const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;
   const hasEnds = writes?.some(({ ttlMs = 0 }) => ttlMs > 0) ?? false;
   if (!isPlain || isRare || hasEnds || !isBrief(operation.context)) {

@@ -2,7 +2,13 @@ import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { Key } from '../../core/common/ids.js';
-import { type KeyRange, type KeyVersion, only, type Revision } from '../../core/common/ordered.js';
+import {
+  type KeyRange,
+  type KeyVersion,
+  newestUpTo,
+  only,
+  type Revision,
+} from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import type { CallOptions } from '../api/calls.js';
@@ -11,7 +17,7 @@ import { CALL_OPTIONS, check, checkCount, NONE } from '../arguments.js';
 import type { Connection } from '../connection.js';
 import { hasCode } from '../store/retries.js';
 import { assertNotAborted, briefly, onAbort, untilAborted, untilAnswered } from '../signals.js';
-import { type Fence, versionOf } from '../store/store.js';
+import type { Fence } from '../store/store.js';
 import type { TokenScope } from '../token-scope.js';
 import { closedError } from '../view-source.js';
 import { isOutage, Lease } from './lease.js';
@@ -206,23 +212,20 @@ export class Lock implements PublicLock, Fence {
     const { timeoutMs } = wait.options;
     // Leases of later places were granted after this key was created.
     const end = queue + placeOf(this.token);
+    // When a key is deleted, only the next `holders + 1` in the queue are notified. A waiter
+    // cannot be the next one while that number of older keys exists.
     const read = (): Promise<Read> =>
-      this.#read({ start: queue, end }, { signal: attempt, timeoutMs });
+      this.#read({ start: queue, end }, holders + 1, { signal: attempt, timeoutMs });
     Lease.onEnd(this.#lease, wait.endAttempt);
     try {
       while (this.held) {
-        const { keys, revision } = await (wait.hasBegun
+        const { older, revision } = await (wait.hasBegun
           ? untilAnswered(read, attempt)
           : untilAborted(read(), attempt));
-        const older = keys.filter(({ created }) => created < this.token);
         if (older.length < holders) return revision;
         wait.begin();
-        // When a key is deleted, only the next `holders + 1` in the queue are notified. A waiter
-        // cannot be the next one while that number of older keys exists.
-        const last = older.toSorted((one, other) => other.created - one.created);
-        const watched = last.slice(0, holders + 1).map(({ key }) => key);
         const isNext = older.length === holders;
-        const gone = await this.#untilGone(watched, revision, isNext ? 0 : quietMs, attempt);
+        const gone = await this.#untilGone(older, revision, isNext ? 0 : quietMs, attempt);
         // No other key can become an older one.
         if (gone !== null && isNext) return gone;
       }
@@ -237,7 +240,7 @@ export class Lock implements PublicLock, Fence {
     let seen: Revision | null = after;
     while (this.held) {
       try {
-        seen ??= (await this.#read(only(this.key), { signal: this.signal })).revision;
+        seen ??= (await this.#read(only(this.key), 0, { signal: this.signal })).revision;
         seen = await this.#untilGone([], seen, quietMs);
       } catch (error) {
         if (isPassing(error)) await sleep(AGAIN_MS, { ref: false });
@@ -246,13 +249,22 @@ export class Lock implements PublicLock, Fence {
     }
   }
 
-  /** Reads keys of the queue, among which the own one must be. */
-  async #read(range: KeyRange, options: CallOptions): Promise<Read> {
-    const pages = this.#store.scan(range, { ...options, keysOnly: true });
+  /** Verifies the own key, and reads up to `count` keys that were created last before it. */
+  async #read(range: KeyRange, count: number, call: CallOptions): Promise<Read> {
     const keys: KeyVersion[] = [];
-    while (!pages.position.isDone) keys.push(...(await pages.fetch()).map(versionOf));
+    const left = (): number => Math.min(count + 1 - keys.length, LIMITS.rangeKeys);
+    let options = newestUpTo(this.token, left());
+    // Hundreds of long keys need several pages.
+    for (let hasMore = true; hasMore;) {
+      const { ordered, more } = await this.#store.ask({ type: 'read', range, options }, call);
+      keys.push(...ordered.results[0]!.versions);
+      const limit = left();
+      hasMore = more && limit > 0;
+      options = { ...options, revision: ordered.revision, limit, after: keys.at(-1)?.key ?? '' };
+    }
     this.#verify(keys.find(({ key }) => key === this.key));
-    return { keys, revision: pages.position.revision };
+    const older = keys.filter(({ created }) => created < this.token).map(({ key }) => key);
+    return { older, revision: options.revision };
   }
 
   /** Loses the lock unless this is its key as it was queued. A deletion has the numbers 0. */
@@ -302,7 +314,7 @@ export class Lock implements PublicLock, Fence {
 }
 
 interface Read {
-  readonly keys: readonly KeyVersion[];
+  readonly older: readonly Key[];
   readonly revision: Revision;
 }
 

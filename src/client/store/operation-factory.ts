@@ -28,6 +28,7 @@ export interface OperationParts extends CallOptions, Conditions, Expiry {
   readonly end?: Key;
   readonly isReverse?: boolean;
   readonly keysOnly?: boolean;
+  readonly isQueued?: boolean;
   readonly ordered?: OrderedRequest;
 }
 
@@ -71,6 +72,7 @@ export class OperationFactory {
     operation.ordered = options.ordered ?? null;
     operation.isReverse = options.isReverse ?? false;
     operation.keysOnly = options.keysOnly ?? false;
+    operation.isQueued = options.isQueued ?? false;
     return operation;
   }
 

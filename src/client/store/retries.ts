@@ -9,6 +9,11 @@ import { untilAborted } from '../signals.js';
 import type { Fenced, Store } from './store.js';
 
 const PAUSE_MS = { least: 5, most: 200 } as const;
+/**
+ * Attempts of an update before it queues at the primary. An update that declines to write delays
+ * the queue, and the second attempt is the one that finds that another client has done the work.
+ */
+const UNQUEUED_ATTEMPTS = 2;
 
 export function hasCode(error: unknown, ...codes: readonly ErrorCode[]): error is KvsError {
   return error instanceof KvsError && codes.includes(error.code);
@@ -47,7 +52,9 @@ export async function readAndWrite<T>(
   const { signal, timeoutMs = usualMs } = options;
   const deadlineMs = clock.now() + timeoutMs;
   for (let count = 1; ; count += 1) {
-    const before = await store.get(key, { signal, timeoutMs }, (result) => result);
+    const isQueued = count > UNQUEUED_ATTEMPTS;
+    const leftMs = isQueued ? Math.max(1, Math.ceil(deadlineMs - clock.now())) : timeoutMs;
+    const before = await store.get(key, { signal, timeoutMs: leftMs, isQueued }, (one) => one);
     let isDisturbed = false;
     const write: WriteBack = async (value, ttlMs) => {
       const life = value === null ? {} : ttlMs || !before.found ? { ttlMs } : { keeps: before };

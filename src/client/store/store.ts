@@ -74,6 +74,8 @@ export interface Fenced extends CallOptions {
 export interface KeyReadOptions extends GetOptions, AtRevision {
   /** The result has no value. */
   readonly keysOnly?: boolean;
+  /** See `Operation.isQueued`. */
+  readonly isQueued?: boolean;
 }
 
 /** What a write may ask for beside its value. */

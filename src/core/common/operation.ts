@@ -159,6 +159,8 @@ export class Operation {
   readonly isReverse: boolean;
   /** The scan or get returns empty values. */
   readonly keysOnly: boolean;
+  /** The get of an update that waits behind the other updates of its key: see `UpdateTurns`. */
+  readonly isQueued: boolean;
 
   private constructor(kind: OperationKind, key: Key) {
     this.kind = kind;
@@ -187,6 +189,7 @@ export class Operation {
     this.ordered = null;
     this.isReverse = false;
     this.keysOnly = false;
+    this.isQueued = false;
   }
 
   /** Returns an operation whose other fields are empty, for the caller to assign. */
@@ -233,6 +236,7 @@ export function readdressed(
   draft.ordered = operation.ordered;
   draft.isReverse = operation.isReverse;
   draft.keysOnly = operation.keysOnly;
+  draft.isQueued = operation.isQueued;
   return draft;
 }
 

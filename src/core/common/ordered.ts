@@ -168,6 +168,12 @@ export const PLAIN_READ: ReadOptions = {
   countOnly: false,
 };
 
+/** Reads the keys that were created last up to a revision, the newest first, without values. */
+export function newestUpTo(maxCreated: Revision, limit: number): ReadOptions {
+  const filter = { minCreated: 0, maxCreated, minModified: 0, maxModified: 0 };
+  return { ...PLAIN_READ, limit, isReverse: true, keysOnly: true, sortBy: Field.Created, filter };
+}
+
 /** True if a read takes the keys as they come from one end of its range. */
 export function isUnsorted({ sortBy, filter, after }: ReadOptions): boolean {
   return sortBy === undefined && filter === undefined && after === undefined;

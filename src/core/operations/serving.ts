@@ -41,6 +41,7 @@ import { Participant } from '../transactions/participant.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
+import { UpdateTurns } from './update-turns.js';
 import { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
 import { bucketFor, ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
@@ -62,6 +63,7 @@ const LOST: Current = { exists: true, version: 1, sequence: 0 };
 /** Bound of the uncommitted values that expires have logged again, because requests are small. */
 const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
 const UNCONFIRMED = 'a secondary does not answer the beacons of the primary';
+const QUEUED = 'other updates of the key came first';
 
 /** A primary with the operations on its log. */
 export type ServedPrimary = Primary<Serving>;
@@ -85,6 +87,7 @@ export class Serving {
   private readonly prepared = new UncommittedKeys();
   private readonly waits = new WaitingForCommit();
   private readonly holds = new WritePauses();
+  private readonly turns = new UpdateTurns();
   /**
    * Grows with each entry that may have deleted keys. It begins at the commit point, because a new
    * log continues under the ballot of a former one.
@@ -134,6 +137,7 @@ export class Serving {
       this.awaitConfirmation(request, operation);
       return;
     }
+    if (operation.isQueued && this.awaitsTurn(request, operation)) return;
     if (isForOrdered(operation)) {
       this.ordered.submit(request, operation, bucket);
       return;
@@ -190,6 +194,24 @@ export class Serving {
       result.ttlMs = this.expiry.ttlOf(record);
     }
     this.host.answer(request, result);
+  }
+
+  /** Parks the get of an update until its turn. Returns true if it waits. */
+  private awaitsTurn(request: number, operation: Operation): boolean {
+    // A get that waits after it has taken its turn would queue again.
+    if (this.blocked(request, operation) || this.unleased(request, operation)) return true;
+    const { key } = operation;
+    if (this.turns.take(key, this.host.now)) return false;
+    this.host.parking.add(request, operation, this.primary.state.id, Code.Conflict, QUEUED, key);
+    return true;
+  }
+
+  /** Lets the next update read each key that a committed entry has written. */
+  private passTurns(entry: Entry): void {
+    const writes = entry.transaction?.writes ?? [entry];
+    const keys = this.ordered.keysChangedBy(entry) ?? writes.map(({ key }) => key);
+    const passed = keys.filter((key) => this.turns.end(key));
+    if (passed.length > 0) this.host.parking.retry(this.primary.state.id, passed);
   }
 
   /** Reads keys of this log at one instant, which is this step. */
@@ -414,6 +436,7 @@ export class Serving {
       else if (this.mayAnswer(request)) this.host.answer(request, result);
       else this.host.route(request, operation);
     }
+    if (this.turns.any) this.passTurns(entry);
     this.ordered.forget(entry);
     if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
     // Clients wait from the end of a log until the new ones begin.
@@ -460,12 +483,13 @@ export class Serving {
 
   /** True when ticks would have no effect. */
   get quiet(): boolean {
-    const { feed, holds } = this;
-    if (this.isConfirming || holds.any || feed.isWatched) return false;
+    const { feed, holds, turns } = this;
+    if (this.isConfirming || holds.any || turns.any || feed.isWatched) return false;
     return this.participant.quiet && this.coordinator.quiet && this.ordered.quiet;
   }
 
   tick(): void {
+    this.turns.sweep(this.host.now);
     // Before leases end: a renewal that waits here came in time.
     this.retryWaiting();
     this.holds.sweep(this.host.now);

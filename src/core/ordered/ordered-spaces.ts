@@ -232,6 +232,12 @@ export class OrderedSpaces implements SpaceWriter {
     return this.resultOf(space, isAlike ? answer : { ...answer, results: [] });
   }
 
+  /** Returns the stored keys that an entry lists as changed; undefined if it is no transaction. */
+  keysChangedBy({ sequence }: Entry): Key[] | undefined {
+    const logged = this.logged.get(sequence);
+    return logged?.change?.versions.map(({ key }) => logged.prefix + key);
+  }
+
   /** Call after the requests that waited for the entry are answered. */
   forget({ sequence }: Entry): void {
     this.logged.delete(sequence);

@@ -3,6 +3,7 @@ import {
   answerAt,
   isInFuture,
   isUnsorted,
+  type KeyRange,
   onlyKeyOf,
   type OrderedRequest,
   type Revision,
@@ -27,6 +28,8 @@ type Read = Extract<OrderedRequest, { type: 'read' }>;
 
 /** Times that a read takes keys into memory. After that it is carried out without that. */
 const MOST_LOADS = 8;
+/** A sorted read waits for loads only if its range has fewer keys than one turn may pass. */
+const MOST_SORTED_KEYS = 4096;
 const PASSES_TOO_MUCH =
   `the ranges of a transaction that writes have more than ${LIMITS.judgedKeys} keys in all; ` +
   'nothing was changed; read them with a limit, or in a request of their own';
@@ -52,7 +55,7 @@ export class RangeReads {
     const isPlain = isUnsorted(options) && !options.countOnly;
     const isInMemory = revision === state.revision && loads < MOST_LOADS && newest.mayLoad(space);
     if (!isPlain || (key === null && (!isInMemory || options.isReverse))) {
-      this.search(request, operation, space, asked, revision);
+      this.search(request, operation, space, asked, { revision, loads });
       return;
     }
     const runs =
@@ -100,7 +103,7 @@ export class RangeReads {
     operation: Operation,
     space: Space,
     asked: Read,
-    revision: Revision,
+    { revision, loads }: { readonly revision: Revision; readonly loads: number },
   ): void {
     const { range, options } = asked;
     const begin = (base: Base) => select(new KeyState(base), range, options, new Room());
@@ -115,8 +118,31 @@ export class RangeReads {
     const isNewest = revision === this.spaces.rows.stateOf(space, true).revision;
     const isSorted = options.sortBy !== undefined && !options.countOnly;
     const found = isNewest && isSorted ? this.readings.atOnce(space, true, begin) : undefined;
-    if (found === undefined) this.inPages(request, operation, { space, revision }, begin, onRead);
-    else onRead(found);
+    const again = (count: number): void => this.read(request, operation, space, asked, count);
+    if (found !== undefined) onRead(found);
+    else if (!(isNewest && isSorted && this.awaitsLoad(space, range, loads, again))) {
+      this.inPages(request, operation, { space, revision }, begin, onRead);
+    }
+  }
+
+  /**
+   * Takes missing keys of a sorted range into memory, and then calls `again` with the new number of
+   * loads. Returns false if the store must be read instead. The contenders of a lock share a load;
+   * otherwise each of them would read all keys of the queue from the store.
+   */
+  awaitsLoad(
+    space: Space,
+    range: KeyRange,
+    loads: number,
+    again: (loads: number) => void,
+  ): boolean {
+    const { newest } = this.sources;
+    if (loads >= MOST_LOADS || !newest.mayLoad(space)) return false;
+    let keys = 0;
+    const missing = newest.read(space, range, () => (keys += 1) < MOST_SORTED_KEYS);
+    if (missing === null) return false;
+    newest.load(space, missing, (isLoaded) => again(isLoaded ? loads + 1 : MOST_LOADS));
+    return true;
   }
 
   private inPages<T>(

@@ -52,7 +52,14 @@ export class OrderedTransactions {
     private readonly leases: Leases,
   ) {}
 
-  submit(request: number, operation: Operation, space: Space, transaction: TransactRequest): void {
+  /** `loads`: times that the transaction has taken keys into memory. */
+  submit(
+    request: number,
+    operation: Operation,
+    space: Space,
+    transaction: TransactRequest,
+    loads = 0,
+  ): void {
     const isWrite = operation.kind === OperationKind.OrderedWrite;
     const { log, spaces } = this;
     if (isWrite ? !log.admitWrite(request, operation) : log.unleased(request, operation)) {
@@ -77,6 +84,9 @@ export class OrderedTransactions {
     }
     const evaluation = this.evaluationOf(request, space, transaction, isWrite);
     if (evaluation === undefined) {
+      const sorted = isWrite ? undefined : stepsIn(transaction).find(isSorted);
+      const again = (count: number) => this.submit(request, operation, space, transaction, count);
+      if (sorted && this.reads.awaitsLoad(space, rangeOfStep(sorted), loads, again)) return;
       this.fetch(request, operation, space, transaction, isWrite);
       return;
     }
@@ -327,6 +337,10 @@ function hasRange(transaction: TransactRequest): boolean {
     ...conditionsIn(transaction).map(({ range }) => range),
   ];
   return ranges.some((range) => onlyKeyOf(range) === null);
+}
+
+function isSorted(step: Step): boolean {
+  return step.type === 'read' && step.options?.sortBy !== undefined;
 }
 
 function deletesRange(step: Step): boolean {

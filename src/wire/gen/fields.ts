@@ -466,6 +466,7 @@ export const FIELDS = {
     ordered: [64, 'OrderedRequest'],
     reverse: [65, 'bool'],
     keysOnly: [66, 'bool'],
+    queued: [67, 'bool'],
     end: [70, 'bytes'],
   },
   ExchangeRequest: {

@@ -11,6 +11,7 @@ import {
   type KeyRange,
   type KeyVersion,
   type LeaseId,
+  newestUpTo,
   only,
   type OrderedRequest,
   PLAIN_READ,
@@ -148,8 +149,7 @@ async function contend(
   const key = range.start + lease.toString(16);
   const { ordered: put } = await call.ask(transaction([], { type: 'put', key, value, lease }));
   const created = put.results[0]!.versions[0]?.created ?? put.revision;
-  const filter = { minCreated: 0, maxCreated: created - 1, minModified: 0, maxModified: 0 };
-  const options = { ...OLDEST, isReverse: true, keysOnly: true, filter };
+  const options = newestUpTo(created - 1, 1);
   const look = transaction([equals(key, Field.Created, created)], { type: 'read', range, options });
   const ask = askPatiently(call, { countsPages: true });
   // An earlier call with this lease may hold the lock.

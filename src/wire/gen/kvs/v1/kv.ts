@@ -306,6 +306,12 @@ export interface Operation {
   /** The scan or get returns empty values. */
   keysOnly: boolean;
   /**
+   * The get is followed by a conditional write of its key, and earlier attempts had conflicts. The
+   * primary answers such gets one after the other, each when the key was written. The result is
+   * CONFLICT if the time is over before.
+   */
+  queued: boolean;
+  /**
    * End of the range of a count or clear (exclusive), without the prefix of the namespace. Empty: the
    * end of the namespace.
    */
@@ -1088,6 +1094,7 @@ function createBaseOperation(): Operation {
     ordered: undefined,
     reverse: false,
     keysOnly: false,
+    queued: false,
     end: Buffer.alloc(0),
   };
 }
@@ -1175,6 +1182,9 @@ export const Operation: MessageFns<Operation> = {
     }
     if (message.keysOnly !== false) {
       writer.uint32(528).bool(message.keysOnly);
+    }
+    if (message.queued !== false) {
+      writer.uint32(536).bool(message.queued);
     }
     if (message.end.length !== 0) {
       writer.uint32(562).bytes(message.end);
@@ -1413,6 +1423,14 @@ export const Operation: MessageFns<Operation> = {
             message.keysOnly = reader.bool();
             continue;
           }
+          case 67: {
+            if (tag !== 536) {
+              break;
+            }
+
+            message.queued = reader.bool();
+            continue;
+          }
           case 70: {
             if (tag !== 562) {
               break;
@@ -1470,6 +1488,7 @@ export const Operation: MessageFns<Operation> = {
       : undefined;
     message.reverse = object.reverse ?? false;
     message.keysOnly = object.keysOnly ?? false;
+    message.queued = object.queued ?? false;
     message.end = object.end ?? Buffer.alloc(0);
     return message;
   },
