@@ -390,3 +390,14 @@ test('an operation that waits at a frozen primary goes to the next one with the 
   expect(submit).toHaveBeenCalledTimes(1);
   expect((await result).code).toBe(Code.Ok);
 });
+
+test('a queued get is not sent again while it waits, because it would take a second turn', async () => {
+  const arrived: boolean[] = [];
+  const { router } = routerOf(await serverOf(({ isQueued }) => arrived.push(isQueued)));
+  for (const isQueued of [true, false]) {
+    const get = Operation.of({ kind: OperationKind.Get, key: 'k', timeoutMs: 60_000, isQueued });
+    router.submit(get, { done: () => undefined });
+  }
+  await until(() => arrived.length >= 3);
+  expect(arrived.slice(0, 3)).toEqual([true, false, false]);
+});

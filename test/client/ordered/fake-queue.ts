@@ -12,17 +12,24 @@ import {
   type OrderedAnswer,
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
+import { orderOf, passes } from '../../../src/core/ordered/page.js';
+import { changeIn } from '../../../src/core/watches/watchers.js';
 import { type AskOrdered, orderedWith } from '../offline.js';
 
 /** Emits each request by its type. Leases do not end by themselves. */
 export class FakeQueue extends EventEmitter {
   keys: KeyVersion[] = [];
+  /** Most keys in the answer to a read. */
+  pageKeys = Infinity;
+  /** Number of keys in all answers to reads and watches. */
+  sentKeys = 0;
   refusal: (request: OrderedRequest) => Error | null = () => null;
   private readonly history: Change[] = [];
 
   /** `ahead`: keys of other processes. */
   constructor(ahead = 1) {
     super();
+    this.setMaxListeners(0);
     for (let lease = 1; lease <= ahead; lease += 1)
       this.put(`lock/a/${'0'.repeat(16)}/${lease}`, lease);
   }
@@ -36,7 +43,9 @@ export class FakeQueue extends EventEmitter {
     const refusal = this.refusal(request);
     if (refusal !== null) throw await sleep(10, refusal);
     const parts = await this.carryOut(request);
-    return { ...answerAt(this.history.length, parts), hasMore: false };
+    const { results = [], changes = [], revision = this.history.length } = parts;
+    for (const { versions } of [...results, ...changes]) this.sentKeys += versions.length;
+    return { ...answerAt(revision, parts), hasMore: results[0]?.hasMore ?? false };
   };
 
   remove(keys: readonly KeyVersion[]): void {
@@ -46,12 +55,23 @@ export class FakeQueue extends EventEmitter {
 
   private async carryOut(request: OrderedRequest): Promise<Partial<OrderedAnswer>> {
     if (request.type === 'changes') {
-      if (request.after === this.history.length) await once(this, 'logged');
-      return { changes: this.history.slice(request.after) };
+      for (let { after } = request; ; await once(this, 'logged')) {
+        const later = this.history.slice(after);
+        const changes = later.flatMap((one) => changeIn(one, request.range) ?? []);
+        after = this.history.length;
+        if (changes.length > 0) return { changes, revision: after };
+      }
     }
     if (request.type === 'read') {
-      const versions = this.keys.filter(({ key }) => isInRange(key, request.range));
-      return { results: [{ versions, count: versions.length }] };
+      const { range, options } = request;
+      const { filter, limit, after } = options;
+      const found = this.keys
+        .filter((one) => isInRange(one.key, range) && (!filter || passes(one, filter)))
+        .toSorted(orderOf(options));
+      const rest = found.slice(found.findIndex(({ key }) => key === after) + 1);
+      const versions = rest.slice(0, Math.min(limit, this.pageKeys));
+      const hasMore = versions.length < rest.length;
+      return { results: [{ versions, count: versions.length, hasMore }], revision: this.history.length };
     }
     if (request.type === 'renew') {
       return { leases: request.leases.map((lease) => ({ lease, ttlMs: 1 })) };
@@ -61,7 +81,7 @@ export class FakeQueue extends EventEmitter {
     }
     const [step] = request.type === 'transact' ? request.success : [];
     if (step?.type === 'put') this.put(step.key, step.lease);
-    return { succeeded: true };
+    return { succeeded: true, revision: this.history.length };
   }
 
   private put(key: string, lease: LeaseId): void {

@@ -1,10 +1,12 @@
 // Waiters and holders of locks, with a server that fails as each test wants.
 import { once } from 'node:events';
+import { setImmediate } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 
 import { expect, test } from '@jest/globals';
 
+import type { Lock } from '../../../src/client/index.js';
 import { Lease, LeaseTime, momentNow } from '../../../src/client/ordered/lease.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
@@ -37,6 +39,37 @@ test.each([
   expect(await once(queue, 'changes')).toMatchObject([{ waitMs }]);
   end.abort(new Error('enough'));
   await expect(taken).rejects.toThrow('enough');
+});
+
+test.each([1, 3])(
+  '300 contenders for %d places are linear and keep their order',
+  async (holders) => {
+    const queue = new FakeQueue(0);
+    let requests = 0;
+    for (const type of ['grant', 'transact', 'read', 'changes', 'revoke']) {
+      queue.on(type, () => (requests += 1));
+    }
+    const space = queue.namespace();
+    const ahead: number[] = [];
+    const work = async ({ token }: Lock): Promise<void> => {
+      await setImmediate();
+      ahead.push(queue.keys.filter(({ created }) => created < token).length);
+    };
+    const options = { holders, ttlMs: 3_600_000 };
+    await Promise.all(Array.from({ length: 300 }, () => space.withLock('a', work, options)));
+    expect(Math.max(...ahead)).toBeLessThan(holders);
+    expect(requests / 300).toBeLessThanOrEqual(7 + 2 * holders);
+    expect(queue.sentKeys / 300).toBeLessThanOrEqual((holders + 3) ** 2);
+  },
+);
+
+test('a waiter reads further pages until it has seen as many keys as there are places', async () => {
+  const queue = new FakeQueue(5);
+  queue.pageKeys = 2;
+  const space = queue.namespace();
+  const late = space.lock('a', { holders: 5, waitMs: 0 });
+  await expect(late).rejects.toMatchObject({ code: 'LOCK_TIMEOUT' });
+  await (await space.lock('a', { holders: 6, waitMs: 0 })).release();
 });
 
 test('a waiter queues again after an outage that is longer than its lease', async () => {

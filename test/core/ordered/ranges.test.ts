@@ -5,6 +5,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import {
   Field,
   type KeyRange,
+  newestUpTo,
   only,
   type OrderedRequest,
   PLAIN_READ,
@@ -221,3 +222,22 @@ test('each refusal of a transaction has a code of its own, and no effect', () =>
   expect(countOf(cluster)).toBe(2);
   expect(codeOf(nested([put('c', '1')], [put('c', '2')]))).toBe(Code.Ok);
 });
+
+test.each(['read', 'transaction'])(
+  '600 contenders that each look for their predecessor in a %s share the reads of the store',
+  (form) => {
+    const cluster = ordered();
+    const created = Array.from({ length: 600 }, (_, at) => {
+      return settled(cluster, asked(transaction([put(nameOf(600 - at), '')])))!.ordered!.revision;
+    });
+    const scan = jest.spyOn(cluster.node(1), 'scan');
+    const requests = created.map((revision) => {
+      const step = reading(newestUpTo(revision - 1, 1));
+      return cluster.submit(1, asked(form === 'read' ? step : transaction([step])));
+    });
+    cluster.settle();
+    const expected = created.map((_, at) => (at === 0 ? [] : [nameOf(601 - at)]));
+    expect(requests.map((request) => keysOf(cluster.results.get(request)))).toEqual(expected);
+    expect(scan).toHaveBeenCalledTimes(3);
+  },
+);

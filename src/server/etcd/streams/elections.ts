@@ -35,6 +35,8 @@ import { changeOf } from '../../../core/records/range-lists.js';
 const SESSION_MS = 60_000;
 /** Longest wait of a poll at the primary, ms. */
 const WAIT_MS = 2000;
+/** The same for a contender that is not the next one, of which there may be hundreds, ms. */
+const QUIET_MS = 10_000;
 const NO_BYTES = asBuffer(null);
 const OLDEST = { ...PLAIN_READ, limit: 1, sortBy: Field.Created };
 
@@ -149,7 +151,7 @@ async function contend(
   const key = range.start + lease.toString(16);
   const { ordered: put } = await call.ask(transaction([], { type: 'put', key, value, lease }));
   const created = put.results[0]!.versions[0]?.created ?? put.revision;
-  const options = newestUpTo(created - 1, 1);
+  const options = newestUpTo(created - 1, 2);
   const look = transaction([equals(key, Field.Created, created)], { type: 'read', range, options });
   const ask = askPatiently(call, { countsPages: true });
   // An earlier call with this lease may hold the lock.
@@ -158,11 +160,12 @@ async function contend(
     for (;;) {
       const { succeeded, results, revision } = (await ask(look)).ordered;
       if (!succeeded) return null;
-      const [before] = results[0]!.versions;
+      const [before, further] = results[0]!.versions;
       if (before === undefined) return { key, lease, created, revision };
       mayBeHeld = false;
       // Only the next contender wakes when a key goes.
-      for await (const change of changesOf(ask, only(before.key), revision)) {
+      const waitMs = further === undefined ? WAIT_MS : QUIET_MS;
+      for await (const change of changesOf(ask, only(before.key), revision, waitMs)) {
         if (changeOf(change, before.key)!.value === null) break;
       }
     }
@@ -185,8 +188,13 @@ function withdraw(call: EtcdCall, key: Key, written: Revision): void {
 }
 
 /** Yields the transactions after a revision that changed the range. Ends at a compacted one. */
-async function* changesOf(ask: Ask, range: KeyRange, from: Revision): AsyncGenerator<Change> {
-  const request = { type: 'changes', range, waitMs: WAIT_MS, previous: false } as const;
+async function* changesOf(
+  ask: Ask,
+  range: KeyRange,
+  from: Revision,
+  waitMs = WAIT_MS,
+): AsyncGenerator<Change> {
+  const request = { type: 'changes', range, waitMs, previous: false } as const;
   try {
     for (let after = from; ;) {
       const { ordered } = await ask({ ...request, after });

@@ -5,6 +5,7 @@ import {
   type KeyRange,
   type KeyVersion,
   type LeaseId,
+  newestUpTo,
   only,
   type OrderedAnswer,
   type OrderedRequest,
@@ -23,7 +24,6 @@ const TTL_MS = [200, 600];
 const WAIT_MS = 100;
 /** Number of former leases that a renewal names, to see that they stay ended. */
 const FORMER_LEASES = 3;
-const KEYS = { revision: 0, limit: 1024, isReverse: false, keysOnly: true, countOnly: false };
 
 /**
  * Takes a lock again and again with the requests of `client/ordered/lock.ts`, which cannot run here
@@ -81,8 +81,7 @@ export class LockContender {
     const { holders, token } = this;
     this.read({ start: QUEUE.start, end: placeOf(token) }, (keys, revision) => {
       const older = keys.filter(({ created }) => created < token);
-      const last = older.toSorted((one, other) => other.created - one.created);
-      const names = (holders > 1 ? last : last.slice(0, 2)).map(({ key }) => key);
+      const names = older.map(({ key }) => key);
       if (older.length < holders) this.hold();
       else this.awaitAny(names.toSorted(), revision, () => this.onGone(older.length));
     });
@@ -135,7 +134,8 @@ export class LockContender {
   }
 
   private read(range: KeyRange, done: (keys: readonly KeyVersion[], at: Revision) => void): void {
-    this.ask({ type: 'read', range, options: KEYS }, ({ results, revision }) => {
+    const options = newestUpTo(this.token, this.holders + 2);
+    this.ask({ type: 'read', range, options }, ({ results, revision }) => {
       done(results[0]?.versions ?? [], revision);
     });
   }

@@ -1,0 +1,20 @@
+import { expect, jest, test } from '@jest/globals';
+
+import { HashedStore } from '../../src/client/store/hashed-store.js';
+import { Code } from '../../src/core/common/codes.js';
+import { OperationKind } from '../../src/core/common/operation.js';
+import { KvsError } from '../../src/runtime/kvs-error.js';
+import { hashedWith } from './offline.js';
+
+test('an update queues at the primary after two conflicts', async () => {
+  const queued: unknown[] = [];
+  // An exempt store would send its requests to a server.
+  jest.spyOn(HashedStore.prototype, 'exempt').mockReturnThis();
+  const kvs = hashedWith(async (kind, _key, _value, { isQueued }) => {
+    if (kind === OperationKind.Get) queued.push(isQueued);
+    else if (queued.length < 4) throw KvsError.ofCode(Code.ConditionNotMet, 'changed');
+    return {};
+  });
+  await kvs.update('k', () => 'v', { timeoutMs: 60_000 });
+  expect(queued).toEqual([false, false, true, true]);
+});
