@@ -86,6 +86,8 @@ const HANDOVER_WINDOW_MS = 1000;
  */
 const FOUNDING_DELAY_MS = { loopback: 300, network: 3000 } as const;
 const STARTUP_GRACE_MS = 10_000;
+/** Interval at which the free space of a local view store is measured. */
+const DISK_MS = 1000;
 const STOP_MS = 1000;
 /** The view takes a few MiB. The rest is reserved for the changes that failures require. */
 const MIN_FREE_BYTES = 16 * 1024 * 1024;
@@ -161,7 +163,12 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
     const started = deferred<Error | null>();
     let wasServing = false;
+    let lookedMs = 0;
     const onFlushed = (): void => {
+      if (performance.now() - lookedMs >= DISK_MS) {
+        lookedMs = performance.now();
+        void disk?.look();
+      }
       const { election, failure } = gate.elected!;
       if (election.isActive || (shared && election.record.view !== null)) started.resolve(null);
       else if (!shared && failure !== null) started.resolve(failure);

@@ -1,6 +1,6 @@
+import { statfsSync } from 'node:fs';
 import { statfs } from 'node:fs/promises';
 
-const LOOK_MS = 250;
 /** Room is scarce below this multiple of the limit. */
 const SCARCE = 2;
 /** The level improves only at this multiple of the threshold at which it got worse (hysteresis). */
@@ -9,15 +9,15 @@ const AGAIN = 1.25;
 /** scarce: free what can be spared · none: accept no more data */
 export type RoomLevel = 'enough' | 'scarce' | 'none';
 
-/** Checks periodically how much room is left on the disk of a directory. */
+/** Measures the free space on the disk of a directory. Its owner calls `look` at intervals. */
 export class DiskWatch {
   /** The file system at the last look; null before the first. */
   space: { readonly freeBytes: number; readonly sizeBytes: number } | null = null;
   /** Called with each measurement. */
   onLook: (freeBytes: number) => void = () => undefined;
-  private readonly ticker: NodeJS.Timeout;
   private room: RoomLevel = 'enough';
   private looking = false;
+  private isStopped = false;
 
   /** The level is `none` when less than `minFreeBytes` are free. The first level is a change. */
   constructor(
@@ -25,7 +25,6 @@ export class DiskWatch {
     readonly minFreeBytes: number,
     private readonly onChange: (room: RoomLevel, freeBytes: number) => void,
   ) {
-    this.ticker = setInterval(() => void this.look(), LOOK_MS).unref();
     void this.look();
   }
 
@@ -34,14 +33,15 @@ export class DiskWatch {
   }
 
   stop(): void {
-    clearInterval(this.ticker);
+    this.isStopped = true;
   }
 
-  private async look(): Promise<void> {
-    if (this.looking) return;
+  /** `mayBlock`: no client waits, so the call may save the two wake-ups of the thread pool. */
+  async look(mayBlock = false): Promise<void> {
+    if (this.looking || this.isStopped) return;
     this.looking = true;
     try {
-      const { bavail, blocks, bsize } = await statfs(this.directory);
+      const { bavail, blocks, bsize } = await (mayBlock ? statfsSync : statfs)(this.directory);
       const freeBytes = bavail * bsize;
       const isFirst = this.space === null;
       this.space = { freeBytes, sizeBytes: blocks * bsize };

@@ -17,7 +17,7 @@ import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
 import { type ProcessIdentity, StorageServer } from '../core/server/storage-server.js';
 import { isOrdered } from '../core/view/namespace.js';
-import { ChangePhase, type View } from '../core/view/view.js';
+import type { View } from '../core/view/view.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
 import type { RoomLevel } from '../runtime/disk-watch.js';
@@ -27,10 +27,8 @@ import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { ProcessorLoad } from './processor-load.js';
 
-/** Interval of ticks while data moves. Late ticks show that the move must slow down. */
-const TICK_MS = 20;
-/** Interval at other times. It is longer, because each tick wakes the process up. */
-const REST_TICK_MS = 50;
+/** Interval at which a server that stops checks whether it is still needed. */
+const LEAVE_MS = 20;
 const CHECKPOINT_EVERY_MS = 60_000;
 /** Checkpoint interval while the disk is short of space, because a checkpoint frees some. */
 const CHECKPOINT_WHEN_SHORT_MS = 5_000;
@@ -101,6 +99,8 @@ export class Driver implements Outbox {
   readonly monitor: RequestMonitor;
   readonly alarm: DriverReports['alarm'];
   readonly deleted: Outbox['deleted'];
+  /** Called after each tick, so that other periodic work needs no wake-up of its own. */
+  onTick: () => void = () => undefined;
   private readonly fatal: DriverReports['fatal'];
   private readonly requests = new WindowMap<ServedRequest>();
   /** The requests that the present input has answered, as a linked list. */
@@ -116,7 +116,9 @@ export class Driver implements Outbox {
   private running = false;
   /** Inputs that arrived while the state machine was running. */
   private readonly later: ((now: number) => void)[] = [];
-  private ticker: NodeJS.Timeout | null = null;
+  private ticker: NodeJS.Timeout | undefined;
+  /** The `TickSchedule.dueMs` for which the timer is set; -Infinity before the start. */
+  private tickDueMs = -Infinity;
   private checkpointing: Promise<void> = Promise.resolve();
   private atCheckpoint = false;
   private checkpointedMs = monotonicMs();
@@ -153,7 +155,7 @@ export class Driver implements Outbox {
     const end = monotonicMs() + deadlineMs;
     const { machine } = this;
     while ((machine.needed || machine.isGossiping) && monotonicMs() < end && !this.stopped) {
-      await new Promise((resolve) => setTimeout(resolve, TICK_MS));
+      await new Promise((resolve) => setTimeout(resolve, LEAVE_MS));
     }
   }
 
@@ -169,7 +171,7 @@ export class Driver implements Outbox {
   /** Accepts no more input. Durable data stays. */
   async stop(): Promise<void> {
     this.stopped = true;
-    if (this.ticker !== null) clearTimeout(this.ticker);
+    clearTimeout(this.ticker);
     // Ends the pauses of a checkpoint that is under way, which reports failures itself.
     await this.storage.store.settled().catch(() => undefined);
     await this.checkpointing;
@@ -463,17 +465,21 @@ export class Driver implements Outbox {
     // Inputs that the end of a batch causes form the next batch. The flush alone does not.
     if (this.drain() > 1) this.endBatchSoon();
     this.network.flush();
+    if (this.machine.ticks.dueMs < this.tickDueMs) this.tickSoon();
   }
 
   private tickSoon(): void {
-    const { phase } = this.machine.view.change;
-    const isMoving = phase === ChangePhase.Prime || phase === ChangePhase.Move;
-    const intervalMs = isMoving ? TICK_MS : REST_TICK_MS;
-    this.monitor.expectTick(monotonicMs(), intervalMs);
+    if (this.stopped) return;
+    const now = monotonicMs();
+    this.tickDueMs = this.machine.ticks.dueMs;
+    const intervalMs = Math.max(1, Math.ceil(this.tickDueMs - now));
+    this.monitor.expectTick(now, intervalMs);
+    clearTimeout(this.ticker);
     this.ticker = setTimeout(() => {
       this.monitor.tick(monotonicMs(), this.nextRequest);
       this.tick();
-      if (!this.stopped) this.tickSoon();
+      this.tickSoon();
+      if (!this.stopped) this.onTick();
     }, intervalMs);
   }
 
@@ -485,7 +491,9 @@ export class Driver implements Outbox {
       this.machine.isBusy = this.load.isBusy;
       this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);
-      this.storage.store.housekeeping.isMoving = this.machine.scrub.isMoving;
+      const { housekeeping } = this.storage.store;
+      housekeeping.isMoving = this.machine.scrub.isMoving;
+      housekeeping.uses = this.machine.scrub.uses;
     });
     const everyMs = this.storage.isShort ? CHECKPOINT_WHEN_SHORT_MS : CHECKPOINT_EVERY_MS;
     const due = monotonicMs() - this.checkpointedMs > everyMs;

@@ -86,6 +86,10 @@ export interface RunningServer {
 const SERVICES = ['kvs.v1.KeyValueService', 'kvs.v1.PeerService', 'kvs.v1.LeaderService'];
 const LEAVE_MS = 3000;
 const STOP_MS = 1000;
+/** Least interval at which the free space and the readiness are checked. */
+const LOOK_MS = 200;
+/** A resting server with enough free space adjusts its reserve at this interval. */
+const RESERVE_MS = 5000;
 
 /** Starts and stops the parts of one server. */
 export class ServerProcess {
@@ -347,8 +351,26 @@ export class ServerProcess {
       driver.onRoom(room);
       this.onRoom(room, freeBytes);
     });
-    this.disk.onLook = (freeBytes) => storage.adjustReserve(freeBytes);
+    this.lookWithTicks(driver, this.disk);
     return driver;
+  }
+
+  private lookWithTicks(driver: Driver, disk: DiskWatch): void {
+    const { storage, listener } = this;
+    const { machine } = driver;
+    let [lookedMs, adjustedMs] = [machine.now, -Infinity];
+    disk.onLook = (freeBytes) => {
+      const mayWait = machine.ticks.isResting && !storage.isShort;
+      if (mayWait && machine.now - adjustedMs < RESERVE_MS) return;
+      adjustedMs = machine.now;
+      storage.adjustReserve(freeBytes);
+    };
+    driver.onTick = () => {
+      if (machine.now - lookedMs < LOOK_MS) return;
+      lookedMs = machine.now;
+      void disk.look(machine.ticks.isResting);
+      listener.health.tell();
+    };
   }
 
   private onRoom(room: RoomLevel, freeBytes: number): void {

@@ -100,7 +100,8 @@ export async function openStorage(
     const metas = await store.saved.loadMetas();
     const isShort = (await freeBytesAt(path)) < minFreeBytes;
     const { pauseAfter } = store.housekeeping;
-    if (settings.trustsTables !== true) scrub.start(() => store.tables(), pauseAfter);
+    const uses = (): number => store.housekeeping.uses + store.layeredBytes;
+    if (settings.trustsTables !== true) scrub.start(() => store.tables(), uses, pauseAfter);
     const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
     const storage = new Storage(directory, guards, log, store, metas, view);
     // Before the first write, because the zeros ahead of the log would take the last space.

@@ -11,35 +11,28 @@ import type { ServiceHost } from './methods.js';
 
 type Watcher = ServerWritableStream<HealthCheckRequest, HealthCheckResponse>;
 
-/** Interval at which watchers are informed of a changed status, ms. */
-const LOOK_MS = 250;
-
 /** The standard health service, for every service of one process. */
 export class Health {
   private isServing = (): boolean => false;
   /** The status that was last sent to the watchers. */
   private told = false;
-  private ticker: NodeJS.Timeout | undefined;
   private readonly watchers = new Map<Watcher, string>();
 
   /** `services`: full names, in addition to '' for the process as a whole. */
   constructor(private readonly services: readonly string[]) {}
 
   setServing(serving: boolean): void {
-    clearInterval(this.ticker);
-    this.isServing = () => serving;
-    this.tell();
+    this.follow(() => serving);
   }
 
   /** Calls `isServing` for each answer from now on, until `setServing`. */
   follow(isServing: () => boolean): void {
-    clearInterval(this.ticker);
     this.isServing = isServing;
-    this.ticker = setInterval(() => this.tell(), LOOK_MS).unref();
     this.tell();
   }
 
-  private tell(): void {
+  /** Informs the watchers if the status has changed. Call it at intervals after `follow`. */
+  tell(): void {
     const serving = this.isServing();
     if (serving === this.told) return;
     this.told = serving;

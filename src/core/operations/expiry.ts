@@ -11,6 +11,8 @@ import { expiryOf, withExpiry } from '../records/stored-value.js';
 /** Deletes that one sweep logs. */
 const SWEEP_DELETES = 512;
 const AGAIN_MS = 1000;
+/** A server does not rest for this time before a sweep. */
+const SOON_MS = 500;
 /** A sweep splits its section into parts of this many records, or of this share of the log's. */
 const SECTION = { records: 1024, share: 1 / 1024 } as const;
 /** With more sections, most are empty. They are then found again. */
@@ -37,6 +39,8 @@ function firstSections(): Section[] {
 export class Expiry {
   /** In key order. A sweep reads only a section that is due, and not all keys of the log. */
   private sections = firstSections();
+  /** The earliest `dueMs` that the last call of `sweep` found. */
+  private nextMs = Infinity;
 
   constructor(
     private readonly primary: Primary,
@@ -73,6 +77,10 @@ export class Expiry {
     return endMs < Infinity ? Math.max(1, Math.ceil(endMs - this.primary.clockMs)) : 0;
   }
 
+  get isDueSoon(): boolean {
+    return this.primary.clockMs + SOON_MS >= this.nextMs;
+  }
+
   /** Call when a namespace was deleted. All named ones are swept again. */
   wake(): void {
     for (const section of this.sections) if (section.start >= RESERVED) section.dueMs = -Infinity;
@@ -97,6 +105,7 @@ export class Expiry {
   sweep(end: (record: StoredRecord) => boolean): boolean {
     const { primary, host } = this;
     const { expiresInDefault } = primary.state;
+    this.nextMs = Infinity;
     if (!expiresInDefault && host.view.namespaces.size === 0) return false;
     if (!primary.holdsLease || !primary.writable) return false;
     if (this.sections.length > MOST_SECTIONS) this.sections = firstSections();
@@ -106,6 +115,7 @@ export class Expiry {
       if (section.isSweeping || (!expiresInDefault && section.start < RESERVED)) continue;
       if (section.dueMs < (most?.dueMs ?? Infinity)) most = section;
     }
+    this.nextMs = most?.dueMs ?? Infinity;
     if (most === undefined || primary.clockMs < most.dueMs) return false;
     this.sweepSection(most, end);
     return true;

@@ -465,6 +465,11 @@ export class Serving {
     return this.participant.quiet && this.coordinator.quiet && this.ordered.quiet;
   }
 
+  get isWaiting(): boolean {
+    if (this.isConfirming || this.holds.any || this.expiry.isDueSoon) return true;
+    return !this.participant.quiet || !this.coordinator.quiet || this.ordered.hasLeases;
+  }
+
   tick(): void {
     // Before leases end: a renewal that waits here came in time.
     this.retryWaiting();

@@ -429,6 +429,10 @@ export class Leases {
     this.host.refuse(request, this.log.id, Code.LeaseEnded, hasEnded(lease));
   }
 
+  get any(): boolean {
+    return Array.from(this.tables.values()).some(({ timers }) => timers.any);
+  }
+
   tick(space: Space): void {
     const table = this.tableOf(space);
     if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);

@@ -249,6 +249,10 @@ export class OrderedSpaces implements SpaceWriter {
     return !this.feed.isWatched && this.log.spaces.length === 0;
   }
 
+  get hasLeases(): boolean {
+    return this.leases.any;
+  }
+
   tick(): void {
     this.feed.tick();
     this.rows.tick();

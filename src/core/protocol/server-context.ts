@@ -10,6 +10,9 @@ import type { LogRow, View } from '../view/view.js';
 
 /** Timings of a server machine that are not part of the view. Milliseconds. */
 export interface ServerSettings {
+  /** Interval of ticks, and time without activity before a rest: see `TickSchedule`. */
+  readonly tickMs: number;
+  readonly restAfterMs: number;
   readonly heartbeatIntervalMs: number;
   /** Unacknowledged messages are sent again after this time. */
   readonly resendMs: number;
@@ -43,6 +46,8 @@ export interface ServerSettings {
 }
 
 export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
+  tickMs: 50,
+  restAfterMs: 500,
   heartbeatIntervalMs: 250,
   resendMs: 200,
   gossipPaceMs: 10,

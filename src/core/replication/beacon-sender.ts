@@ -25,9 +25,13 @@ export class BeaconSender {
     this.sentMs = -Infinity;
   }
 
-  tick(primaries: ReadonlySet<Primary>): void {
-    const { now, view } = this.host;
-    if (now - this.sentMs >= view.parameters.leaseMs / A_LEASE) this.send(primaries);
+  get dueMs(): number {
+    return this.sentMs + this.host.view.parameters.leaseMs / A_LEASE;
+  }
+
+  /** `earlyMs`: see `TickSchedule`. */
+  tick(primaries: ReadonlySet<Primary>, earlyMs: number): void {
+    if (this.host.now + earlyMs >= this.dueMs) this.send(primaries);
   }
 
   /** Returns the answer of a secondary to its primary. */

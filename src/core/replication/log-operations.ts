@@ -13,6 +13,8 @@ export interface LogOperations {
   note(kind: EntryKind, version?: Version): void;
   /** True when ticks would have no effect. */
   readonly quiet: boolean;
+  /** True while a tick that comes late would delay something: see `TickSchedule`. */
+  readonly isWaiting: boolean;
   /** True while a transaction is under way that involves other logs. */
   readonly inDoubt: boolean;
 }

@@ -126,6 +126,16 @@ export class PaceMonitor {
     else this.mates.get(from)?.trips.answered(answer, now, this.stalledUntil(now));
   }
 
+  /** Time of the next pulse of an idle server. */
+  get dueMs(): number {
+    return this.mates.size === 0 ? Infinity : this.pulsedMs + IDLE_PULSE_MS;
+  }
+
+  /** Lets the next pulse leave with this batch if it is due within `earlyMs`. */
+  tick(earlyMs: number): void {
+    if (this.host.now + earlyMs >= this.dueMs) this.pulsedMs = this.host.now - IDLE_PULSE_MS - 1;
+  }
+
   /** Call at the end of a batch, so that answers which have arrived are counted. */
   flush(): void {
     if (this.mates.size === 0) return;

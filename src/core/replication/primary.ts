@@ -414,8 +414,17 @@ export class Primary<Operations extends LogOperations = LogOperations> {
    * - queued: the same, except that a learner waits to be caught up or admitted
    */
   get rest(): 'none' | 'queued' | 'quiet' {
+    return this.serving.quiet ? this.restOfLog : 'none';
+  }
+
+  /** See `LogOperations.isWaiting`. */
+  get isWaiting(): boolean {
+    return this.serving.isWaiting || this.restOfLog !== 'quiet';
+  }
+
+  private get restOfLog(): Primary['rest'] {
     const { last, commitPoint } = this.state;
-    if (last > commitPoint || !this.serving.quiet || !this.holdsLease) return 'none';
+    if (last > commitPoint || !this.holdsLease) return 'none';
     if (this.isEnding && !this.state.ended) return 'none';
     let rest: 'queued' | 'quiet' = 'quiet';
     for (const { learner, mode, permit, match, applied, toldCommit } of this.followers.values()) {

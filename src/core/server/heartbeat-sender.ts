@@ -19,6 +19,7 @@ import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
 import { ROOT } from '../view/access.js';
 import type { CopyRelease } from './copy-release.js';
 import type { Scrub } from './scrub.js';
+import type { TickSchedule } from './tick-schedule.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
 const CENSUS_MS = 5000;
@@ -39,6 +40,9 @@ export class HeartbeatSender {
   /** When the next heartbeat should leave, monotonic ms. */
   private dueMs = Infinity;
   private censusMs = -Infinity;
+  /** The totals of the last heartbeat that counted them, and its time. */
+  private totals = { records: 0, bytes: 0, primaryRecords: 0 };
+  private countedMs = -Infinity;
   /** Size of each bucket as last reported to the view leader. */
   private readonly told = new Map<BucketId, BucketCount>();
   /** Size of each namespace in each log as last reported, and the epoch then. */
@@ -56,6 +60,7 @@ export class HeartbeatSender {
     private readonly checks: {
       readonly scrub: Scrub;
       readonly release: CopyRelease;
+      readonly ticks: TickSchedule;
       readonly isRepairing: boolean;
     },
     /** Returns the nearly full shares that belong to no log. */
@@ -73,13 +78,19 @@ export class HeartbeatSender {
     this.beatMs = -Infinity;
   }
 
+  /** Time at which the next heartbeat is to be requested. */
+  get nextMs(): number {
+    return this.beatMs + this.host.settings.heartbeatIntervalMs;
+  }
+
   /**
    * Requests a heartbeat, which leaves when everything logged before it is durable. A server with a
-   * stuck disk therefore falls silent, and is taken out of the write path.
+   * stuck disk therefore falls silent, and is taken out of the write path. `earlyMs`: see
+   * `TickSchedule`.
    */
-  tick(): void {
+  tick(earlyMs = 0): void {
     const { host } = this;
-    if (this.waiting || host.now - this.beatMs < host.settings.heartbeatIntervalMs) return;
+    if (this.waiting || host.now + earlyMs < this.nextMs) return;
     this.beatMs = host.now;
     this.waiting = true;
     host.outbox.sendAfter(host.self, { type: 'beat' });
@@ -90,25 +101,15 @@ export class HeartbeatSender {
     const { host } = this;
     const { primaries } = replicas;
     this.waiting = false;
-    let records = 0;
-    let bytes = 0;
-    for (const { state: log } of replicas.all.values()) {
-      for (const bucket of log.buckets) {
-        for (const half of [bucket, causalHalf(bucket)]) {
-          const counts = host.store.counts(half);
-          records += counts.records;
-          bytes += counts.bytes;
-        }
-      }
-    }
-    let primaryRecords = 0;
+    // A pass over all buckets costs more than the rest of a heartbeat, and a rest changes no size.
+    const isCounted =
+      this.countedMs >= this.checks.ticks.restingSinceMs && host.now - this.censusMs < CENSUS_MS;
+    if (!isCounted) this.count(replicas);
     const begun: LogId[] = [];
     for (const { state } of primaries) {
-      primaryRecords += state.counts(host.store).records;
-      primaryRecords += causalCounts(host.store, state.buckets).records;
       if (rowOf(host.view, state.id)?.ending) begun.push(state.id);
     }
-    const census = this.census(primaries);
+    const census = isCounted ? [] : this.census(primaries);
     const { self, view } = host;
     const transfers = this.vector(primaries);
     host.outbox.toLeader(
@@ -116,9 +117,7 @@ export class HeartbeatSender {
         ordinal: self,
         incarnation: this.incarnation,
         epoch: view.epoch,
-        records,
-        bytes,
-        primaryRecords,
+        ...this.totals,
         transfers,
         leaving: this.leaving,
         unheard: this.unheard(replicas),
@@ -141,6 +140,23 @@ export class HeartbeatSender {
       }),
     );
     this.dueMs = host.now + host.settings.heartbeatIntervalMs;
+  }
+
+  private count({ all, primaries }: Replicas): void {
+    const { store, now } = this.host;
+    const totals = { records: 0, bytes: 0, primaryRecords: 0 };
+    for (const { state } of all.values()) {
+      for (const counts of [state.counts(store), causalCounts(store, state.buckets)]) {
+        totals.records += counts.records;
+        totals.bytes += counts.bytes;
+      }
+    }
+    for (const { state } of primaries) {
+      totals.primaryRecords += state.counts(store).records;
+      totals.primaryRecords += causalCounts(store, state.buckets).records;
+    }
+    this.totals = totals;
+    this.countedMs = now;
   }
 
   /** Returns the fullest shares of this server and its logs (R2). */

@@ -91,6 +91,11 @@ export class OpenOperations {
     return [this.operations, this.watches, this.reserve];
   }
 
+  /** True while an operation other than a watch is open. */
+  get hasOperations(): boolean {
+    return this.open.size > 0;
+  }
+
   get watchCount(): number {
     return this.watching.size;
   }
@@ -99,9 +104,13 @@ export class OpenOperations {
     return [...this.operations.nearlyFull(), ...this.watches.nearlyFull()];
   }
 
-  private sharesOf({ ordered }: Operation): Shares {
-    return ordered !== null && 'waitMs' in ordered ? this.watches : this.operations;
+  private sharesOf(operation: Operation): Shares {
+    return isWatch(operation) ? this.watches : this.operations;
   }
+}
+
+export function isWatch({ ordered }: Operation): boolean {
+  return ordered !== null && 'waitMs' in ordered;
 }
 
 /** Estimates the bytes that an operation takes until it is answered. */

@@ -140,6 +140,12 @@ export class Replicas {
     return primary;
   }
 
+  /** True while a replica needs its ticks on time: see `TickSchedule`. */
+  get isWaiting(): boolean {
+    if (this.learning.size + this.checking.size + this.lagging.size > 0) return true;
+    return Array.from(this.primaries).some((primary) => primary.isWaiting);
+  }
+
   /** Call at intervals. `tellCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
   tick(tellCommit: boolean, turn: boolean): void {
     this.applyCommitted();

@@ -3,6 +3,7 @@ import type { ReplicaState } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
+import { ScrubRest } from '../common/scrub-rest.js';
 import type { Difference, DigestReport } from '../protocol/messages.js';
 import { causalHalf } from '../protocol/causal-record.js';
 import type { ServedPrimary } from '../operations/serving.js';
@@ -51,6 +52,9 @@ const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
  * replica is right.
  */
 export class Scrub {
+  /** See `ScrubRest`. */
+  uses = 0;
+  private readonly rest = new ScrubRest();
   /** Buckets whose logs are to be searched for further damage. */
   private readonly hurt = new Set<BucketId>();
   private isSearching = false;
@@ -90,9 +94,15 @@ export class Scrub {
     return token <= (this.forgottenAt.get(bucket) ?? 0);
   }
 
+  /** Call when records are read, written or may begin to move. It ends a rest of the scrub. */
+  onUse(): void {
+    this.uses = (this.uses + 1) % 2 ** 30;
+  }
+
   /** Call when a record of the bucket is damaged. A bad file often damages thousands. */
   searchNear(bucket: BucketId): void {
     this.hurt.add(bucket);
+    this.onUse();
   }
 
   /** Call when the records of the bucket are deleted here. */
@@ -116,6 +126,7 @@ export class Scrub {
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
     if (this.hurt.size > 0 && !this.isSearching) this.search();
+    if (this.rest.isResting(now, this.uses)) this.lastMs = now;
     const pauseMs = settings.digestEveryMs * this.intervals;
     if (now - this.lastMs < pauseMs) return;
     if (now - this.lastMs < pauseMs * WHILE_BUSY && (this.running > 0 || this.isMoving)) return;
@@ -126,7 +137,12 @@ export class Scrub {
     const { primary, bucket } = next;
     const group = this.groupOf(bucket, primary.state);
     this.last = group.at(-1)!;
-    if (!primary.ready || !primary.writable) return;
+    if (!primary.ready || !primary.writable) {
+      // A round that leaves out a group earns no rest.
+      this.onUse();
+      return;
+    }
+    if (this.choose(primaries)!.bucket <= this.last) this.rest.onRoundEnd(now);
     this.intervals = this.intervalsAfter(group);
     const { ballot, serving } = primary;
     const { version } = primary.state;

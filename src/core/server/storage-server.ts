@@ -53,7 +53,7 @@ import { LogSnapshots } from '../operations/log-snapshots.js';
 import { SnapshotReads } from '../operations/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
 import { Slices } from '../protocol/slices.js';
-import { OpenOperations } from './open-operations.js';
+import { isWatch, OpenOperations } from './open-operations.js';
 import type { Shares, Usage } from '../common/shares.js';
 import { ParkedOperations } from './parked-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
@@ -73,6 +73,7 @@ import { lossOf, Repair } from './repair.js';
 import { describeRecord } from '../ordered/rows.js';
 import { mayRead } from '../view/access.js';
 import { Scrub } from './scrub.js';
+import { TickSchedule } from './tick-schedule.js';
 import { ViewExchange } from './view-exchange.js';
 import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
@@ -161,6 +162,7 @@ export class StorageServer implements ReplicationContext {
   private readonly sleeps = new SleepDetector();
   readonly throttle: TransferThrottle;
   readonly pace: PaceMonitor;
+  readonly ticks: TickSchedule;
   private readonly beacons = new BeaconSender(this);
   /** Time when commit points were last sent. */
   private toldMs = -Infinity;
@@ -179,6 +181,7 @@ export class StorageServer implements ReplicationContext {
     this.self = identity.ordinal;
     this.incarnation = identity.incarnation;
     this.now = now;
+    this.ticks = new TickSchedule(this);
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.
     this.lease = new PrimaryLease(recovered.view === null ? -Infinity : now);
@@ -238,6 +241,7 @@ export class StorageServer implements ReplicationContext {
   readWall(wallMs: number, now: number): void {
     this.wallOffsetMs = wallMs - now;
     if (!this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED)) return;
+    this.ticks.onActivity();
     this.lease.slept();
     this.beacons.hasten();
     this.reporter.slept();
@@ -253,6 +257,7 @@ export class StorageServer implements ReplicationContext {
   /** Handles a message of a peer, or a view from the view leader (`from` 0). */
   peer(from: Ordinal, message: PeerMessage, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.ticks.onMessage(message);
     this.dispatch(from, message);
     this.leave();
   }
@@ -260,6 +265,7 @@ export class StorageServer implements ReplicationContext {
   /** Handles a message that `sendAfter` held back until the records before it were durable. */
   durable(message: PeerMessage | SelfMessage, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.ticks.onMessage(message);
     if (message.type === 'adopt') this.adopt(message.view);
     else if (message.type === 'beat') {
       this.reporter.onDurable(this.replicas, this.disk, this.stalls.present);
@@ -277,6 +283,8 @@ export class StorageServer implements ReplicationContext {
   /** Handles an operation of a client or another server. The outbox gets the answer. */
   submit(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.ticks.onActivity();
+    if (!isWatch(operation)) this.scrub.onUse();
     const why = this.open.admit(request, operation, this.isDiskBehind);
     if (why === '') this.route(request, operation);
     else this.refuse(request, NO_LOG, Code.Overloaded, why);
@@ -298,6 +306,7 @@ export class StorageServer implements ReplicationContext {
 
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.ticks.onActivity();
     this.damage = null;
     for (const error of damageIn(completion)) {
       if (!this.scrub.isOutdated(error.bucket, completion.token)) this.noteDamage(error);
@@ -307,11 +316,13 @@ export class StorageServer implements ReplicationContext {
     this.leave();
   }
 
-  /** Call every 10–50 ms. */
+  /** Call at `ticks.dueMs`. */
   tick(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.throttle.tick(now, this.view);
-    this.beacons.tick(this.replicas.primaries);
+    const { earlyMs } = this.ticks;
+    this.beacons.tick(this.replicas.primaries, earlyMs);
+    this.pace.tick(earlyMs);
     const tellCommit = now - this.toldMs >= TELL_COMMIT_MS;
     if (tellCommit) this.toldMs = now;
     if (tellCommit) this.replicas.sweep();
@@ -337,12 +348,21 @@ export class StorageServer implements ReplicationContext {
     this.release.tick();
     this.scrub.tick(this.replicas.primaries);
     this.quotas.tick();
-    this.reporter.tick();
+    this.reporter.tick(earlyMs);
     this.leave();
+    const routineMs = Math.min(this.beacons.dueMs, this.pace.dueMs, this.reporter.nextMs);
+    this.ticks.onTicked(this.isWaiting, routineMs);
   }
+
+  /** True while something waits for a time, or is repeated until it succeeds. */
+  private readonly isWaiting = (): boolean => {
+    if (this.open.hasOperations || this.causal.isNeeded) return true;
+    return this.replicas.isWaiting || this.isRetryDue || this.isRepairing;
+  };
 
   /** Asks the view leader to take this server out of the write path, before it stops. */
   prepareToStop(): void {
+    this.ticks.onActivity();
     this.reporter.leave();
     this.causal.prepareToStop();
   }
@@ -562,8 +582,14 @@ export class StorageServer implements ReplicationContext {
     this.replicas.markDirty(primary);
   }
 
-  readonly hastenBeacons = (): void => this.beacons.hasten();
-  readonly hastenReport = (): void => this.reporter.hurry();
+  readonly hastenBeacons = (): void => {
+    this.ticks.onActivity();
+    this.beacons.hasten();
+  };
+  readonly hastenReport = (): void => {
+    this.ticks.onActivity();
+    this.reporter.hurry();
+  };
   readonly expect: AwaitedResults['expect'] = (done) => this.awaited.expect(done);
   readonly expectResult: AwaitedResults['expectResult'] = (done) => this.awaited.expectResult(done);
 
@@ -594,6 +620,7 @@ export class StorageServer implements ReplicationContext {
       }
       return;
     }
+    if (message.type === 'causalPush' || message.type === 'voteRequest') this.scrub.onUse();
     if (isCausal(message)) {
       this.guarded(() => this.causal.onMessage(from, message));
       return;
@@ -745,6 +772,7 @@ export class StorageServer implements ReplicationContext {
     if (view.epoch <= this.view.epoch) return;
     const before = this.view;
     this.view = view;
+    this.scrub.onUse();
     this.revocations.onView(before.users);
     this.lease.adopted(view.epoch);
     // Servers that got our beacons must learn that we have adopted this view.

@@ -43,6 +43,8 @@ export class Pace {
 export class Housekeeping {
   /** Set it to true while replicas are copied, which needs the same cores. */
   isMoving = false;
+  /** Change it when clients or other servers use the records: see `ScrubRest`. */
+  uses = 0;
   /** End of the last pause that was given out, monotonic ms. */
   private pausedUntilMs = 0;
 

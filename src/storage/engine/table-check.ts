@@ -40,6 +40,11 @@ export class TableCheck {
     private readonly onCorrected: (path: string) => void = () => undefined,
   ) {}
 
+  /** True if the last call of `next` has ended a round. */
+  get isRoundOver(): boolean {
+    return this.round.length === 0;
+  }
+
   /** Checks all tables; call it before LevelDB opens them. Names a damaged one, or returns null. */
   async all(): Promise<string | null> {
     const tables = await this.tables();

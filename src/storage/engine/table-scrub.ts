@@ -1,3 +1,4 @@
+import { ScrubRest } from '../../core/common/scrub-rest.js';
 import { damaged, remedyFor, StorageError, systemCode, toError } from '../storage-error.js';
 import type { BatchMark } from './batch-mark.js';
 import { Pace, type PauseAfter } from './pace.js';
@@ -11,9 +12,10 @@ interface ScrubCallbacks {
   readonly onDamage?: (error: StorageError) => void;
 }
 
-/** Checks the engine's tables: all of them before it opens, then one after the other for ever. */
+/** Checks the engine's tables: all of them before it opens, then in rounds, with rests. */
 export class TableScrub {
   private readonly tables: TableCheck;
+  private readonly rest = new ScrubRest();
   private timer: NodeJS.Timeout | undefined;
   private step: Promise<void> | null = null;
 
@@ -34,9 +36,13 @@ export class TableScrub {
     if (name !== null) throw await this.noted(name);
   }
 
-  /** `live` lists the tables, because the manifest grows for as long as the engine is open. */
-  start(live: () => Table[], pauseAfter: PauseAfter): void {
+  /**
+   * `live` lists the tables, because the manifest grows for as long as the engine is open. `uses`:
+   * see `ScrubRest`.
+   */
+  start(live: () => Table[], uses: () => number, pauseAfter: PauseAfter): void {
     const begin = (): void => {
+      if (this.rest.isResting(performance.now(), uses())) return;
       this.step ??= this.checkNext(live, new Pace(pauseAfter)).finally(() => (this.step = null));
     };
     this.timer = setInterval(begin, STEP.ms).unref();
@@ -48,9 +54,11 @@ export class TableScrub {
   }
 
   private async checkNext(live: () => Table[], pace: Pace): Promise<void> {
+    const beganMs = performance.now();
     try {
       const name = await this.tables.next(live, STEP.bytes, pace);
       if (name !== null) this.callbacks.onFatal(await this.noted(name));
+      else if (this.tables.isRoundOver) this.rest.onRoundEnd(beganMs);
     } catch (error) {
       // Other errors, such as too many open files, are no sign of a bad disk.
       if (systemCode(error) !== 'EIO') return;

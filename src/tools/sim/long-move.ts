@@ -46,7 +46,7 @@ function settingsOf(random: Prng): Settings {
       rebalanceRateBytes: 400,
       slowAfterMs: random.pick([0, 100]),
     },
-    server: { ...DEFAULT_SERVER_SETTINGS, chunkBytes: 64 },
+    server: { ...DEFAULT_SERVER_SETTINGS, tickMs: 20, chunkBytes: 64 },
     leader: { ...drawn.leader, startupGraceMs: 2000, downAfterMs: 1000, replaceAfterMs: 300_000 },
     disk: { minFlushMs: 0.5, maxFlushMs: 3, stall: 0 },
     weather: CALM,

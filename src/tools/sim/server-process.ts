@@ -27,7 +27,8 @@ import type { Settings } from './settings.js';
 import type { SimulatedStore } from './store.js';
 import type { Watch } from './watch.js';
 
-const TICK_MS = 20;
+/** A tick comes up to this much before or after its time. */
+const TICK_ERROR_MS = 10;
 const MOST_ENTRIES = 20;
 /** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
 const SLOW_ANSWER_MS = 2000;
@@ -83,6 +84,9 @@ export class ServerProcess implements Outbox {
   private readonly forwards = new Map<number, (result: Result | null) => void>();
   private nextForward = 1;
   private flushing = false;
+  /** The time for which the next tick is set, and the number of that timer. */
+  private tickDueMs = -Infinity;
+  private tickTimer = 0;
   private wallOverrides = 0;
   /** Number of starts of the server on this host. */
   private readonly start: number;
@@ -388,6 +392,7 @@ export class ServerProcess implements Outbox {
           this.flushing = false;
           this.machine.flush(this.nowMs, this.effects);
           this.permissions?.endBatch();
+          if (this.machine.ticks.dueMs < this.tickDueMs) this.tickAgain();
         });
       });
     });
@@ -398,7 +403,12 @@ export class ServerProcess implements Outbox {
   }
 
   private tickAgain(): void {
-    this.world.clock.after(this.random.between(TICK_MS / 2, TICK_MS * 1.5), () => {
+    this.tickDueMs = this.machine.ticks.dueMs;
+    const timer = ++this.tickTimer;
+    const waitMs = Math.max(TICK_ERROR_MS, Math.round(this.tickDueMs - this.nowMs));
+    const delayMs = this.random.between(waitMs - TICK_ERROR_MS, waitMs + TICK_ERROR_MS);
+    this.world.clock.after(delayMs, () => {
+      if (timer !== this.tickTimer) return;
       this.input((now) => {
         this.machine.tick(now, this.effects);
       });

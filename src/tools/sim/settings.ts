@@ -169,6 +169,8 @@ function drawAll(random: Prng, early: boolean): Settings {
       slowAfterMs: 0,
     },
     server: {
+      tickMs: 20,
+      restAfterMs: random.fork('rest').pick([0, 50, 500]),
       heartbeatIntervalMs: random.pick([20, 50, 100]),
       resendMs: random.pick([20, 60, 200]),
       gossipPaceMs: random.fork('gossip pace').pick([3, 10]),

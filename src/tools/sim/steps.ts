@@ -48,6 +48,7 @@ function settingsOf(scene: string): Settings {
     },
     server: {
       ...DEFAULT_SERVER_SETTINGS,
+      tickMs: 20,
       heartbeatIntervalMs: 100,
       resendMs: 60,
       transfersAtOnce: 1,
