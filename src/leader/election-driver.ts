@@ -27,7 +27,6 @@ import type { LeaderDriver, TenureHost } from './driver.js';
 import { StandbyProber } from './standby-prober.js';
 import type { LeaderList, Roles } from './roles.js';
 
-const TICK_MS = 50;
 /** Time after which a call to the store is given up, ms. Later calls do not wait for that. */
 const CALL_MS = 4000;
 
@@ -50,7 +49,10 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   readonly loopDelay = new Histogram();
   readonly storeCalls = new Histogram();
   private readonly prober: StandbyProber;
-  private readonly ticker: NodeJS.Timeout;
+  private ticker: NodeJS.Timeout | undefined;
+  /** When the timer last fired, and when it is to fire next. */
+  private tickedMs = performance.now();
+  private dueMs = Infinity;
   private readonly calls = new Set<AbortController>();
   /** The last result of a read, so that an unchanged value is not decoded again. */
   private last: { readonly bytes: Uint8Array; readonly found: Found } | null = null;
@@ -76,13 +78,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
       { ...settings.self, ...settings.location, build: BUILD },
       credentials,
     );
-    let dueMs = performance.now() + TICK_MS;
-    this.ticker = setInterval(() => {
-      const now = performance.now();
-      this.loopDelay.observe(Math.max(0, now - dueMs));
-      dueMs = now + TICK_MS;
-      this.tick();
-    }, TICK_MS);
+    this.tickSoon();
     this.election.tick(performance.now(), Date.now());
   }
 
@@ -120,7 +116,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   /** Gives up the role. A standby takes over with its next probe, so no write is needed. */
   stop(): void {
     this.isStopped = true;
-    clearInterval(this.ticker);
+    clearTimeout(this.ticker);
     this.election.stop();
     this.prober.close();
     for (const call of this.calls) call.abort();
@@ -261,6 +257,23 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     this.election.flush(performance.now(), Date.now());
     this.logChanges();
     this.callbacks.onFlushed();
+    this.tickSoon();
+  }
+
+  /** Sets the timer, unless it fires in time already. */
+  private tickSoon(): void {
+    const now = performance.now();
+    const dueMs = Math.max(now, this.tickedMs + this.election.tickMs);
+    if (this.isStopped || dueMs >= this.dueMs) return;
+    this.dueMs = dueMs;
+    clearTimeout(this.ticker);
+    const fire = (): void => {
+      this.tickedMs = performance.now();
+      this.loopDelay.observe(Math.max(0, this.tickedMs - dueMs));
+      this.dueMs = Infinity;
+      this.tick();
+    };
+    this.ticker = setTimeout(fire, Math.ceil(dueMs - now));
   }
 
   private logChanges(): void {

@@ -78,7 +78,7 @@ export function daemonMetrics(facts: DaemonFacts): MetricsPage {
   );
   page.histogram(
     'kvs_event_loop_delay_seconds',
-    'How late a timer ran that is due every 20 to 50 ms',
+    'How late a timer ran that is due every 20 to 250 ms',
     facts.loopDelay,
   );
   addProcess(page);

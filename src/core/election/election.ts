@@ -12,6 +12,11 @@ import { type Found, type Learned, type StoreCalls, StoreLink } from './store-li
 import { type Probe, type ProbeResult, Succession } from './succession.js';
 import { type OnStored, type Reply, Tenure } from './tenure.js';
 
+/** Interval of ticks, and the longest one at rest, which must not look like a stall, ms. */
+const TICK_MS = 50;
+const RESTING_MS = 250;
+/** A view leader may rest after this time without a command, a registration or an epoch, ms. */
+const REST_AFTER_MS = 2000;
 /** At most this much of the time between two inputs counts, because the rest is a stall, ms. */
 const MOST_STEP_MS = 150;
 /** Verdicts expire when the store has been away for this many times `storeMs`. */
@@ -64,6 +69,8 @@ export class Election {
   private readonly succession: Succession;
   private inputMs = Infinity;
   private wallMs = 0;
+  /** `ranMs` when something last waited for the store. */
+  private activeMs = 0;
   /** True while the record is one that this process has written, and names it as active. */
   private holds = false;
   private recovers: boolean;
@@ -112,7 +119,14 @@ export class Election {
     return this.link.problem(this.ranMs);
   }
 
-  /** Call every 20–100 ms, with both clocks read at the same moment, and then `flush`. */
+  /** Interval from the last tick to the next. Read it after each `flush`, which may shorten it. */
+  get tickMs(): number {
+    const isCalm = !this.settings.isShared && this.ranMs - this.activeMs >= REST_AFTER_MS;
+    const restMs = isCalm ? (this.tenure?.leader.restMs ?? 0) : 0;
+    return Math.max(TICK_MS, Math.min(RESTING_MS, restMs));
+  }
+
+  /** Call at the interval `tickMs`, with both clocks read at the same moment, and then `flush`. */
   tick(now: number, wallMs: number): void {
     if (!this.advance(now)) return;
     const { link, tenure, ranMs } = this;
@@ -142,6 +156,7 @@ export class Election {
     assert(record.active?.id === this.settings.self.id, 'the store names the active view leader');
     if (link.wanted !== null) return;
     const needsCall = tenure?.flush(link.calls, now, wallMs) === true;
+    if (needsCall || this.isWriting) this.activeMs = ranMs;
     const leaders = this.standbys.addresses(ranMs);
     if (tenure?.next && !tenure.awaitsServers(this.settings.storeMs, ranMs)) {
       const follows = tenure.next.delta.fromEpoch === (record.view?.epoch ?? 0);

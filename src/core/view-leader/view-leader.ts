@@ -319,7 +319,12 @@ export class ViewLeader {
     return finalize(this.draft, leaders);
   }
 
-  /** Call every 20–100 ms, with both clocks read at the same moment. */
+  /** How long the next tick may wait while nothing changes. Only a lone server has no failover. */
+  get restMs(): number {
+    return this.draft.view.members.size === 1 ? this.settings.downAfterMs / 4 : 0;
+  }
+
+  /** Call every 20–100 ms or after `restMs`, with both clocks read at the same moment. */
   tick(now: number, wallMs: number): void {
     this.reachability.stoodStill(this.detector.readWall(now, wallMs), now);
     this.detect(now);

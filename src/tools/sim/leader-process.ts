@@ -24,7 +24,8 @@ import type { Settings } from './settings.js';
 import { HEALTHY, SimulatedViewStore } from './view-store.js';
 import type { Watch } from './watch.js';
 
-const TICK_MS = 50;
+/** A tick comes up to this much before or after its time. */
+const TICK_ERROR_MS = 25;
 /** Duration of an attempt to connect, with and without an answer. */
 const CONNECT_MS = { answered: 1, silent: 700 } as const;
 /** A standby takes over after this share of `downAfterMs`, as in production. */
@@ -55,6 +56,9 @@ export interface LeaderWorld {
 /** One start of a view leader. Drives the state machines as the real drivers do. */
 export class LeaderProcess implements ElectionOutbox {
   alive = true;
+  /** The interval for which the next tick is set, and the number of that timer. */
+  private tickMs = 0;
+  private tickTimer = 0;
   /** For faults: called when an epoch is about to be stored. */
   onPublish: ((view: View) => void) | null = null;
   readonly node: Node;
@@ -372,6 +376,7 @@ export class LeaderProcess implements ElectionOutbox {
     this.input((now) => {
       action(now);
       this.election.flush(now, this.processClock.wallMs());
+      if (this.election.tickMs < this.tickMs) this.tickAgain();
     });
   }
 
@@ -382,11 +387,17 @@ export class LeaderProcess implements ElectionOutbox {
   }
 
   private tickAfter(delayMs: number): void {
+    const timer = ++this.tickTimer;
     this.world.clock.after(delayMs, () => {
-      if (!this.alive) return;
+      if (!this.alive || timer !== this.tickTimer) return;
       this.batch((now) => this.election.tick(now, this.processClock.wallMs()));
-      this.tickAfter(this.random.between(TICK_MS / 2, TICK_MS * 1.5));
+      this.tickAgain();
     });
+  }
+
+  private tickAgain(): void {
+    this.tickMs = this.election.tickMs;
+    this.tickAfter(this.random.between(this.tickMs - TICK_ERROR_MS, this.tickMs + TICK_ERROR_MS));
   }
 }
 

@@ -155,6 +155,22 @@ export class ClientCall extends EventEmitter {
     this.pinger ??= clock.setInterval(() => this.look(), this.patience.pingMs).unref();
   }
 
+  /**
+   * Call before a write if the server sends no messages, and writes are regular. The timer then
+   * never fires: pings leave with the writes, at most twice `pingMs` after the last answer.
+   */
+  pingWithWrite(): void {
+    const { heardMs } = this.connection;
+    const now = clock.now();
+    const silent = (now - heardMs) / this.patience.pingMs;
+    // The timer judges an open ping, and sends the next one if no later write does.
+    if (heardMs <= this.pingedMs || silent < 1 / 4 || (silent >= 1 && silent < 1.5)) return;
+    this.stopPinger();
+    if (silent < 1) return;
+    this.pingedMs = now;
+    this.connection.ping();
+  }
+
   /** Ends the client's side; the server then ends the stream. */
   end(): void {
     this.stream.end(EMPTY);

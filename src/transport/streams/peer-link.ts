@@ -91,6 +91,7 @@ export class PeerLink {
       if (now - this.aloneMs >= PATIENCE_MS || this.isTooMuch()) this.gathered = [];
       return;
     }
+    this.stream?.pingWithWrite();
     let start = 0;
     while (start < gathered.length && outflow.room) {
       start = this.writeFrame(outflow, start);
