@@ -13,10 +13,11 @@ import { makeLogger } from '../../src/runtime/logger.js';
 import { Driver } from '../../src/server/driver.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../../src/storage/storage.js';
+import { rowOf, viewOf } from '../core/views.js';
 
 const COUNT = 500;
 
-test('operations that take long let everything else have its turn, and keep their order', async () => {
+async function driven() {
   const directory = mkdtempSync(join(tmpdir(), 'kvs-driver-'));
   const fail = (error: Error): never => {
     throw error;
@@ -37,6 +38,43 @@ test('operations that take long let everything else have its turn, and keep thei
       log: makeLogger('silent', 'json', ''),
     },
   );
+  const end = async (): Promise<void> => {
+    await driver.stop();
+    await storage.close();
+    rmSync(directory, { recursive: true });
+  };
+  return { driver, network, end };
+}
+
+test('an idle server wakes up once for each heartbeat, and sooner after an operation', async () => {
+  const { driver, network, end } = await driven();
+  const timers = jest.spyOn(driver.monitor, 'expectTick');
+  const untilTick = (): Promise<void> => new Promise((resolve) => (driver.onTick = resolve));
+  driver.start();
+  driver.registered(viewOf(1, rowOf(1, [1]), [1]));
+  while (!driver.machine.ticks.isResting) await untilTick();
+  // The beacons and the heartbeats may need some ticks to fall together.
+  let alone = 0;
+  for (let together = 0; together < 3; together += 1) {
+    network.toLeader.mockClear();
+    await untilTick();
+    if (network.toLeader.mock.calls.length === 0) [alone, together] = [alone + 1, -1];
+    expect(alone).toBeLessThan(20);
+  }
+  timers.mockClear();
+  const restingUntilMs = driver.machine.ticks.dueMs;
+  const get = Operation.of({ kind: OperationKind.Get, key: 'a', timeoutMs: 1000 });
+  driver.submit([get], [1], { answer: jest.fn() });
+  const { dueMs } = driver.machine.ticks;
+  await untilTick();
+  // The timer was set again for that time, and once more after the tick.
+  expect(timers).toHaveBeenCalledTimes(2);
+  expect(dueMs).toBeLessThan(restingUntilMs);
+  await end();
+});
+
+test('operations that take long let everything else have its turn, and keep their order', async () => {
+  const { driver, end } = await driven();
   const served: string[] = [];
   // Each reads from a slow disk.
   jest.spyOn(driver.machine, 'submit').mockImplementation((request, { key }) => {
@@ -64,7 +102,5 @@ test('operations that take long let everything else have its turn, and keep thei
   expect(before).toBeLessThan(COUNT / 2);
   expect(served).toEqual(keys);
   expect(answered).toEqual(ids);
-  await driver.stop();
-  await storage.close();
-  rmSync(directory, { recursive: true });
+  await end();
 });

@@ -27,6 +27,14 @@ function three(): Cluster {
   return cluster;
 }
 
+/** Lets time pass with a read every 5 s, so that the scrub does not rest. */
+function passInUse(cluster: Cluster, ms: number): void {
+  for (let passed = 0; passed < ms; passed += 5000) {
+    cluster.run(1, cluster.get('a'));
+    cluster.pass(5000);
+  }
+}
+
 function lastBeat(cluster: Cluster, server: number): Heartbeat | undefined {
   const beats = cluster.node(server).toLeaderMessages.filter((one) => one instanceof Heartbeat);
   return beats.at(-1);
@@ -44,13 +52,27 @@ describe('comparison of replicas', () => {
     const [primary, secondary] = [1, 2].map((server) => {
       return jest.spyOn(cluster.node(server), 'digest').mockImplementation(() => undefined);
     });
-    cluster.pass(120_000);
+    passInUse(cluster, 120_000);
     expect(primary).toHaveBeenCalledTimes(2);
     const tokens = primary!.mock.calls.map(([token]) => token);
     primary!.mockRestore();
     for (const token of tokens) cluster.node(1).digest(token, [0]);
-    cluster.pass(200_000);
+    passInUse(cluster, 200_000);
     expect(secondary).toHaveBeenCalledTimes(16);
+  });
+
+  test('of unused data rests for nine rounds, and resumes with the next operation (D7)', () => {
+    const cluster = three();
+    const digest = jest.spyOn(cluster.node(3), 'digest');
+    cluster.pass(25_000);
+    expect(digest).toHaveBeenCalledTimes(2);
+    cluster.pass(90_000);
+    expect(digest).toHaveBeenCalledTimes(2);
+    cluster.pass(10_000);
+    expect(digest).toHaveBeenCalledTimes(3);
+    cluster.run(1, cluster.get('a'));
+    cluster.pass(10_100);
+    expect(digest).toHaveBeenCalledTimes(4);
   });
 
   test('names the bucket, the server and the entry where records differ (D7)', () => {
@@ -108,7 +130,7 @@ function checked(size: RecordCounts, change = (view: View) => view, incarnation 
     digested.push(group);
     digest(token, group);
   };
-  cluster.pass(1_000_000);
+  passInUse(cluster, 1_000_000);
   return digested;
 }
 

@@ -13,6 +13,7 @@ import { Relay } from '../../../src/tools/harness/relay.js';
 import { PeerLink, servePeer } from '../../../src/transport/streams/peer-link.js';
 import { PEER_METHODS, type PeerHandlers } from '../../../src/transport/methods.js';
 import { Setting, settingsOf, windowUpdate } from '../../../src/transport/http2/frame.js';
+import { ClientConnection } from '../../../src/transport/http2/client-connection.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
 import { Listener } from '../../../src/transport/listener.js';
@@ -233,6 +234,22 @@ describe('messages between servers', () => {
     expect(heard.map(({ from, message }) => [from, (message as Beacon).epoch])).toEqual(
       Array.from({ length: 2000 }, (_, index) => [3, index + 1]),
     );
+  });
+
+  test('take the pings with them, so that these need no wake-up of their own', async () => {
+    const heard: Heard[] = [];
+    const now = jest.spyOn(clock, 'now').mockReturnValue(1000);
+    const ping = jest.spyOn(ClientConnection.prototype, 'ping');
+    const link = new PeerLink(await listen(peers(heard)), SENDER, 5);
+    undo.push(() => link.close(), ...[now, ping].map((spy) => () => spy.mockRestore()));
+    const pingsAt = (ms: number): number => {
+      now.mockReturnValue(ms);
+      link.send({ type: 'beacon', epoch: 1, sentMs: ms, isLate: false, isProbe: false });
+      link.flush();
+      return ping.mock.calls.length;
+    };
+    await until(() => pingsAt(1000) === 0 && heard.length > 0);
+    expect([1233, 1466, 1700].map(pingsAt)).toEqual([0, 1, 1]);
   });
 
   test('arrive over a link that answers later than a connection usually may', async () => {

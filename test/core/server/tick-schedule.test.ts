@@ -1,0 +1,40 @@
+// A server does not rest while a late tick would delay something.
+import { expect, test } from '@jest/globals';
+
+import { type Cluster, threeServers } from '../cluster.js';
+import { ALL, asked, ordered } from '../ordered/namespace.js';
+
+function restsAfter(cluster: Cluster, ms: number): boolean {
+  cluster.pass(ms);
+  return cluster.node(1).machine.ticks.isResting;
+}
+
+test('an operation ends a rest at once, and prevents the next one until it is answered', () => {
+  const cluster = threeServers();
+  const { ticks } = cluster.node(1).machine;
+  expect(restsAfter(cluster, 1000)).toBe(true);
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  cluster.submit(1, cluster.set('a', '1'));
+  expect(ticks.dueMs).toBeLessThanOrEqual(cluster.now + 50);
+  expect(restsAfter(cluster, 2000)).toBe(false);
+  cluster.lost = () => false;
+  expect(restsAfter(cluster, 4000)).toBe(true);
+});
+
+test('a lease prevents a rest, but an ordered namespace with a watch does not', () => {
+  const cluster = ordered();
+  const watch = { type: 'changes', range: ALL, after: 1, waitMs: 4000, previous: false } as const;
+  const request = cluster.submit(1, asked(watch));
+  expect(restsAfter(cluster, 1500)).toBe(true);
+  expect(cluster.results.has(request)).toBe(false);
+  cluster.run(1, asked({ type: 'grant', lease: 7, ttlMs: 2000 }));
+  expect(restsAfter(cluster, 1900)).toBe(false);
+  expect(restsAfter(cluster, 2500)).toBe(true);
+});
+
+test('a rest ends before a value expires', () => {
+  const cluster = threeServers();
+  cluster.run(1, Object.assign(cluster.set('a', '1'), { ttlMs: 3000 }));
+  expect(restsAfter(cluster, 2000)).toBe(true);
+  expect(restsAfter(cluster, 800)).toBe(false);
+});
