@@ -18,3 +18,16 @@ test('an update queues at the primary after two conflicts', async () => {
   await kvs.update('k', () => 'v', { timeoutMs: 60_000 });
   expect(queued).toEqual([false, false, true, true]);
 });
+
+test('an update does not queue if its time could be over before the refusal arrives', async () => {
+  const queued: unknown[] = [];
+  jest.spyOn(HashedStore.prototype, 'exempt').mockReturnThis();
+  const kvs = hashedWith(async (kind, _key, _value, { isQueued }) => {
+    if (kind !== OperationKind.Get) throw KvsError.ofCode(Code.ConditionNotMet, 'changed');
+    queued.push(isQueued);
+    return {};
+  });
+  const updated = kvs.update('k', () => 'v', { timeoutMs: 400 });
+  await expect(updated).rejects.toMatchObject({ code: 'CONFLICT' });
+  expect(queued).not.toContain(true);
+});

@@ -14,6 +14,8 @@ const PAUSE_MS = { least: 5, most: 200 } as const;
  * the queue, and the second attempt is the one that finds that another client has done the work.
  */
 const UNQUEUED_ATTEMPTS = 2;
+/** With less time left, a queued get could end as `UNAVAILABLE` before its conflict arrives. */
+const LEAST_QUEUED_MS = 500;
 
 export function hasCode(error: unknown, ...codes: readonly ErrorCode[]): error is KvsError {
   return error instanceof KvsError && codes.includes(error.code);
@@ -52,9 +54,10 @@ export async function readAndWrite<T>(
   const { signal, timeoutMs = usualMs } = options;
   const deadlineMs = clock.now() + timeoutMs;
   for (let count = 1; ; count += 1) {
-    const isQueued = count > UNQUEUED_ATTEMPTS;
-    const leftMs = isQueued ? Math.max(1, Math.ceil(deadlineMs - clock.now())) : timeoutMs;
-    const before = await store.get(key, { signal, timeoutMs: leftMs, isQueued }, (one) => one);
+    const leftMs = Math.ceil(deadlineMs - clock.now());
+    const isQueued = count > UNQUEUED_ATTEMPTS && leftMs >= LEAST_QUEUED_MS;
+    const read = { signal, timeoutMs: isQueued ? leftMs : timeoutMs, isQueued };
+    const before = await store.get(key, read, (one) => one);
     let isDisturbed = false;
     const write: WriteBack = async (value, ttlMs) => {
       const life = value === null ? {} : ttlMs || !before.found ? { ttlMs } : { keeps: before };

@@ -198,20 +198,25 @@ export class Serving {
 
   /** Parks the get of an update until its turn. Returns true if it waits. */
   private awaitsTurn(request: number, operation: Operation): boolean {
+    const { key } = operation;
+    // First, or each transaction that locks the key would move the whole queue to another group.
+    if (this.turns.isTaken(key)) {
+      this.host.parking.add(request, operation, this.primary.state.id, Code.Conflict, QUEUED, key);
+      return true;
+    }
     // A get that waits after it has taken its turn would queue again.
     if (this.blocked(request, operation) || this.unleased(request, operation)) return true;
-    const { key } = operation;
-    if (this.turns.take(key, this.host.now)) return false;
-    this.host.parking.add(request, operation, this.primary.state.id, Code.Conflict, QUEUED, key);
-    return true;
+    this.turns.take(key, this.host.now);
+    return false;
   }
 
-  /** Lets the next update read each key that a committed entry has written. */
-  private passTurns(entry: Entry): void {
-    const writes = entry.transaction?.writes ?? [entry];
+  /** Ends the turns of the keys that a committed entry has written. Returns these keys. */
+  private endTurns(entry: Entry): Key[] {
+    if (entry.kind === EntryKind.Intent) return [];
+    const intent = entry.kind === EntryKind.Resolve ? this.participant.intentOf(entry) : null;
+    const writes = (intent ?? entry).transaction?.writes ?? [entry];
     const keys = this.ordered.keysChangedBy(entry) ?? writes.map(({ key }) => key);
-    const passed = keys.filter((key) => this.turns.end(key));
-    if (passed.length > 0) this.host.parking.retry(this.primary.state.id, passed);
+    return keys.filter((key) => this.turns.end(key));
   }
 
   /** Reads keys of this log at one instant, which is this step. */
@@ -425,6 +430,8 @@ export class Serving {
     if (kind === EntryKind.Digest) this.host.onDigestEntry(this.primary.state, entry);
     this.feed.onCommitted(entry);
     this.ordered.onCommitted(entry);
+    // Before the participant releases the keys, which lets the next update take its turn.
+    const passed = this.turns.any ? this.endTurns(entry) : null;
     this.participant.onCommitted(entry);
     this.coordinator.onCommitted(entry);
     for (let one = this.waits.take(sequence); one !== null; one = one.next) {
@@ -436,7 +443,7 @@ export class Serving {
       else if (this.mayAnswer(request)) this.host.answer(request, result);
       else this.host.route(request, operation);
     }
-    if (this.turns.any) this.passTurns(entry);
+    if (passed?.length) this.host.parking.retry(this.primary.state.id, passed);
     this.ordered.forget(entry);
     if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
     // Clients wait from the end of a log until the new ones begin.

@@ -29,16 +29,19 @@ export class UpdateTurns {
     return this.turns.size > 0;
   }
 
-  /** Returns false if the read must wait for the next turn. */
-  take(key: Key, now: number): boolean {
+  /** True if a read must wait for the next turn. */
+  isTaken(key: Key): boolean {
     const turn = this.turns.get(key);
-    if (turn !== undefined) {
-      if (turn.taken === turn.places) return false;
-      turn.taken += 1;
-    } else if (this.turns.size < MOST_KEYS) {
+    return turn !== undefined && turn.taken === turn.places;
+  }
+
+  /** Call only if the turn is not taken. */
+  take(key: Key, now: number): void {
+    const turn = this.turns.get(key);
+    if (turn !== undefined) turn.taken += 1;
+    else if (this.turns.size < MOST_KEYS) {
       this.turns.set(key, { untilMs: now + TURN_MS, places: 1, taken: 1 });
     }
-    return true;
   }
 
   /** Call when a write of the key is committed. Returns true if the key had a turn. */

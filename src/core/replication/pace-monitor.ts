@@ -126,14 +126,16 @@ export class PaceMonitor {
     else this.mates.get(from)?.trips.answered(answer, now, this.stalledUntil(now));
   }
 
-  /** Time of the next pulse of an idle server. */
-  get dueMs(): number {
-    return this.mates.size === 0 ? Infinity : this.pulsedMs + IDLE_PULSE_MS;
-  }
-
-  /** Lets the next pulse leave with this batch if it is due within `earlyMs`. */
-  tick(earlyMs: number): void {
-    if (this.host.now + earlyMs >= this.dueMs) this.pulsedMs = this.host.now - IDLE_PULSE_MS - 1;
+  /**
+   * Lets the pulse of an idle server leave with this batch if it is due within `earlyMs`. Returns
+   * the time of the first pulse after this batch.
+   */
+  tick(earlyMs: number): number {
+    if (this.mates.size === 0) return Infinity;
+    const { now } = this.host;
+    if (now + earlyMs < this.pulsedMs + IDLE_PULSE_MS) return this.pulsedMs + IDLE_PULSE_MS;
+    this.pulsedMs = now - IDLE_PULSE_MS - 1;
+    return now + IDLE_PULSE_MS;
   }
 
   /** Call at the end of a batch, so that answers which have arrived are counted. */

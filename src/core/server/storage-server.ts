@@ -307,6 +307,8 @@ export class StorageServer implements ReplicationContext {
   complete(completion: Completion, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.ticks.onActivity();
+    // Copies for other servers, and watches that catch up, read the store, too.
+    if (completion.type === 'scanned') this.scrub.onUse();
     this.damage = null;
     for (const error of damageIn(completion)) {
       if (!this.scrub.isOutdated(error.bucket, completion.token)) this.noteDamage(error);
@@ -322,7 +324,7 @@ export class StorageServer implements ReplicationContext {
     this.throttle.tick(now, this.view);
     const { earlyMs } = this.ticks;
     this.beacons.tick(this.replicas.primaries, earlyMs);
-    this.pace.tick(earlyMs);
+    const pulseMs = this.pace.tick(earlyMs);
     const tellCommit = now - this.toldMs >= TELL_COMMIT_MS;
     if (tellCommit) this.toldMs = now;
     if (tellCommit) this.replicas.sweep();
@@ -350,7 +352,7 @@ export class StorageServer implements ReplicationContext {
     this.quotas.tick();
     this.reporter.tick(earlyMs);
     this.leave();
-    const routineMs = Math.min(this.beacons.dueMs, this.pace.dueMs, this.reporter.nextMs);
+    const routineMs = Math.min(this.beacons.dueMs, pulseMs, this.reporter.nextMs);
     this.ticks.onTicked(this.isWaiting, routineMs);
   }
 

@@ -1,5 +1,5 @@
 // Updates of one key that wait for their turn at the primary.
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { ConditionKind, type Operation } from '../../../src/core/common/operation.js';
@@ -7,6 +7,7 @@ import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import { type Cluster, text, threeServers } from '../cluster.js';
 import { ordered, PREFIX } from '../ordered/namespace.js';
+import { two, write as writeOf } from '../transactions/two-logs.js';
 import { as } from '../users.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -44,6 +45,22 @@ test.each([
     const operation = as('', write(cluster, String(at + 1), read.version), place);
     expect(cluster.run(1, operation)?.code).toBe(Code.Ok);
   }
+});
+
+test.each([
+  ['coordinates', 'a', 1],
+  ['takes part in', 'b', 2],
+])('a log that %s a distributed commit admits one update after it', (_, key, server) => {
+  const cluster = two();
+  const get = () => as('', cluster.get(key), { isQueued: true });
+  const requests = Array.from({ length: 300 }, () => cluster.submit(server, get()));
+  const route = jest.spyOn(cluster.node(server).machine, 'route');
+  for (let count = 1; count <= 10; count += 1) {
+    expect(cluster.run(1, cluster.setr([writeOf('a'), writeOf('b')]))?.code).toBe(Code.Ok);
+    cluster.pass(20);
+    expect(answered(cluster, requests)).toBe(count + 1);
+  }
+  expect(route.mock.calls.length).toBeLessThan(requests.length);
 });
 
 test('turns without a write admit ever more updates, and are forgotten', () => {

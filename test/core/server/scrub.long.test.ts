@@ -71,7 +71,8 @@ describe('comparison of replicas', () => {
     cluster.pass(10_000);
     expect(digest).toHaveBeenCalledTimes(3);
     cluster.run(1, cluster.get('a'));
-    cluster.pass(10_100);
+    // The interval, and the time until a secondary learns of the commit.
+    cluster.pass(10_500);
     expect(digest).toHaveBeenCalledTimes(4);
   });
 

@@ -2,7 +2,8 @@
 import { expect, test } from '@jest/globals';
 
 import { type Cluster, threeServers } from '../cluster.js';
-import { ALL, asked, ordered } from '../ordered/namespace.js';
+import { ALL, asked, ordered, put, transaction } from '../ordered/namespace.js';
+import { rowOf, viewOf } from '../views.js';
 
 function restsAfter(cluster: Cluster, ms: number): boolean {
   cluster.pass(ms);
@@ -37,4 +38,22 @@ test('a rest ends before a value expires', () => {
   cluster.run(1, Object.assign(cluster.set('a', '1'), { ttlMs: 3000 }));
   expect(restsAfter(cluster, 2000)).toBe(true);
   expect(restsAfter(cluster, 800)).toBe(false);
+});
+
+test('a watch ends the rest of the scrubs only if it reads the store (D7)', () => {
+  const cluster = ordered();
+  const { revision } = cluster.run(1, asked(transaction([put('a', '1')])))!.ordered!;
+  // A new primary has no changes in memory.
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
+  cluster.pass(3000);
+  const { scrub } = cluster.node(2).machine;
+  const usesOfWatch = (after: number): number => {
+    const { uses } = scrub;
+    cluster.submit(2, asked({ type: 'changes', range: ALL, after, waitMs: 0, previous: false }));
+    cluster.settle();
+    return scrub.uses - uses;
+  };
+  expect(usesOfWatch(revision)).toBe(0);
+  expect(usesOfWatch(revision - 1)).toBeGreaterThan(0);
 });
