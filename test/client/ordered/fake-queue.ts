@@ -71,7 +71,10 @@ export class FakeQueue extends EventEmitter {
       const rest = found.slice(found.findIndex(({ key }) => key === after) + 1);
       const versions = rest.slice(0, Math.min(limit, this.pageKeys));
       const hasMore = versions.length < rest.length;
-      return { results: [{ versions, count: versions.length, hasMore }], revision: this.history.length };
+      return {
+        results: [{ versions, count: versions.length, hasMore }],
+        revision: this.history.length,
+      };
     }
     if (request.type === 'renew') {
       return { leases: request.leases.map((lease) => ({ lease, ttlMs: 1 })) };

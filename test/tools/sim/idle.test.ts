@@ -61,17 +61,20 @@ test('the view leader rests only if it has a single server, which cannot fail ov
   expect(workOf(alone).leaderTicks).toBeGreaterThan(60);
 });
 
-test.each([0, 60, 120, 180])('a resting server that pauses after %i ms is found slow (H2)', (ms) => {
-  for (const [position, mostMs] of [
-    [2, 400],
-    [0, 500],
-  ] as const) {
-    const weather = idle(3000 + ms);
-    const { clock } = weather.world;
-    const server = weather.row.replicas[position]!;
-    weather.host(server).process!.pause(2000);
-    // The interval of pulses, and the wait for a secondary or a primary.
-    clock.run(clock.now + mostMs);
-    expect(weather.slow).toEqual([server]);
-  }
-});
+test.each([0, 60, 120, 180])(
+  'a resting server that pauses after %i ms is found slow (H2)',
+  (ms) => {
+    for (const [position, mostMs] of [
+      [2, 400],
+      [0, 500],
+    ] as const) {
+      const weather = idle(3000 + ms);
+      const { clock } = weather.world;
+      const server = weather.row.replicas[position]!;
+      weather.host(server).process!.pause(2000);
+      // The interval of pulses, and the wait for a secondary or a primary.
+      clock.run(clock.now + mostMs);
+      expect(weather.slow).toEqual([server]);
+    }
+  },
+);
