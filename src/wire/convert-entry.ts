@@ -31,7 +31,6 @@ export function entryToWire(entry: Entry): wire.Entry {
 const WITHOUT_BODY = new Set<number>([
   EntryKind.Set,
   EntryKind.Delete,
-  EntryKind.Forget,
   EntryKind.Digest,
   EntryKind.End,
   EntryKind.Begin,

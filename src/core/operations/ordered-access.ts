@@ -2,16 +2,19 @@ import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Revision } from '../common/ordered.js';
 import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
-import { type Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
+import {
+  type Entry,
+  EntryKind,
+  type EntryWrite,
+  NO_REQUEST,
+  type TransactionBody,
+} from '../protocol/entry.js';
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
-
-/** Request of entries that the server logs by itself. */
-export const NOBODY = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /** The operations on a log, as far as ordered namespaces use them. */
 interface OrderedCallbacks {
@@ -23,7 +26,7 @@ interface OrderedCallbacks {
     kind: EntryKind,
     version: Version,
     previous: Version,
-    request: typeof NOBODY,
+    request: typeof NO_REQUEST,
     key: Key,
     value: Uint8Array | null,
     transaction: TransactionBody | null,
@@ -116,7 +119,7 @@ export class OrderedAccess implements OrderedLog {
   ): Entry {
     const { state } = this.primary;
     const version = state.version + 1;
-    const asked = operation ?? NOBODY;
+    const asked = operation ?? NO_REQUEST;
     const [first] = rows;
     const isSingle = rows.length === 1 && isTransaction(first!);
     const entry = isSingle
@@ -129,7 +132,7 @@ export class OrderedAccess implements OrderedLog {
   private commit(
     version: Version,
     revision: Revision,
-    asked: typeof NOBODY,
+    asked: typeof NO_REQUEST,
     key: Key,
     writes: readonly EntryWrite[],
   ): Entry {

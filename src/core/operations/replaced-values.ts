@@ -38,6 +38,7 @@ export class ReplacedValues {
    * is resolved, because its keys are locked.
    */
   forEntry(kind: EntryKind, key: Key, body: TransactionBody | null): readonly StoredRecord[] {
+    if (kind === EntryKind.Forget) return NO_RECORDS;
     if (body !== null) return this.copies(body.writes);
     const isWrite = kind === EntryKind.Set || kind === EntryKind.Delete || kind === EntryKind.Add;
     return isWrite && logsPrevious(key, this.host.view) ? this.copies([{ key }]) : NO_RECORDS;

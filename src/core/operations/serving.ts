@@ -9,6 +9,7 @@ import {
   Entry,
   entryBytes,
   EntryKind,
+  NO_REQUEST,
   type EntryWrite,
   type TransactionBody,
 } from '../protocol/entry.js';
@@ -17,7 +18,7 @@ import { bare, unstamped, expiryOf, isStamped, withExpiry } from '../records/sto
 import { Clears, type ClearStep } from './clears.js';
 import { Expiry } from './expiry.js';
 import { isForOrdered, OrderedSpaces } from '../ordered/ordered-spaces.js';
-import { NOBODY, OrderedAccess } from './ordered-access.js';
+import { OrderedAccess } from './ordered-access.js';
 import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
@@ -599,7 +600,7 @@ export class Serving {
 
   /** Logs an entry that changes no record. */
   note(kind: EntryKind, version: Version = this.primary.state.version): void {
-    this.log(kind, version, 0, NOBODY, '', null, null);
+    this.log(kind, version, 0, NO_REQUEST, '', null, null);
   }
 
   current(key: Key): Current {
@@ -646,7 +647,7 @@ export class Serving {
 
   private endNow({ key, version: previous }: StoredRecord): void {
     const version = this.primary.state.version + 1;
-    this.log(EntryKind.Delete, version, previous, NOBODY, key, null, null);
+    this.log(EntryKind.Delete, version, previous, NO_REQUEST, key, null, null);
   }
 
   /** Parks a read until the deletes of its expired records are committed. True if it waits. */

@@ -10,6 +10,7 @@ export const EntryKind = {
   Intent: 3,
   Resolve: 4,
   Decision: 5,
+  /** Drops decisions that all participants have confirmed. Its writes have their `transactionKey`. */
   Forget: 6,
   /** Changes nothing: every replica digests its records as they are here. */
   Digest: 7,
@@ -33,6 +34,9 @@ export const EntryKind = {
 } as const;
 
 export type EntryKind = (typeof EntryKind)[keyof typeof EntryKind];
+
+/** The request of an entry that no client has asked for. */
+export const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /** One key's change inside a transaction; `value` null deletes. */
 export interface EntryWrite {

@@ -345,7 +345,7 @@ export class ReplicaState {
         this.recordOutcome(entry);
         break;
       case EntryKind.Forget:
-        this.decisions.delete(transactionKey(entry.client, entry.clientSequence));
+        for (const { key } of entry.transaction?.writes ?? []) this.decisions.delete(key);
         break;
       case EntryKind.Digest:
         break;

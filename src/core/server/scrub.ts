@@ -1,6 +1,6 @@
 import { hasBucket } from '../view/bucket-spans.js';
 import type { ReplicaState } from '../replication/replica-state.js';
-import { type Entry, EntryKind } from '../protocol/entry.js';
+import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import { ScrubRest } from '../common/scrub-rest.js';
@@ -40,8 +40,6 @@ const WHILE_BUSY = 10;
 const MOST_RUNNING = 16;
 /** Its multiples are spread evenly between whole numbers (Knuth, TAOCP 3, section 6.4). */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
-
-const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /**
  * Checks the stored records (D7). At intervals the primary of the next group of buckets logs a

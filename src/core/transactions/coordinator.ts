@@ -1,6 +1,6 @@
 import { assert } from '../common/assert.js';
 import { transactionKey } from '../replication/replica-state.js';
-import { type Entry, EntryKind } from '../protocol/entry.js';
+import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
 import type {
@@ -73,6 +73,8 @@ interface Transaction {
 const SILENCE_MS = 5000;
 /** Limit of the growing pause between two vote requests, in multiples of `resendMs`. */
 const MOST_RESENDS = 4;
+/** Most transactions of one Forget entry, and how long it waits for more, ms. */
+const FORGET = { most: 64, afterMs: 100 } as const;
 const ABORTED = { committed: false, version: 0 };
 
 /**
@@ -87,6 +89,9 @@ const ABORTED = { committed: false, version: 0 };
  */
 export class Coordinator {
   private readonly transactions = new Map<string, Transaction>();
+  /** Transactions that all participants have confirmed, for the next Forget entry. */
+  private finished: string[] = [];
+  private finishedMs = 0;
 
   constructor(
     private readonly primary: Primary,
@@ -245,21 +250,28 @@ export class Coordinator {
     const { participants, confirmed, id } = transaction;
     if (confirmed.has(message.bucket) || !participants.includes(message.bucket)) return;
     confirmed.add(message.bucket);
-    if (confirmed.size === participants.length) {
-      this.serving.log(EntryKind.Forget, transaction.version, 0, id, '', null, null);
-    }
+    if (confirmed.size < participants.length) return;
+    const key = transactionKey(id.client, id.clientSequence);
+    this.transactions.delete(key);
+    if (this.finished.push(key) === 1) this.finishedMs = this.host.now;
+    this.forgetIfDue();
+  }
+
+  private forgetIfDue(): void {
+    const { finished, primary } = this;
+    if (finished.length === 0) return;
+    const isOld = this.host.now - this.finishedMs >= FORGET.afterMs;
+    if (!isOld && finished.length < FORGET.most && !primary.isEnding) return;
+    this.finished = [];
+    const writes = finished.map((key) => ({ key, value: null }));
+    const body = { coordinatorBucket: 0, participants: [], writes, commit: false, detail: '' };
+    this.serving.log(EntryKind.Forget, primary.state.version, 0, NO_REQUEST, '', null, body);
   }
 
   onCommitted(entry: Entry): void {
-    const { Decision, Commit, Forget } = EntryKind;
-    if (entry.kind !== Decision && entry.kind !== Commit && entry.kind !== Forget) return;
-    const key = transactionKey(entry.client, entry.clientSequence);
-    const transaction = this.transactions.get(key);
+    if (entry.kind !== EntryKind.Decision && entry.kind !== EntryKind.Commit) return;
+    const transaction = this.find(entry);
     if (transaction === undefined) return;
-    if (entry.kind === Forget) {
-      this.transactions.delete(key);
-      return;
-    }
     transaction.phase = 'decided';
     for (const { request, operation } of transaction.requests) {
       // With too few replicas the client is answered when more have the entry (D2).
@@ -277,11 +289,12 @@ export class Coordinator {
   }
 
   get quiet(): boolean {
-    return this.transactions.size === 0;
+    return this.transactions.size === 0 && this.finished.length === 0;
   }
 
   tick(): void {
     const { now, settings, view } = this.host;
+    this.forgetIfDue();
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
@@ -308,6 +321,7 @@ export class Coordinator {
       for (const { request, operation } of requests) this.host.reroute(request, operation);
     }
     this.transactions.clear();
+    this.finished = [];
   }
 
   private create(

@@ -169,6 +169,24 @@ describe('setr', () => {
     expect(kinds(0)).toEqual([EntryKind.Commit, EntryKind.Forget]);
   });
 
+  test('concurrent commits share the entry that drops their decisions', () => {
+    const cluster = two();
+    const { view } = cluster.node(1).machine;
+    const all = Array.from({ length: 200 }, (_, at) => `key-${at}`);
+    const [near, far] = [0, 1].map((bucket) => all.filter((key) => bucketOf(key, view) === bucket));
+    for (let at = 0; at < 64; at += 1) {
+      cluster.submit(1, cluster.setr([write(near![at]!), write(far![at]!)]));
+    }
+    cluster.pass(500);
+    const kinds = entriesIn(cluster.node(3).log).map(({ kind }) => kind);
+    const { Intent, Commit, Resolve, Forget } = EntryKind;
+    const counts = [Intent, Commit, Resolve, Forget].map((kind) => {
+      return kinds.filter((one) => one === kind).length;
+    });
+    expect(counts).toEqual([64, 64, 64, 1]);
+    expect(cluster.node(3).machine.held().get(LOG)?.state.inDoubt).toBe(false);
+  });
+
   test('a vote of the coordinator’s own bucket that is asked for twice is given once', () => {
     const cluster = two();
     const ours = keys.filter((key) => bucketOf(key, cluster.node(1).machine.view) === 0);
