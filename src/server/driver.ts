@@ -7,6 +7,7 @@ import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/me
 import { isRead, type Operation, readdressed, type Result } from '../core/common/operation.js';
 import {
   DamagedBucket,
+  type DigestOptions,
   type KeptPageRequest,
   type KeptWrite,
   type PageRequest,
@@ -378,8 +379,8 @@ export class Driver implements Outbox {
     );
   }
 
-  digest(token: number, buckets: readonly BucketId[], recounts = false): void {
-    const digested = this.storage.store.digest(buckets, recounts);
+  digest(token: number, buckets: readonly BucketId[], options?: DigestOptions): void {
+    const digested = this.storage.store.digest(buckets, options);
     this.completes(token, digested, (found) => ({ type: 'digested', token, ...found }));
   }
 
@@ -502,7 +503,8 @@ export class Driver implements Outbox {
   private async checkpoint(): Promise<void> {
     this.atCheckpoint = true;
     try {
-      await this.storage.checkpoint(this.machine.takeDirty(), this.machine.view);
+      const { machine } = this;
+      await this.storage.checkpoint(machine.takeDirty(), machine.view, machine.copyCheck.unread);
       this.checkpointedMs = monotonicMs();
     } catch (error) {
       this.fatal(error instanceof Error ? error : new Error(String(error)));

@@ -297,6 +297,7 @@ export class ServerProcess {
       storage.view,
       storage.store,
       storage.identity.ordinal,
+      storage.store.saved.loadUnread(),
     );
     for (const one of await storage.replacements()) recovery.replaced(one);
     await storage.replay((position, record) => recovery.replay(position, record));

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Entry } from '../core/protocol/entry.js';
 import type { BucketId, LogId, Sequence } from '../core/common/ids.js';
 import type { DiskUse, ReplicaMeta } from '../core/protocol/messages.js';
-import type { LogRecord } from '../core/protocol/outbox.js';
+import type { LogRecord, Unread } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import { learnersOf, protocolOf, type View } from '../core/view/view.js';
@@ -291,6 +291,7 @@ export class Storage {
   async checkpoint(
     metas: ReadonlyMap<PlaceId, ReplicaMeta | null>,
     view: View | null,
+    unread: readonly Unread[] = [],
   ): Promise<void> {
     const { end, index } = this.log;
     for (const [bucket, meta] of metas) {
@@ -307,7 +308,7 @@ export class Storage {
     // The engine must never be ahead of the log, because a crash could then bring back effects
     // without their entries.
     await new Promise<void>((resolve) => this.log.whenDurable(resolve));
-    this.lastCheckpointBytes = await this.store.checkpoint(metas, view, replayFrom, end);
+    this.lastCheckpointBytes = await this.store.checkpoint(metas, view, replayFrom, end, unread);
     this.replayFrom = replayFrom;
     await this.log.truncateBefore(replayFrom, this.bytesForLearners(view));
   }

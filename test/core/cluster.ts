@@ -23,18 +23,24 @@ import {
 import type {
   Alarm,
   Completion,
+  DigestOptions,
   IndirectDeletion,
+  KeptPageRequest,
+  KeptWrite,
   LogRecord,
   Outbox,
+  PageRequest,
   RecordCounts,
   SelfMessage,
   StateStore,
-  KeptPageRequest,
-  KeptWrite,
-  PageRequest,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
-import { DamagedBucket, isDamageMark, type ScanPage } from '../../src/core/protocol/outbox.js';
+import {
+  DamagedBucket,
+  endOfPage,
+  isDamageMark,
+  type ScanPage,
+} from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
@@ -271,14 +277,18 @@ export class Node implements Outbox {
     });
   }
 
-  digest(token: number, buckets: readonly BucketId[]): void {
-    const pages = buckets.map((bucket) => this.store.page(bucket, '', Infinity));
+  /** A step reads one record. */
+  digest(token: number, buckets: readonly BucketId[], { step }: DigestOptions = {}): void {
+    const range = { start: step?.start ?? '', end: '', records: step ? 1 : Infinity };
+    const request = { ...range, bytes: Infinity, passesDamage: true };
+    const pages = buckets.map((bucket) => this.store.scan({ ...request, buckets: [bucket] }));
+    const [next] = pages.flatMap((page) => (page.more ? endOfPage(page, range) : [])).toSorted();
     const digests = pages.map(({ records, damage }) => {
       const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
       return damage === undefined ? `${texts.join(';')}.` : '';
     });
     const damage = pages.flatMap((page) => page.damage ?? []);
-    this.completes(() => ({ type: 'digested', token, digests, damage }));
+    this.completes(() => ({ type: 'digested', token, digests, damage, ...(next && { next }) }));
   }
 
   /** Every input here ends a batch. */

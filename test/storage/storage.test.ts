@@ -58,6 +58,17 @@ describe('storage', () => {
     await storage.close();
   });
 
+  test('a checkpoint keeps the reads that releases wait for (M1, M2)', async () => {
+    const path = await temporaryDirectory();
+    let storage = await open(path);
+    for (const unread of [[{ halves: [1, 2], start: 'k\xff' }], []]) {
+      await storage.checkpoint(new Map(), view(1), unread);
+      storage = await reopened(storage, path);
+      expect(storage.store.saved.loadUnread()).toEqual(unread);
+    }
+    await storage.close();
+  });
+
   test('a checkpoint replays from the first entry that some bucket has not applied', async () => {
     const path = await temporaryDirectory();
     let storage = await open(path);

@@ -176,7 +176,7 @@ export class Mending {
     host.parking.retryAll();
     if (!this.miscounted.delete(bucket.id)) return;
     const token = host.expect(() => undefined);
-    host.outbox.digest(token, [causalHalf(bucket.id)], true);
+    host.outbox.digest(token, [causalHalf(bucket.id)], { recounts: true });
   }
 
   /** The other holders that are not given up. */

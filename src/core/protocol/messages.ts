@@ -316,7 +316,7 @@ export interface CopyPage {
 /** From a server that is to give up its copy to those of the target: see `CopyRelease`. */
 export interface ReleaseRequest {
   readonly type: 'releaseRequest';
-  /** The receiver must have read all its records in this epoch or a later one; 0: it need not. */
+  /** An epoch with the present target. Only a receiver that has adopted it answers. */
   readonly since: Epoch;
   /** Buckets and causal halves. */
   readonly buckets: readonly BucketId[];

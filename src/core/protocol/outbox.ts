@@ -18,6 +18,7 @@ import type { View, ViewDelta } from '../view/view.js';
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
  * - regrouped: the ended logs go on in new ones, which have all of their buckets
  * - causal: a change of the bucket's causal half
+ * - unread: a read that a release waits for has begun, advanced or ended
  * - view, viewDelta: this view is to be adopted
  */
 export type LogRecord =
@@ -39,9 +40,28 @@ export type LogRecord =
       readonly successors: readonly Successor[];
     }
   | { readonly type: 'causal'; readonly bucket: BucketId; readonly change: CausalChange }
+  | ({ readonly type: 'unread' } & Unread)
   | { readonly type: 'view'; readonly view: View }
   /** Follows the latest earlier view in the log or in the checkpoint. */
   | { readonly type: 'viewDelta'; readonly delta: ViewDelta };
+
+/** Records that a server has to read before it releases the copy of another one (M2). */
+export interface Unread {
+  /** Buckets and causal halves. */
+  readonly halves: readonly BucketId[];
+  /** The first such key; null if there is none. */
+  readonly start: Key | null;
+}
+
+export interface DigestOptions {
+  /** True: the store corrects its counts. Otherwise a wrong number of records is damage. */
+  readonly recounts?: boolean;
+  /**
+   * Reads only about `bytes` from the key `start` on, and does not check the number of records. A
+   * small record counts as a kilobyte.
+   */
+  readonly step?: { readonly start: Key; readonly bytes: number };
+}
 
 /** A log that goes on from ended ones. */
 export interface Successor {
@@ -191,6 +211,8 @@ export type Completion =
       readonly token: number;
       readonly digests: readonly string[];
       readonly damage?: readonly DamagedBucket[];
+      /** Set if a step has ended before the last record: the start of the next one. */
+      readonly next?: Key;
     }
   /** Instead of any other answer: a record failed its checksum. */
   | {
@@ -238,11 +260,8 @@ export interface Outbox {
    * held before.
    */
   readLog(token: number, log: LogId, from: Sequence, limitBytes: number, isFormer?: boolean): void;
-  /**
-   * Digests the keys, versions and values of these buckets, as they are at the call. A wrong number
-   * of records is damage, unless `recounts`: then the store corrects its counts.
-   */
-  digest(token: number, buckets: readonly BucketId[], recounts?: boolean): void;
+  /** Digests the keys, versions and values of these buckets, as they are at the call. */
+  digest(token: number, buckets: readonly BucketId[], options?: DigestOptions): void;
   alarm(alarm: Alarm): void;
   /** Reports deleted keys for the audit log, when their entry is logged. */
   deleted(deletion: IndirectDeletion): void;

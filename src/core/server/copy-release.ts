@@ -1,6 +1,7 @@
-import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
 import { causalHalf, isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
+import type { Unread } from '../protocol/outbox.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { LogRow, View } from '../view/view.js';
@@ -8,9 +9,7 @@ import type { LogRow, View } from '../view/view.js';
 /** A bucket or causal half that this server has, and that its target no longer wants here. */
 interface Leaving {
   readonly target: readonly Ordinal[];
-  /** The servers that had the bucket together with this one; empty if they are unknown. */
-  readonly former: readonly Ordinal[];
-  /** See `ReleaseRequest`. Not 0 if the copies become fewer. */
+  /** See `ReleaseRequest`. */
   readonly since: Epoch;
   /** Servers of the target that have not released this copy. */
   readonly awaited: Set<Ordinal>;
@@ -46,24 +45,17 @@ export class CopyRelease {
   adopt(before: View): void {
     const { view, self, store } = this.host;
     for (const [bucket, row] of view.rows.entries()) {
-      const old = before.rows[bucket];
-      if (row === old) continue;
+      if (row === before.rows[bucket]) continue;
       const { target, replicas } = row;
       for (const half of [bucket, causalHalf(bucket)]) {
         const known = this.leaving.get(half);
         this.leaving.delete(half);
         if (target.includes(self)) continue;
         if (!replicas.includes(self) && store.counts(half).records === 0) continue;
-        const former = known?.former ?? formerOf(row, self) ?? formerOf(old, self) ?? [];
-        // Otherwise a new copy takes the place of this one: see `CopyCheck.owed`.
-        const since = target.length < former.length ? view.epoch : 0;
         // A skipped view may have had another target.
-        const isKnown = since === 0 || view.epoch === before.epoch + 1;
-        const isSame = isKnown && known !== undefined && isSameSet(known.target, target);
-        this.leaving.set(
-          half,
-          isSame ? known : { target, former, since, awaited: new Set(target) },
-        );
+        const isSame = view.epoch === before.epoch + 1 && known && isSameSet(known.target, target);
+        const awaited = new Set(target);
+        this.leaving.set(half, isSame ? known : { target, since: view.epoch, awaited });
       }
     }
     this.askedMs = -Infinity;
@@ -106,45 +98,72 @@ export class CopyRelease {
   }
 }
 
+/** The read of a bucket or causal half that a release waits for. */
+interface DueRead {
+  /** The records before this key are read and repaired. It is logged. */
+  start: Key;
+  /** The next `start`, as soon as the repairs are durable; null: the end. */
+  reached?: Key | null;
+  /** True if it is from before a restart. */
+  readonly isResumed: boolean;
+}
+
+/** Size of one step of a resumed read, in multiples of `chunkBytes`. */
+const STEP_CHUNKS = 1024;
+
 /**
  * Answers `CopyRelease`. A replica releases another server's copy when it has read its own records
  * where that is due, has repaired their damage, and has asked that server for each lost record.
+ *
+ * A read is due if the copies become fewer, or if the bucket is new here and no backfill has found
+ * it intact. The first attempt is one pass, which also finds rows that have vanished. After a
+ * restart it goes in logged steps, so that further restarts cannot keep it from ending (M1).
  */
 export class CopyCheck {
-  /** Epoch in which each bucket and causal half was last read completely. */
-  private readonly readIn = new Map<BucketId, Epoch>();
-  /**
-   * Buckets and halves that are new to this server, and that no backfill has found intact. A
-   * restart forgets them, because a read that each restart repeats could keep a move from ending.
-   */
-  private readonly owed = new Set<BucketId>();
+  private readonly due = new Map<BucketId, DueRead>();
   /** Buckets and halves to read. Requests share a read, because each passes all rows. */
-  private readonly unread = new Set<BucketId>();
+  private readonly wanted = new Set<BucketId>();
   private isReading = false;
 
   constructor(
     private readonly host: ReplicationContext,
+    recovered: ReadonlyMap<BucketId, Key>,
     /** Returns the buckets and causal halves whose repair needs nothing more from that server. */
     private readonly settled: (halves: readonly BucketId[], donor: Ordinal) => readonly BucketId[],
-  ) {}
+  ) {
+    for (const [half, start] of recovered) this.due.set(half, { start, isResumed: true });
+  }
 
-  /** `before`: the view adopted last. */
-  adopt(before: View): void {
-    const { view, self } = this.host;
+  /** The reads that are due, for a checkpoint. */
+  get unread(): Unread[] {
+    return byStart(Array.from(this.due, ([half, { start }]) => [half, start]));
+  }
+
+  /** Call before `view` is logged, so that no crash keeps it without the reads that it causes. */
+  foresee(before: View, view: View): void {
+    const { self, store } = this.host;
+    const [begun, ended]: [BucketId[], BucketId[]] = [[], []];
     for (const [bucket, old] of before.rows.entries()) {
       const row = view.rows[bucket];
-      if (row === old || row?.target.includes(self) !== true) continue;
+      if (row === old || row === undefined) continue;
+      const halves = [bucket, causalHalf(bucket)];
       const had = [old.target, old.replicas, row.before].some((all) => all.includes(self));
-      if (!had) this.owed.add(bucket).add(causalHalf(bucket));
+      if (!row.target.includes(self)) ended.push(...halves);
+      else if (!had) begun.push(...halves);
+      else if (row.target.length < old.target.length) {
+        begun.push(...halves.filter((half) => store.counts(half).records > 0));
+      }
     }
+    this.end(ended);
+    this.begin(begun);
   }
 
   /** Call at the end of a backfill, which has read all records. */
   onCopied({ buckets, hasLost }: ReplicaState): void {
-    for (const half of [...buckets, ...buckets.map(causalHalf)]) {
-      if (hasLost) this.owed.add(half);
-      else this.owed.delete(half);
-    }
+    const halves = [...buckets, ...buckets.map(causalHalf)];
+    const row = this.host.view.rows[buckets[0]!];
+    if (hasLost) this.begin(halves);
+    else if (row !== undefined && row.target.length >= row.before.length) this.end(halves);
   }
 
   onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {
@@ -153,42 +172,82 @@ export class CopyCheck {
     if (view.epoch < since) return;
     const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
     const settled = this.settled(own, from);
-    const isRead = (half: BucketId): boolean =>
-      !this.owed.has(half) && (this.readIn.get(half) ?? 0) >= since;
-    for (const half of settled) if (!isRead(half)) this.unread.add(half);
-    this.read();
-    const buckets = settled.filter(isRead);
-    if (buckets.length === 0) return;
-    const answer = (): void => host.outbox.sendAfter(from, { type: 'release', since, buckets });
+    const steps = settled.flatMap((half): Step[] => {
+      const reached = this.due.get(half)?.reached;
+      return reached === undefined ? [] : [[half, reached]];
+    });
+    const answer = (): void => {
+      // A read may have begun again meanwhile.
+      this.advance(steps.filter(([half, reached]) => this.due.get(half)?.reached === reached));
+      for (const half of settled) if (this.due.has(half)) this.wanted.add(half);
+      this.read();
+      const buckets = settled.filter((half) => !this.due.has(half));
+      if (buckets.length > 0) host.outbox.sendAfter(from, { type: 'release', since, buckets });
+    };
     // Repairs of strong records are not logged.
     if (host.damaged.length === 0) answer();
-    else host.outbox.writeBack(host.expect(answer));
+    else if (settled.length > 0) host.outbox.writeBack(host.expect(answer));
+  }
+
+  private begin(halves: readonly BucketId[]): void {
+    for (const half of halves) this.due.set(half, { start: '', isResumed: false });
+    this.advance(halves.map((half) => [half, '']));
+  }
+
+  private end(halves: readonly BucketId[]): void {
+    this.advance(halves.filter((half) => this.due.has(half)).map((half) => [half, null]));
+  }
+
+  private advance(steps: readonly Step[]): void {
+    for (const [half, start] of steps) {
+      if (start === null) this.due.delete(half);
+      else Object.assign(this.due.get(half)!, { start, reached: undefined });
+    }
+    for (const unread of byStart(steps)) this.host.outbox.persist({ type: 'unread', ...unread });
   }
 
   private read(): void {
     const { host } = this;
-    if (this.isReading || this.unread.size === 0) return;
+    if (this.isReading) return;
+    const all = Array.from(this.wanted).filter((half) => {
+      const read = this.due.get(half);
+      if (read === undefined || read.reached !== undefined) this.wanted.delete(half);
+      return this.wanted.has(half);
+    });
+    if (all.length === 0) return;
     this.isReading = true;
-    const halves = Array.from(this.unread);
-    const { epoch } = host.view;
-    const isCausal = isCausalHalf(halves[0]!);
-    const buckets = halves
-      .filter((half) => isCausalHalf(half) === isCausal)
+    const halves = all
+      .filter((half) => isCausalHalf(half) === isCausalHalf(all[0]!))
       .toSorted((a, b) => a - b);
+    const reads = halves.map((half) => this.due.get(half)!);
     const token = host.expect((completion) => {
       this.isReading = false;
-      for (const half of buckets) this.unread.delete(half);
+      for (const half of halves) this.wanted.delete(half);
       if (completion.type !== 'digested') return;
+      const { damage, digests, next = null } = completion;
       // A digest names only the first damaged records, so it is repeated after their repair.
-      const areLost = host.areLost(completion.damage);
-      for (const [at, half] of buckets.entries()) {
-        if (!areLost && completion.digests[at] === '') continue;
-        this.readIn.set(half, epoch);
-        this.owed.delete(half);
+      const areLost = host.areLost(damage);
+      for (const [at, read] of reads.entries()) {
+        const isFurther = next === null || next > read.start;
+        if (isFurther && (areLost || digests[at] !== '')) read.reached = next;
       }
     });
-    host.outbox.digest(token, buckets);
+    const start = reads.map((read) => read.start).reduce((a, b) => (a < b ? a : b));
+    const step = { start, bytes: STEP_CHUNKS * host.settings.chunkBytes };
+    host.outbox.digest(token, halves, reads.some((read) => read.isResumed) ? { step } : {});
   }
+}
+
+/** A bucket or causal half, and its new `Unread.start`. */
+type Step = readonly [half: BucketId, start: Key | null];
+
+function byStart(steps: readonly Step[]): Unread[] {
+  const groups = new Map<Key | null, BucketId[]>();
+  for (const [half, start] of steps) {
+    if (!groups.has(start)) groups.set(start, []);
+    groups.get(start)!.push(half);
+  }
+  return Array.from(groups, ([start, halves]) => ({ halves, start }));
 }
 
 function isDue({ ending, target, replicas }: LogRow): boolean {
@@ -197,12 +256,6 @@ function isDue({ ending, target, replicas }: LogRow): boolean {
 
 function rowOfHalf({ rows }: View, half: BucketId): LogRow | undefined {
   return rows[isCausalHalf(half) ? strongHalf(half) : half];
-}
-
-/** Returns the servers of a log before the running view change, if `server` is among them. */
-function formerOf(row: LogRow | undefined, server: Ordinal): readonly Ordinal[] | undefined {
-  const servers = row?.before.length === 0 ? row.replicas : row?.before;
-  return servers?.includes(server) === true ? servers : undefined;
 }
 
 function isSameSet(one: readonly Ordinal[], other: readonly Ordinal[]): boolean {

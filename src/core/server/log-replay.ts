@@ -8,9 +8,9 @@ import { holdersOf } from '../causal/gossip.js';
 import { strongHalf } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
 import type { Entry } from '../protocol/entry.js';
-import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
+import type { BucketId, Key, LogId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
-import type { LogRecord, StateStore, Successor } from '../protocol/outbox.js';
+import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
 import { applyDelta, isGivenUp, type View, type ViewDelta } from '../view/view.js';
 
 /** State that a server recovers when it starts. */
@@ -21,6 +21,8 @@ export interface Recovered {
   /** Logs that were given up, while the checkpoint may still list them. */
   readonly gone: readonly LogId[];
   readonly causal: RecoveredCausal;
+  /** `Unread.start` of each bucket and causal half that has one. */
+  readonly unread: ReadonlyMap<BucketId, Key>;
 }
 
 /**
@@ -65,6 +67,7 @@ export class LogReplay {
   private readonly commitPoints = new Map<LogId, Sequence>();
   private readonly logs = new Map<LogId, ReplicaState>();
   private readonly causal = new Map<BucketId, CausalBucket>();
+  private readonly unread = new Map<BucketId, Key>();
   /** The store, for records at `position`: what is replaced later stays as it is. */
   private readonly guarded: StateStore;
   private position = 0;
@@ -83,7 +86,9 @@ export class LogReplay {
     private view: View | null,
     private readonly store: StateStore,
     private readonly self: Ordinal,
+    unread: readonly Unread[] = [],
   ) {
+    for (const one of unread) this.replayUnread(one);
     const isVoid = (bucket: BucketId): boolean => {
       return this.position < (this.clearedAt.get(bucket) ?? 0);
     };
@@ -142,6 +147,10 @@ export class LogReplay {
       this.replayCausal(record.bucket, record.change);
       return;
     }
+    if (record.type === 'unread') {
+      this.replayUnread(record);
+      return;
+    }
     this.position = position;
     if (record.type === 'regrouped') {
       this.regroup(record.former, record.successors);
@@ -177,6 +186,13 @@ export class LogReplay {
         this.logs.get(record.log)?.load(null);
         for (const bucket of record.buckets) this.guarded.clear(bucket);
         break;
+    }
+  }
+
+  private replayUnread({ halves, start }: Unread): void {
+    for (const half of halves) {
+      if (start === null) this.unread.delete(half);
+      else this.unread.set(half, start);
     }
   }
 
@@ -225,9 +241,9 @@ export class LogReplay {
       // Never accept an older ballot than that of the last entry.
       state.promised = state.newestBallot;
     }
-    const { view, logs, number, clock } = this;
+    const { view, logs, unread, number, clock } = this;
     if (view !== null) this.noteWhoLeft(view);
-    return { view, logs, gone, causal: { buckets: this.causal, number, clock } };
+    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock } };
   }
 
   private replayCausal(id: BucketId, change: CausalChange): void {

@@ -374,7 +374,7 @@ export class Repair {
     this.hasNews = true;
     this.comparedMs.set(bucket, Infinity);
     const token = host.expect(() => this.comparedMs.set(bucket, host.now));
-    host.outbox.digest(token, [bucket], true);
+    host.outbox.digest(token, [bucket], { recounts: true });
     return false;
   }
 

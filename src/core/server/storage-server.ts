@@ -125,15 +125,7 @@ export class StorageServer implements ReplicationContext {
     (buckets) => this.repair.mayLackRows(buckets),
   );
   readonly release = new CopyRelease(this);
-  private readonly copyCheck = new CopyCheck(this, (halves, donor) => [
-    ...this.repair.settledWith(
-      donor,
-      halves.filter((half) => !isCausalHalf(half)),
-    ),
-    ...halves.filter((half) => {
-      return isCausalHalf(half) && this.causal.mending.isSettledWith(donor, strongHalf(half));
-    }),
-  ]);
+  readonly copyCheck: CopyCheck;
   readonly parking: ParkedOperations;
   readonly stalls: CommitStalls;
   private readonly open: OpenOperations;
@@ -189,7 +181,16 @@ export class StorageServer implements ReplicationContext {
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
-    this.views = new ViewExchange(this, recovered.view ?? this.view);
+    this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => [
+      ...this.repair.settledWith(
+        donor,
+        halves.filter((half) => !isCausalHalf(half)),
+      ),
+      ...halves.filter((half) => {
+        return isCausalHalf(half) && this.causal.mending.isSettledWith(donor, strongHalf(half));
+      }),
+    ]);
+    this.views = new ViewExchange(this, recovered.view ?? this.view, this.copyCheck);
     this.scrub = new Scrub(
       this,
       this.incarnation,
@@ -750,7 +751,6 @@ export class StorageServer implements ReplicationContext {
     // Servers that got our beacons must learn that we have adopted this view.
     this.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
-    this.copyCheck.adopt(before);
     this.release.adopt(before);
     this.replicas.adopt(before);
     this.causal.adopt(before);

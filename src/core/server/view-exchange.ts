@@ -3,6 +3,7 @@ import type { ViewUpdate } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { canFollow } from '../view/later-view.js';
 import { applyDelta, type View } from '../view/view.js';
+import type { CopyCheck } from './copy-release.js';
 
 /** Receives views, and sends the present one to servers that are behind. */
 export class ViewExchange {
@@ -15,6 +16,7 @@ export class ViewExchange {
     private readonly host: ReplicationContext,
     /** Newest view received. It is adopted when it is durable (V1). */
     public newest: View,
+    private readonly copyCheck: CopyCheck,
   ) {}
 
   /** Logs a newer view, which is adopted when it is durable. `from`: 0 for the view leader. */
@@ -29,6 +31,7 @@ export class ViewExchange {
     }
     if (next.epoch <= newest.epoch || !canFollow(next, newest, from)) return;
     this.newest = next;
+    this.copyCheck.foresee(newest, next);
     // A whole view is large, and most epochs change a few logs.
     if (delta === null) host.outbox.persist({ type: 'view', view: next });
     else host.outbox.persist({ type: 'viewDelta', delta });

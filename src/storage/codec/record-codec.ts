@@ -3,7 +3,7 @@ import type { Buffer } from 'node:buffer';
 import type { BucketId, LogId, Sequence } from '../../core/common/ids.js';
 import { EntryRun } from '../../core/protocol/entry-run.js';
 import type { ReplicaMeta, DedupResult, DedupRow } from '../../core/protocol/messages.js';
-import type { LogRecord } from '../../core/protocol/outbox.js';
+import type { LogRecord, Unread } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import { decodeReplicaMeta, encodeReplicaMeta } from '../../wire/convert-entry.js';
@@ -32,6 +32,7 @@ const TYPES = [
   'regrouped',
   'copied',
   'received',
+  'unread',
 ] as const satisfies readonly (LogRecord['type'] | undefined)[];
 
 /** Fields of a record for the log's index; cheap to read. Fields that do not apply are 0. */
@@ -91,6 +92,9 @@ export function writeRecord(out: ByteWriter, record: LogRecord): void {
       out.number(record.records);
       out.number(record.bytes);
       break;
+    case 'unread':
+      writeUnread(out, record);
+      break;
     case 'cut':
     case 'copied':
       break;
@@ -103,6 +107,15 @@ function writeBuckets(out: ByteWriter, buckets: readonly BucketId[]): void {
 
 function readBuckets(input: ByteReader): BucketId[] {
   return input.list(() => input.u32());
+}
+
+function writeUnread(out: ByteWriter, { halves, start }: Unread): void {
+  writeBuckets(out, halves);
+  out.list(start === null ? [] : [start], (key) => out.binary(key));
+}
+
+function readUnread(input: ByteReader): Unread {
+  return { halves: readBuckets(input), start: input.list(() => input.binary())[0] ?? null };
 }
 
 function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {
@@ -129,6 +142,8 @@ export function headOf(record: LogRecord): RecordHead {
       return headWith('regrouped', 0, 0, record.former);
     case 'causal':
       return headWith(record.type, record.bucket, 0);
+    case 'unread':
+      return headWith('unread', 0, 0);
     case 'view':
       return headWith('view', 0, record.view.epoch);
     case 'viewDelta':
@@ -191,6 +206,8 @@ export function readRecord(payload: Buffer): LogRecord {
       }
       case 'causal':
         return { type, bucket, change: readCausal(input) };
+      case 'unread':
+        return { type, ...readUnread(input) };
       case 'view':
         return { type, view: decodeView(input.passage()) };
       case 'viewDelta':
@@ -218,6 +235,18 @@ export function encodeMeta(meta: ReplicaMeta): Buffer {
 /** Throws StorageError. */
 export function decodeMeta(payload: Buffer): ReplicaMeta {
   return decode(payload, readMeta);
+}
+
+/** Encodes the reads that are due, for a checkpoint. */
+export function encodeUnread(unread: readonly Unread[]): Buffer {
+  const out = new ByteWriter();
+  out.list(unread, (one) => writeUnread(out, one));
+  return out.written();
+}
+
+/** Throws StorageError. */
+export function decodeUnread(payload: Buffer): Unread[] {
+  return decode(payload, (input) => input.list(() => readUnread(input)));
 }
 
 function decode<T>(payload: Buffer, read: (input: ByteReader) => T): T {

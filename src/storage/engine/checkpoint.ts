@@ -1,11 +1,18 @@
 import type { Buffer } from 'node:buffer';
 
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
+import type { Unread } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import { encodeView } from '../../wire/convert-view.js';
 import { ByteWriter, readNumber } from '../codec/bytes.js';
-import { decodeMeta, decodeStoredView, encodeMeta } from '../codec/record-codec.js';
+import {
+  decodeMeta,
+  decodeStoredView,
+  decodeUnread,
+  encodeMeta,
+  encodeUnread,
+} from '../codec/record-codec.js';
 import type { DatabaseBatch, Database } from './open.js';
 import {
   ALL_METAS,
@@ -16,6 +23,7 @@ import {
   metaKey,
   placeOf,
   REPLAY_KEY,
+  UNREAD_KEY,
   VIEW_KEY,
 } from './rows.js';
 
@@ -43,6 +51,7 @@ export class Checkpoint {
     view: View | null,
     replayFrom: number,
     logEnd: number,
+    unread: readonly Unread[],
   ): Promise<{ readonly batch: DatabaseBatch; readonly bytes: number }> {
     const batch = this.database.batch();
     let bytes = 0;
@@ -64,6 +73,8 @@ export class Checkpoint {
     state.number(replayFrom);
     state.number(logEnd);
     put(REPLAY_KEY, encodeBytes(REPLAY_KEY, state.written()));
+    if (unread.length === 0) batch.del(UNREAD_KEY);
+    else put(UNREAD_KEY, encodeBytes(UNREAD_KEY, encodeUnread(unread)));
     if (view !== null)
       this.sizes.set('view', put(VIEW_KEY, encodeBytes(VIEW_KEY, encodeView(view))));
     return { batch, bytes };
@@ -83,6 +94,11 @@ export class Checkpoint {
     if (row === undefined) return null;
     this.sizes.set('view', row.length);
     return decodeStoredView(decodeBytes(VIEW_KEY, row));
+  }
+
+  loadUnread(): Unread[] {
+    const row = this.database.getSync(UNREAD_KEY);
+    return row === undefined ? [] : decodeUnread(decodeBytes(UNREAD_KEY, row));
   }
 
   /** Returns the start of the replay as of the last checkpoint; 0 if there was none. */

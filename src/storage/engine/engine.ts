@@ -5,6 +5,7 @@ import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import {
   DamagedBucket,
+  type DigestOptions,
   isDamageMark,
   type KeptPageRequest,
   type KeptWrite,
@@ -12,6 +13,7 @@ import {
   type RecordCounts,
   type ScanPage,
   type StateStore,
+  type Unread,
 } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
@@ -358,19 +360,20 @@ export class Engine implements StateStore {
   /** See `Outbox.digest`. */
   async digest(
     buckets: readonly BucketId[],
-    recounts = false,
-  ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[] }> {
+    { recounts = false, step }: DigestOptions = {},
+  ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[]; next?: Key }> {
     const live = buckets.map((bucket) => this.countsOf(bucket));
     const expected = live.map((counts) => counts.copy());
     const damage: DamagedBucket[] = [];
     const snapshot = this.database.snapshot();
-    const merge = this.merge({ ...WHOLE, buckets }, Infinity, { snapshot, isLong: true });
-    const all = await digestsOf(merge, buckets, damage, this.housekeeping.pauseAfter).finally(() =>
-      snapshot.close(),
-    );
+    const request = { ...WHOLE, buckets, start: step?.start ?? '' };
+    const merge = this.merge(request, Infinity, { snapshot, isLong: true });
+    const { pauseAfter } = this.housekeeping;
+    const reading = digestsOf(merge, buckets, damage, pauseAfter, step?.bytes ?? Infinity);
+    const { all, ...rest } = await reading.finally(() => snapshot.close());
     const digests = all.map(({ digest, counts }, at) => {
       const [bucket, found, written] = [buckets[at]!, counts.total, expected[at]!.total];
-      if (found.records === written.records) return digest;
+      if (step !== undefined || found.records === written.records) return digest;
       const what = `holds ${found.records} records where ${written.records} were written`;
       if (!recounts) damage.push(new DamagedBucket(bucket, `bucket ${bucket} ${what}`));
       // A bucket that was cleared meanwhile has other counts.
@@ -381,7 +384,7 @@ export class Engine implements StateStore {
       }
       return '';
     });
-    return { digests, damage };
+    return { digests, damage, ...rest };
   }
 
   private merge(request: PageRequest, mostDeletes: number, more?: Partial<Source>): Merge {
@@ -435,8 +438,9 @@ export class Engine implements StateStore {
     view: View | null,
     replayFrom: number,
     logEnd: number,
+    unread: readonly Unread[] = [],
   ): Promise<number> {
-    const { batch, bytes } = await this.saved.prepare(metas, view, replayFrom, logEnd);
+    const { batch, bytes } = await this.saved.prepare(metas, view, replayFrom, logEnd, unread);
     await this.settled(false);
     try {
       await this.database.commit(batch);

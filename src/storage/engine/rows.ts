@@ -32,6 +32,8 @@ const STRONG = 0x64;
 const CAUSAL = 0x65;
 
 export const VIEW_KEY = Buffer.from('v');
+/** Present while a release waits for reads: see `CopyCheck`. */
+export const UNREAD_KEY = Buffer.from('u');
 /** Present if the engine belongs to its log, absent if it is new because the old one was lost. */
 export const BORN_KEY = Buffer.from('b');
 /** Position that the log must reach, as it has there that an emptied bucket was dropped. */

@@ -226,6 +226,9 @@ async function fill(
   }
 }
 
+/** What a small record counts in a step of a digest, bytes. */
+const LEAST_STEP_BYTES = 1024;
+
 /** What a digest has found in one bucket. */
 export interface Digested {
   /** '' if a record is damaged. */
@@ -235,14 +238,15 @@ export interface Digested {
 
 /**
  * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge. Adds
- * damaged records to `damage`.
+ * damaged records to `damage`. `mostBytes` and `next`: see `DigestOptions.step`.
  */
 export async function digestsOf(
   merge: Merge,
   buckets: readonly BucketId[],
   damage: DamagedBucket[],
   pauseAfter: PauseAfter,
-): Promise<Digested[]> {
+  mostBytes: number,
+): Promise<{ readonly all: Digested[]; readonly next?: Key }> {
   const sums = new Map(
     buckets.map((bucket) => {
       return [bucket, { hash: createHash('sha256'), counts: new BucketCounts(), isIntact: true }];
@@ -250,10 +254,18 @@ export async function digestsOf(
   );
   const head = Buffer.alloc(16);
   const pace = new Pace(pauseAfter);
+  let bytes = 0;
+  let next: Key | undefined;
   try {
     do {
       for (let record = merge.next(); record !== null; record = merge.next()) {
         const { key, value, version } = record;
+        // The key of a damaged record may be wrong.
+        if (bytes >= mostBytes && !isDamageMark(record)) {
+          next = key;
+          break;
+        }
+        bytes += Math.max(value.length, LEAST_STEP_BYTES);
         const sum = sums.get(merge.bucket)!;
         head.writeUInt32BE(key.length);
         head.writeUInt32BE(value.length, 4);
@@ -267,11 +279,12 @@ export async function digestsOf(
         if (pace.isOver) await pace.rest();
       }
       if (pace.isOver) await pace.rest();
-    } while (await merge.read(ROWS_AT_ONCE));
+    } while (next === undefined && (await merge.read(ROWS_AT_ONCE)));
   } finally {
     await merge.close();
   }
-  return Array.from(sums.values(), ({ hash, counts, isIntact }) => {
+  const all = Array.from(sums.values(), ({ hash, counts, isIntact }) => {
     return { digest: isIntact ? hash.digest('hex') : '', counts };
   });
+  return next === undefined ? { all } : { all, next };
 }

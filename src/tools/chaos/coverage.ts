@@ -19,6 +19,7 @@ export const FAULTS = {
     'away',
     'rolling',
     'rough-join',
+    'rough-shrink',
     'kill or pause',
   ],
   backup: ['kill', 'join'],

@@ -31,7 +31,9 @@ export const STEPS = [
   'rolling',
   'rough-join',
 ] as const;
-type Step = (typeof STEPS)[number];
+/** Drains one of three servers, with faults. It leaves two copies, so it needs a run of its own. */
+export const SHRINK = 'rough-shrink';
+type Step = (typeof STEPS)[number] | typeof SHRINK;
 
 export interface GrowthOptions {
   readonly records: number;
@@ -72,8 +74,9 @@ export async function grow(
       const least = change.planned * (1 - (records.writes - writesBefore) / options.records);
       if (change.copied < least) throw new Error(`V4: ${step} counted too little`);
       if (change.copied > MOST_COPIED * needed) throw new Error(`M1: ${step} copied too much`);
-      await cluster.waitForStatus('three copies of each record', STEP_MS, ({ members }) => {
-        return members.reduce((sum, one) => sum + one.records, 0) === REPLICAS * options.records;
+      const copies = step === SHRINK ? REPLICAS - 1 : REPLICAS;
+      await cluster.waitForStatus(`${copies} copies of each record`, STEP_MS, ({ members }) => {
+        return members.reduce((sum, one) => sum + one.records, 0) === copies * options.records;
       });
     }
     await records.verify();
@@ -128,8 +131,9 @@ class Change {
         this.planned = Math.round((REPLICAS * before.records) / this.live.length);
         return this.untilWhole(this.live.length, step === 'rough-join');
       case 'drain':
+      case SHRINK:
         await this.client.admin.servers.drain(id);
-        await this.untilWhole(this.live.length - 1);
+        await this.untilWhole(this.live.length - 1, step === SHRINK);
         await oldest.stop();
         return rm(oldest.directory, { recursive: true });
       case 'replace':

@@ -15,7 +15,7 @@ import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history
 import { faultMatrix, type MatrixOptions } from './files/matrix.js';
 import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
-import { grow, type GrowthOptions, STEPS } from './growth.js';
+import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
 import { Islands } from './islands.js';
 import { killMovers, MOVE_OPTIONS } from './moves.js';
 import { oldDisks } from './old-disks.js';
@@ -147,7 +147,9 @@ program
   .description('servers join, leave, die and restart below much data and constant writes')
   .option('--records <n>', 'how many', Number, 5_000_000)
   .option('--value-bytes <n>', 'size of each value', Number, 128)
-  .addOption(new Option('--steps <names...>', 'what happens').choices(STEPS).default(STEPS))
+  .addOption(
+    new Option('--steps <names...>', 'what happens').choices([...STEPS, SHRINK]).default(STEPS),
+  )
   .action((options: GrowthOptions) =>
     withClusters((create) => grow(create(), options, say), sayKept),
   );
@@ -243,8 +245,7 @@ for (const [name, faults] of Object.entries(FAULTS)) {
   const command = program.commands.find((known) => known.name() === name);
   if (command === undefined) throw new Error(`no run has the faults of ${name}`);
   command.hook('preAction', () => {
-    const hasChosen = command.getOptionValueSource('steps') === 'cli';
-    const expected = hasChosen ? command.opts<GrowthOptions>().steps : faults;
+    const expected = command.opts<Partial<GrowthOptions>>().steps ?? faults;
     coverage.expect(...expected.map((fault) => `fault ${fault}`));
   });
 }

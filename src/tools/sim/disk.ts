@@ -1,5 +1,6 @@
 import type { Ordinal } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
+import type { Unread } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../core/server/log-replay.js';
 import type { View } from '../../core/view/view.js';
@@ -12,6 +13,7 @@ import { type Records, SimulatedStore } from './store.js';
 interface Checkpoint {
   readonly metas: ReadonlyMap<PlaceId, ReplicaMeta>;
   readonly view: View | null;
+  readonly unread?: readonly Unread[];
   readonly replayFrom: number;
   /** End of the log when it was made. */
   readonly logEnd: number;
@@ -56,8 +58,8 @@ export class Disk {
 
   /** Reads what a former process left, as the real server does. */
   recover(): Recovered {
-    const { metas, view, replayFrom, logEnd } = this.saved;
-    const recovery = new LogReplay(metas, view, this.store, this.ordinal);
+    const { metas, view, unread, replayFrom, logEnd } = this.saved;
+    const recovery = new LogReplay(metas, view, this.store, this.ordinal, unread);
     this.log.replay(replayFrom, (position, record) => {
       for (const one of replacementsIn(position, record, logEnd)) recovery.replaced(one);
     });
@@ -69,6 +71,7 @@ export class Disk {
   checkpoint(
     changed: ReadonlyMap<PlaceId, ReplicaMeta | null>,
     view: View,
+    unread: readonly Unread[],
     stillAlive: () => boolean,
   ): void {
     const metas = new Map(this.saved.metas);
@@ -87,7 +90,7 @@ export class Disk {
         if (!stillAlive()) return;
         this.checkpointing = false;
         this.store.flush(writes);
-        this.saved = { metas, view: adopted, replayFrom, logEnd };
+        this.saved = { metas, view: adopted, unread, replayFrom, logEnd };
         if (!this.retains) this.log.truncateBefore(replayFrom - this.keptRecords);
       });
     });

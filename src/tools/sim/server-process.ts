@@ -3,7 +3,7 @@ import type { Entry } from '../../core/protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../../core/common/operation.js';
-import { DamagedBucket } from '../../core/protocol/outbox.js';
+import { DamagedBucket, type DigestOptions } from '../../core/protocol/outbox.js';
 import type { View } from '../../core/view/view.js';
 import type {
   Alarm,
@@ -329,10 +329,15 @@ export class ServerProcess implements Outbox {
     });
   }
 
-  digest(token: number, buckets: readonly BucketId[]): void {
+  digest(token: number, buckets: readonly BucketId[], { step }: DigestOptions = {}): void {
+    const { store } = this.disk;
     const damage: DamagedBucket[] = [];
-    const digests = buckets.map((bucket) => this.disk.store.digest(bucket, damage));
-    this.completes(token, () => ({ type: 'digested', token, digests, damage }));
+    const start = step?.start ?? '';
+    const keys = step ? buckets.flatMap((one) => store.records(one).map(({ key }) => key)) : [];
+    const next = step && keys.filter((key) => key >= start).toSorted()[this.random.whole(1, 64)];
+    const digests = buckets.map((bucket) => store.digest(bucket, damage, start, next));
+    const rest = next === undefined ? {} : { next };
+    this.completes(token, () => ({ type: 'digested', token, digests, damage, ...rest }));
   }
 
   alarm(alarm: Alarm): void {
@@ -411,7 +416,12 @@ export class ServerProcess implements Outbox {
     clock.after(this.random.between(0.2, 1.8) * settings.checkpointEveryMs, () => {
       this.whenRunning(() => {
         if (!this.disk.busy) {
-          this.disk.checkpoint(this.machine.takeDirty(), this.machine.view, () => this.alive);
+          this.disk.checkpoint(
+            this.machine.takeDirty(),
+            this.machine.view,
+            this.machine.copyCheck.unread,
+            () => this.alive,
+          );
         }
         this.checkpointAgain();
       });

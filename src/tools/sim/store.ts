@@ -156,8 +156,10 @@ export class SimulatedStore implements StateStore {
   }
 
   /** See `Outbox.digest`. Adds the damaged records to `damage`. */
-  digest(bucket: BucketId, damage: DamagedBucket[]): string {
-    const records = this.records(bucket);
+  digest(bucket: BucketId, damage: DamagedBucket[], start = '', end?: Key): string {
+    const isRead = ({ key }: StoredRecord): boolean =>
+      key >= start && (end === undefined || key < end);
+    const records = this.records(bucket).filter(isRead);
     const hurt = records.filter(({ key }) => this.isDamaged(bucket, key));
     damage.push(...hurt.map(({ key }) => new DamagedBucket(bucket, `${key} is damaged`, key)));
     if (hurt.length > 0) return '';

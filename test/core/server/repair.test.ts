@@ -287,6 +287,51 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect([held(cluster, 1), held(cluster, 2)]).toEqual(['abcd', 'abcd']);
   });
 
+  test.each([[[1]], [[1, 3]], [ALL]])(
+    'is released although restarts of %j come faster than a read takes (M1)',
+    (restarted) => {
+      const cluster = withDamage('d', 'd');
+      const starts: string[] = [];
+      cluster.lost = ({ message }) => message.type === 'releaseRequest';
+      cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
+      cluster.lost = () => false;
+      for (let life = 2; life < 8; life += 1) {
+        for (const server of restarted) cluster.restart(server, life);
+        const node = cluster.node(1);
+        const digest = node.digest.bind(node);
+        let keyRead: string | undefined;
+        // In each life, only the read of one key ends.
+        node.digest = (token, buckets, options) => {
+          if (
+            options?.step === undefined ||
+            options.step.start !== (keyRead ??= options.step.start)
+          )
+            return;
+          starts.push(keyRead);
+          digest(token, buckets, options);
+        };
+        cluster.register();
+        cluster.pass(4000);
+      }
+      expect(Array.from(new Set(starts))).toEqual(['', 'a\0', 'b\0', 'c\0']);
+      expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [] });
+      expect([held(cluster, 1), held(cluster, 2)]).toEqual(['abcd', 'abcd']);
+    },
+  );
+
+  test('waits for the read of the others after their restart', () => {
+    const cluster = withoutThird();
+    for (const server of [1, 2]) {
+      cluster.restart(server, 2);
+      // The replay of the whole log has written the record again.
+      cluster.node(server).store.damaged.add('a');
+    }
+    cluster.lost = () => false;
+    cluster.register();
+    cluster.pass(25_000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['aBcd', 'aBcd', '']);
+  });
+
   test('gives the others its records that are still current, before it is deleted', () => {
     const cluster = withoutThird();
     cluster.lost = () => false;

@@ -185,6 +185,11 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
       };
     }),
   }),
+  fc.record({
+    type: fc.constant('unread' as const),
+    halves: fc.array(small),
+    start: fc.option(fc.string()),
+  }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),

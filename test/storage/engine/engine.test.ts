@@ -358,6 +358,21 @@ describe('the engine', () => {
     }
   });
 
+  test('the steps of a digest follow each other up to the last record', async () => {
+    const engine = await open(await temporaryDirectory());
+    for (const [at, name] of Array.from('abcde').entries())
+      engine.put(1 + (at % 2), record(name, 'v', 1));
+    const starts: string[] = [];
+    for (let start: string | undefined = ''; start !== undefined;) {
+      starts.push(start);
+      const found = await engine.digest([1, 2], { step: { start, bytes: 2048 } });
+      expect(found.damage).toEqual([]);
+      start = found.next;
+    }
+    expect(starts).toEqual(['', 'c', 'e']);
+    await engine.close();
+  });
+
   test('what a scan and a digest read stays as it was, whatever is written meanwhile', async () => {
     const engine = await open(await temporaryDirectory());
     const names = Array.from({ length: 1000 }, (_, at) => `key${String(at).padStart(3, '0')}`);
@@ -439,7 +454,7 @@ describe('the engine', () => {
     expect((await again.digest([1])).damage.join()).toMatch(/999 records where 1000/);
     // A repair counts the record a second time.
     again.put(1, records[500]!);
-    await again.digest([1], true);
+    await again.digest([1], { recounts: true });
     await again.close();
     const repaired = await open(directory);
     expect(await repaired.digest([1])).toEqual({ digests: [expect.any(String)], damage: [] });

@@ -453,7 +453,7 @@ export interface DecisionQuery {
  * no record.
  */
 export interface Release {
-  /** The replica has read all its records of the buckets in this epoch or a later one. */
+  /** An epoch with the present target. Only a replica that has adopted it answers. */
   since: number;
   /** Buckets and their causal halves. */
   buckets: number[];
