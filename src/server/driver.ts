@@ -14,6 +14,7 @@ import {
 import { causalHalves } from '../core/protocol/causal-record.js';
 import {
   DamagedBucket,
+  type DigestOptions,
   type KeptPageRequest,
   type KeptWrite,
   type PageRequest,
@@ -407,8 +408,8 @@ export class Driver implements Outbox {
     );
   }
 
-  digest(token: number, buckets: readonly BucketId[], recounts = false): void {
-    const digested = this.storage.store.digest(buckets, recounts);
+  digest(token: number, buckets: readonly BucketId[], options?: DigestOptions): void {
+    const digested = this.storage.store.digest(buckets, options);
     this.completes(token, digested, (found) => ({ type: 'digested', token, ...found }));
   }
 
@@ -537,7 +538,8 @@ export class Driver implements Outbox {
   private async checkpoint(): Promise<void> {
     this.atCheckpoint = true;
     try {
-      await this.storage.checkpoint(this.machine.takeDirty(), this.machine.view);
+      const { machine } = this;
+      await this.storage.checkpoint(machine.takeDirty(), machine.view, machine.copyCheck.unread);
       this.checkpointedMs = monotonicMs();
     } catch (error) {
       this.fatal(error instanceof Error ? error : new Error(String(error)));
