@@ -42,7 +42,7 @@ import { Participant } from '../transactions/participant.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
-import { UpdateTurns } from './update-turns.js';
+import { isOverdue, UpdateTurns } from './update-turns.js';
 import { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
 import { bucketFor, ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
@@ -200,6 +200,8 @@ export class Serving {
   /** Parks the get of an update until its turn. Returns true if it waits. */
   private awaitsTurn(request: number, operation: Operation): boolean {
     const { key } = operation;
+    const { now, parking } = this.host;
+    if (isOverdue(now - parking.sinceMs(request), operation.timeoutMs)) return false;
     // First, or each transaction that locks the key would move the whole queue to another group.
     if (this.turns.isTaken(key)) {
       this.host.parking.add(request, operation, this.primary.state.id, Code.Conflict, QUEUED, key);

@@ -7,6 +7,14 @@ const GROWTH = 16;
 /** Keys of a log that have turns. Reads of further keys do not wait. */
 const MOST_KEYS = 1024;
 
+/**
+ * True if a read goes on without a turn, because its time is nearly over. Writes of other clients
+ * end each turn, so a queue of updates that decline to write may be too slow.
+ */
+export function isOverdue(waitedMs: number, timeoutMs: number): boolean {
+  return waitedMs >= Math.max(timeoutMs / 2, timeoutMs - 2 * TURN_MS);
+}
+
 interface Turn {
   readonly untilMs: number;
   /** Reads that the turn admits. */

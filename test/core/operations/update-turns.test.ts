@@ -85,11 +85,14 @@ test('other reads, other keys and writes do not wait, and a refused write ends n
   expect(answered(cluster, requests)).toBe(2);
 });
 
-test('an update whose time is over in the queue has a conflict', () => {
+test('updates that decline to write get their value in time, although others end each turn', () => {
   const cluster = threeServers();
-  const [, late] = queue(cluster, 2, { timeoutMs: 50 });
-  cluster.pass(200);
-  expect(cluster.results.get(late!)?.code).toBe(Code.Conflict);
+  const requests = queue(cluster, 300, { timeoutMs: 2000 });
+  for (let at = 0; at < 20; at += 1) {
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.pass(100);
+  }
+  expect(requests.map((one) => cluster.results.get(one)?.code)).toEqual(Array(300).fill(Code.Ok));
 });
 
 test('at most 1,024 keys of a log have turns', () => {
