@@ -34,6 +34,7 @@ export enum EntryKind {
   ENTRY_KIND_INTENT = 3,
   ENTRY_KIND_RESOLVE = 4,
   ENTRY_KIND_DECISION = 5,
+  /** ENTRY_KIND_FORGET - The keys of its writes name the transactions whose decisions are dropped. */
   ENTRY_KIND_FORGET = 6,
   /** ENTRY_KIND_DIGEST - Changes nothing: every replica digests its records as they are here. */
   ENTRY_KIND_DIGEST = 7,
