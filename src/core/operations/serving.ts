@@ -215,7 +215,7 @@ export class Serving {
 
   /** Ends the turns of the keys that a committed entry has written. Returns these keys. */
   private endTurns(entry: Entry): Key[] {
-    if (entry.kind === EntryKind.Intent) return [];
+    if (entry.kind === EntryKind.Intent || entry.kind === EntryKind.Forget) return [];
     const intent = entry.kind === EntryKind.Resolve ? this.participant.intentOf(entry) : null;
     const writes = (intent ?? entry).transaction?.writes ?? [entry];
     const keys = this.ordered.keysChangedBy(entry) ?? writes.map(({ key }) => key);
@@ -373,7 +373,11 @@ export class Serving {
   /** Begins a transaction, at the primary of the first key's log. */
   private setr(request: number, operation: Operation): void {
     const { primary } = this;
-    if (!this.admitWrite(request, operation)) return;
+    if (!this.admitWrite(request, operation)) {
+      // A repeat of a request must not hold up others until the next tick.
+      this.participant.waiting.deleteOperation(request);
+      return;
+    }
     const { id } = primary.state;
     const { view, running } = this.host;
     const isHere = changesOf(operation).every(

@@ -51,14 +51,16 @@ export interface Unread {
   readonly halves: readonly BucketId[];
   /** The first such key; null if there is none. */
   readonly start: Key | null;
+  /** True if a backfill can do the read. False if the copies become fewer. */
+  readonly isForNewCopy: boolean;
 }
 
 export interface DigestOptions {
   /** True: the store corrects its counts. Otherwise a wrong number of records is damage. */
   readonly recounts?: boolean;
   /**
-   * Reads only about `bytes` from the key `start` on, and does not check the number of records. A
-   * small record counts as a kilobyte.
+   * Reads only about `bytes` from the key `start` on, and checks the number of records only if that is
+   * all. Each row that it passes, of any bucket, counts as a kilobyte at least.
    */
   readonly step?: { readonly start: Key; readonly bytes: number };
 }

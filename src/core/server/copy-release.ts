@@ -5,6 +5,7 @@ import type { Unread } from '../protocol/outbox.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { LogRow, View } from '../view/view.js';
+import type { Recovered } from './log-replay.js';
 
 /** A bucket or causal half that this server has, and that its target no longer wants here. */
 interface Leaving {
@@ -104,9 +105,14 @@ interface DueRead {
   start: Key;
   /** The next `start`, as soon as the repairs are durable; null: the end. */
   reached?: Key | null;
-  /** True if it is from before a restart. */
+  /** True if a restart has interrupted it. */
   readonly isResumed: boolean;
+  /** See `Unread`. */
+  readonly isForNewCopy: boolean;
 }
+
+/** The `start` of a read whose first pass has begun. No key is before it. */
+const BEGUN = '\0';
 
 /** Size of one step of a resumed read, in multiples of `chunkBytes`. */
 const STEP_CHUNKS = 1024;
@@ -116,8 +122,8 @@ const STEP_CHUNKS = 1024;
  * where that is due, has repaired their damage, and has asked that server for each lost record.
  *
  * A read is due if the copies become fewer, or if the bucket is new here and no backfill has found
- * it intact. The first attempt is one pass, which also finds rows that have vanished. After a
- * restart it goes in logged steps, so that further restarts cannot keep it from ending (M1).
+ * it intact. The first attempt is one pass, which also finds rows that have vanished. If a
+ * restart interrupts it, it goes on in logged steps, so that it ends despite further ones (M1).
  */
 export class CopyCheck {
   private readonly due = new Map<BucketId, DueRead>();
@@ -127,43 +133,51 @@ export class CopyCheck {
 
   constructor(
     private readonly host: ReplicationContext,
-    recovered: ReadonlyMap<BucketId, Key>,
+    recovered: Recovered['unread'],
     /** Returns the buckets and causal halves whose repair needs nothing more from that server. */
     private readonly settled: (halves: readonly BucketId[], donor: Ordinal) => readonly BucketId[],
   ) {
-    for (const [half, start] of recovered) this.due.set(half, { start, isResumed: true });
+    for (const [half, read] of recovered)
+      this.due.set(half, { ...read, isResumed: read.start !== '' });
   }
 
   /** The reads that are due, for a checkpoint. */
   get unread(): Unread[] {
-    return byStart(Array.from(this.due, ([half, { start }]) => [half, start]));
+    return this.grouped(Array.from(this.due, ([half, { start }]) => [half, start]));
   }
 
   /** Call before `view` is logged, so that no crash keeps it without the reads that it causes. */
   foresee(before: View, view: View): void {
     const { self, store } = this.host;
-    const [begun, ended]: [BucketId[], BucketId[]] = [[], []];
+    const [added, fewer, ended]: [BucketId[], BucketId[], BucketId[]] = [[], [], []];
     for (const [bucket, old] of before.rows.entries()) {
       const row = view.rows[bucket];
-      if (row === old || row === undefined) continue;
+      if (row === old) continue;
       const halves = [bucket, causalHalf(bucket)];
+      if (row?.target.includes(self) !== true) {
+        if (row?.replicas.includes(self) !== true) ended.push(...halves);
+        continue;
+      }
       const had = [old.target, old.replicas, row.before].some((all) => all.includes(self));
-      if (!row.target.includes(self)) ended.push(...halves);
-      else if (!had) begun.push(...halves);
-      else if (row.target.length < old.target.length) {
-        begun.push(...halves.filter((half) => store.counts(half).records > 0));
+      // A server that was about to leave may take the place of another one in a set that shrinks.
+      const former = old.target.includes(self) ? old.target : row.replicas;
+      if (!had) added.push(...halves);
+      else if (row.target.length < former.length) {
+        fewer.push(...halves.filter((half) => store.counts(half).records > 0));
       }
     }
     this.end(ended);
-    this.begin(begun);
+    this.begin(added, true);
+    this.begin(fewer, false);
   }
 
   /** Call at the end of a backfill, which has read all records. */
   onCopied({ buckets, hasLost }: ReplicaState): void {
-    const halves = [...buckets, ...buckets.map(causalHalf)];
-    const row = this.host.view.rows[buckets[0]!];
-    if (hasLost) this.begin(halves);
-    else if (row !== undefined && row.target.length >= row.before.length) this.end(halves);
+    const halves = [...buckets, ...buckets.map(causalHalf)].filter((half) => {
+      return this.due.get(half)?.isForNewCopy !== false;
+    });
+    if (hasLost) this.begin(halves, true);
+    else this.end(halves);
   }
 
   onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {
@@ -189,8 +203,8 @@ export class CopyCheck {
     else if (settled.length > 0) host.outbox.writeBack(host.expect(answer));
   }
 
-  private begin(halves: readonly BucketId[]): void {
-    for (const half of halves) this.due.set(half, { start: '', isResumed: false });
+  private begin(halves: readonly BucketId[], isForNewCopy: boolean): void {
+    for (const half of halves) this.due.set(half, { start: '', isResumed: false, isForNewCopy });
     this.advance(halves.map((half) => [half, '']));
   }
 
@@ -203,7 +217,8 @@ export class CopyCheck {
       if (start === null) this.due.delete(half);
       else Object.assign(this.due.get(half)!, { start, reached: undefined });
     }
-    for (const unread of byStart(steps)) this.host.outbox.persist({ type: 'unread', ...unread });
+    for (const unread of this.grouped(steps))
+      this.host.outbox.persist({ type: 'unread', ...unread });
   }
 
   private read(): void {
@@ -216,10 +231,13 @@ export class CopyCheck {
     });
     if (all.length === 0) return;
     this.isReading = true;
+    const { isResumed } = this.due.get(all[0]!)!;
     const halves = all
       .filter((half) => isCausalHalf(half) === isCausalHalf(all[0]!))
+      .filter((half) => this.due.get(half)!.isResumed === isResumed)
       .toSorted((a, b) => a - b);
     const reads = halves.map((half) => this.due.get(half)!);
+    this.advance(halves.filter((_, at) => reads[at]!.start === '').map((half) => [half, BEGUN]));
     const token = host.expect((completion) => {
       this.isReading = false;
       for (const half of halves) this.wanted.delete(half);
@@ -234,21 +252,23 @@ export class CopyCheck {
     });
     const start = reads.map((read) => read.start).reduce((a, b) => (a < b ? a : b));
     const step = { start, bytes: STEP_CHUNKS * host.settings.chunkBytes };
-    host.outbox.digest(token, halves, reads.some((read) => read.isResumed) ? { step } : {});
+    host.outbox.digest(token, halves, isResumed ? { step } : {});
+  }
+
+  private grouped(steps: readonly Step[]): Unread[] {
+    const groups = new Map<string, Unread & { halves: BucketId[] }>();
+    for (const [half, start] of steps) {
+      const isForNewCopy = this.due.get(half)?.isForNewCopy ?? false;
+      const name = JSON.stringify([start, isForNewCopy]);
+      if (!groups.has(name)) groups.set(name, { halves: [], start, isForNewCopy });
+      groups.get(name)!.halves.push(half);
+    }
+    return Array.from(groups.values());
   }
 }
 
 /** A bucket or causal half, and its new `Unread.start`. */
 type Step = readonly [half: BucketId, start: Key | null];
-
-function byStart(steps: readonly Step[]): Unread[] {
-  const groups = new Map<Key | null, BucketId[]>();
-  for (const [half, start] of steps) {
-    if (!groups.has(start)) groups.set(start, []);
-    groups.get(start)!.push(half);
-  }
-  return Array.from(groups, ([start, halves]) => ({ halves, start }));
-}
 
 function isDue({ ending, target, replicas }: LogRow): boolean {
   return ending === null && target.every((one) => replicas.includes(one));

@@ -13,6 +13,8 @@ import type { ReplicaMeta } from '../protocol/messages.js';
 import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
 import { applyDelta, isGivenUp, type View, type ViewDelta } from '../view/view.js';
 
+type DueRead = Pick<Unread, 'isForNewCopy'> & { readonly start: Key };
+
 /** State that a server recovers when it starts. */
 export interface Recovered {
   /** Newest view that it had adopted, or null for a new server. */
@@ -21,8 +23,8 @@ export interface Recovered {
   /** Logs that were given up, while the checkpoint may still list them. */
   readonly gone: readonly LogId[];
   readonly causal: RecoveredCausal;
-  /** `Unread.start` of each bucket and causal half that has one. */
-  readonly unread: ReadonlyMap<BucketId, Key>;
+  /** The read that is due for each bucket and causal half. */
+  readonly unread: ReadonlyMap<BucketId, DueRead>;
 }
 
 /**
@@ -67,7 +69,7 @@ export class LogReplay {
   private readonly commitPoints = new Map<LogId, Sequence>();
   private readonly logs = new Map<LogId, ReplicaState>();
   private readonly causal = new Map<BucketId, CausalBucket>();
-  private readonly unread = new Map<BucketId, Key>();
+  private readonly unread = new Map<BucketId, DueRead>();
   /** The store, for records at `position`: what is replaced later stays as it is. */
   private readonly guarded: StateStore;
   private position = 0;
@@ -189,10 +191,10 @@ export class LogReplay {
     }
   }
 
-  private replayUnread({ halves, start }: Unread): void {
+  private replayUnread({ halves, start, isForNewCopy }: Unread): void {
     for (const half of halves) {
       if (start === null) this.unread.delete(half);
-      else this.unread.set(half, start);
+      else this.unread.set(half, { start, isForNewCopy });
     }
   }
 

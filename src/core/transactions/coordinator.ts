@@ -75,6 +75,7 @@ const SILENCE_MS = 5000;
 const MOST_RESENDS = 4;
 /** Most transactions of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
+const WAITED = 'its time ended in the queue of a key; no key was changed; allow more time';
 const ABORTED = { committed: false, version: 0 };
 
 /**
@@ -300,7 +301,8 @@ export class Coordinator {
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
       if (transaction.phase === 'voting' && (revocation !== null || isLate)) {
         transaction.code = revocation?.code ?? Code.Unavailable;
-        transaction.detail = revocation?.detail ?? 'a participant did not vote in time';
+        const why = transaction.isWaiting ? WAITED : 'a participant did not vote in time';
+        transaction.detail = revocation?.detail ?? why;
         this.decide(transaction, false);
       }
       const { phase, toldMs, askedEpoch } = transaction;

@@ -109,13 +109,15 @@ function readBuckets(input: ByteReader): BucketId[] {
   return input.list(() => input.u32());
 }
 
-function writeUnread(out: ByteWriter, { halves, start }: Unread): void {
+function writeUnread(out: ByteWriter, { halves, start, isForNewCopy }: Unread): void {
+  out.u8(Number(isForNewCopy));
   writeBuckets(out, halves);
   out.list(start === null ? [] : [start], (key) => out.binary(key));
 }
 
 function readUnread(input: ByteReader): Unread {
-  return { halves: readBuckets(input), start: input.list(() => input.binary())[0] ?? null };
+  const [isForNewCopy, halves] = [input.u8() === 1, readBuckets(input)];
+  return { halves, start: input.list(() => input.binary())[0] ?? null, isForNewCopy };
 }
 
 function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {

@@ -396,9 +396,10 @@ export class Engine implements StateStore {
     const { pauseAfter } = this.housekeeping;
     const reading = digestsOf(merge, buckets, damage, pauseAfter, step?.bytes ?? Infinity);
     const { all, ...rest } = await reading.finally(() => snapshot.close());
+    const isWhole = request.start <= '\0' && rest.next === undefined;
     const digests = all.map(({ digest, counts }, at) => {
       const [bucket, found, written] = [buckets[at]!, counts.total, expected[at]!.total];
-      if (step !== undefined || found.records === written.records) return digest;
+      if (!isWhole || found.records === written.records) return digest;
       const what = `holds ${found.records} records where ${written.records} were written`;
       if (!recounts) damage.push(new DamagedBucket(bucket, `bucket ${bucket} ${what}`));
       // A bucket that was cleared meanwhile has other counts.

@@ -284,6 +284,7 @@ export async function digestsOf(
         }
         if (pace.isOver) await pace.rest();
       }
+      if (merge.passed !== '' && merge.seen > mostBytes / LEAST_STEP_BYTES) next ??= merge.passed;
       if (pace.isOver) await pace.rest();
     } while (next === undefined && (await merge.read(ROWS_AT_ONCE)));
   } finally {

@@ -292,9 +292,10 @@ describe('a copy that is no longer wanted (M2)', () => {
     (restarted) => {
       const cluster = withDamage('d', 'd');
       const starts: string[] = [];
-      cluster.lost = ({ message }) => message.type === 'releaseRequest';
+      // The first pass does not end.
+      cluster.node(1).digest = () => undefined;
       cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
-      cluster.lost = () => false;
+      cluster.pass(300);
       for (let life = 2; life < 8; life += 1) {
         for (const server of restarted) cluster.restart(server, life);
         const node = cluster.node(1);
@@ -313,11 +314,24 @@ describe('a copy that is no longer wanted (M2)', () => {
         cluster.register();
         cluster.pass(4000);
       }
-      expect(Array.from(new Set(starts))).toEqual(['', 'a\0', 'b\0', 'c\0']);
+      expect(Array.from(new Set(starts))).toEqual(['\0', 'a\0', 'b\0', 'c\0']);
       expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [] });
       expect([held(cluster, 1), held(cluster, 2)]).toEqual(['abcd', 'abcd']);
     },
   );
+
+  test('waits for the read of a server that was to leave, and takes its place', () => {
+    const cluster = withDamage('a', '', 'a');
+    cluster.lost = ({ message }) => message.type === 'releaseRequest';
+    cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
+    cluster.lost = () => false;
+    cluster.adopt(viewOf(3, rowOf(1, ALL, [1, 3]), ALL));
+    const digest = jest.spyOn(cluster.node(3), 'digest');
+    cluster.pass(3000);
+    expect(digest).toHaveBeenCalled();
+    expect(lastBeat(cluster, 2)).toMatchObject({ unreleased: [] });
+    expect([held(cluster, 1), held(cluster, 3)]).toEqual(['abcd', 'abcd']);
+  });
 
   test('waits for the read of the others after their restart', () => {
     const cluster = withoutThird();

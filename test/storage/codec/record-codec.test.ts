@@ -189,6 +189,7 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
     type: fc.constant('unread' as const),
     halves: fc.array(small),
     start: fc.option(fc.string()),
+    isForNewCopy: fc.boolean(),
   }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),

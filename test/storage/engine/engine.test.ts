@@ -370,6 +370,11 @@ describe('the engine', () => {
       start = found.next;
     }
     expect(starts).toEqual(['', 'c', 'e']);
+    // Rows of other buckets count, too.
+    for (let at = 0; at < 20_000; at += 1) engine.put(3, record(`0${at}`, 'v', 1));
+    await engine.checkpoint(new Map(), null, 0, 0);
+    const { next } = await engine.digest([1, 2], { step: { start: '', bytes: 2048 } });
+    expect(next).toMatch(/^0/);
     await engine.close();
   });
 
