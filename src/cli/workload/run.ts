@@ -24,6 +24,8 @@ export interface RunOptions {
   readonly interrupted?: AbortSignal;
   /** Called when counting begins and ends. */
   readonly onEdge?: (edge: 'begin' | 'end') => void;
+  /** Called for each operation that fails, also before and after the counted time. */
+  readonly onFailure?: (error: unknown) => void;
   /** Called periodically with the number of counted operations. */
   readonly onProgress?: (operations: number) => void;
 }
@@ -153,6 +155,7 @@ class Runner<Store> {
 
   /** Yields to the event loop, because immediate failures would starve the timers. */
   private fail(error: unknown): Promise<void> {
+    this.options.onFailure?.(error);
     if (this.counting) {
       this.errors += 1;
       if (this.errors === 1) this.firstError = String(error);

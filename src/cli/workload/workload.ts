@@ -75,7 +75,11 @@ export class Workload {
   }
 
   /** Writes every record once. */
-  async load(store: WorkloadStore, onProgress?: (loaded: number) => void): Promise<void> {
+  async load(
+    store: WorkloadStore,
+    onProgress?: (loaded: number) => void,
+    atOnce = LOADS_AT_ONCE,
+  ): Promise<void> {
     let next = 0;
     const loader = async (): Promise<void> => {
       while (next < this.records) {
@@ -83,7 +87,7 @@ export class Workload {
         onProgress?.(next);
       }
     };
-    const loaders = Math.min(LOADS_AT_ONCE, this.records);
+    const loaders = Math.min(atOnce, this.records);
     await Promise.all(Array.from({ length: loaders }, loader));
   }
 

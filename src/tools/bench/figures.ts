@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 
 import { count } from '../../cli/output.js';
 import { type LatencyCounts, Latencies } from '../../cli/workload/latencies.js';
@@ -12,6 +12,7 @@ export const FIGURES = {
   longestMs: 'longest, ms',
   serverMicroseconds: 'server CPU, µs',
   clientMicroseconds: 'client CPU, µs',
+  idleMsPerSecond: 'idle CPU of a server, ms/s',
   failed: 'failed',
 } as const;
 export type Figure = keyof typeof FIGURES;
@@ -70,6 +71,14 @@ export function ratiosText(ratios: readonly number[]): string {
   return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
 }
 
+export type Bound = readonly [is: 'at most' | 'at least', limit: number];
+
+/** Formats a goal, and whether the value meets it. */
+export function verdictOf(value: number, [is, limit]: Bound, unit: string): string {
+  const isMet = is === 'at most' ? value <= limit : value >= limit;
+  return `${is} ${limit}${unit}: ${isMet ? 'met' : '**missed**'}`;
+}
+
 /** Unit of CPU times in `/proc`. */
 const TICK_MS = 10;
 /** Positions of user time in `/proc/PID/stat` after the name. System time follows each. */
@@ -78,6 +87,14 @@ const FIELD = { own: 11, children: 13 } as const;
 /** Returns the CPU time that these processes have used so far, without children, in ms. */
 export function cpuMs(pids: readonly number[]): number {
   return pids.reduce((sum, pid) => sum + statMs(pid, FIELD.own), 0);
+}
+
+/** Like `cpuMs`, but exact to the nanosecond, and without the threads that have ended. */
+export function threadsCpuMs(pids: readonly number[]): number {
+  const files = pids.flatMap((pid) => {
+    return readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/schedstat`);
+  });
+  return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, 'utf8')) / 1e6, 0);
 }
 
 /** Returns the CPU time of this process's finished children, in ms. */

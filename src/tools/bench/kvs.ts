@@ -8,6 +8,7 @@ import type { Report } from './figures.js';
 import { unary, UNARY_KEY } from './h2load.js';
 import { connectWith } from './library.js';
 import type { Target, Task } from './load-process.js';
+import { contests, etcdContests } from './locks.js';
 import { ROOT } from './machine.js';
 import type { DiskSystem, Side, Surroundings } from './scenario.js';
 
@@ -28,7 +29,7 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
   const cluster = create({ bin: resolve(checkout, 'bin'), ...identity });
   await cluster.start(servers);
   await cluster.settled(servers);
-  const options = { ...cluster.clientOptions, ...(side.isUnordered && { callOrder: false }) };
+  const options = { ...cluster.clientOptions, ...side.clientOptions };
   const client = await connectWith(checkout, options);
   defer(() => client.close({ timeoutMs: 0 }));
   if (namespace === 'causal') await client.admin.namespaces.create(namespace, { kind: 'causal' });
@@ -46,12 +47,20 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
     client,
     versions: [],
     serves: () => true,
+    servers: () => cluster.servers.map(({ pid }) => pid),
     fill: (mix, records) => processAt(0).ask({ type: 'fill', target, mix, records }),
     pids: () => pids,
     directories: cluster.servers.map((server) => join(server.directory, 'data')),
     overwrite: (load) => processAt(0).ask({ type: 'overwrite', target, ...load }),
     clear: async () => void (await client.clear({ all: true })),
     async load(turn) {
+      if (turn.lock === 'library') {
+        return [await contests((lock) => client.withLock(lock, () => undefined), pids, turn)];
+      }
+      if (turn.lock === 'etcd') {
+        const addresses = cluster.servers.map(({ listen }) => listen);
+        return [await etcdContests(addresses, pids, turn)];
+      }
       if (turn.isUnary === true) {
         const { primary: address } = await client.admin.locate(UNARY_KEY);
         return [await unary({ system: 'kvs', address, servers: pids, directory }, turn)];

@@ -13,5 +13,5 @@ export async function connectWith(
 ): Promise<Library.KvsClient> {
   const entry = pathToFileURL(resolve(checkout, 'dist/client/index.js'));
   const { connect } = (await import(entry.href)) as typeof Library;
-  return connect({ ...options, timeoutMs: TIMEOUT_MS });
+  return connect({ timeoutMs: TIMEOUT_MS, ...options });
 }

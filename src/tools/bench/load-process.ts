@@ -36,6 +36,9 @@ export type Task =
   /** `index`: the number of this process among those of the turn. */
   | { readonly type: 'load'; readonly target: Target; readonly turn: Turn; readonly index: number };
 
+/** More writes in flight make larger batches, which shortens the fill. */
+const LARGE_FILL = { records: 200_000, inFlight: 4096 } as const;
+
 const stores: WorkloadStore[] = [];
 
 async function storesOf(target: Target, clients: number): Promise<WorkloadStore[]> {
@@ -64,11 +67,17 @@ async function load(target: Target, turn: Turn, index: number): Promise<Report> 
     serverCpuMs += sign * cpuMs(target.servers);
   };
   const own = await storesOf(target, Math.ceil(clients / processes));
-  const { seconds, reads, writes, errors, firstError } = await run(own, workload, {
+  let [errors, firstError] = [0, ''];
+  const onFailure = (error: unknown): void => {
+    errors += 1;
+    firstError ||= String(error);
+  };
+  const { seconds, reads, writes } = await run(own, workload, {
     concurrency: Math.ceil(inFlight / processes),
     warmMs: turn.leadSeconds * 1000,
     forMs: turn.seconds * 1000,
     onEdge,
+    onFailure,
   });
   const latencies = [...reads.toCounts(), ...writes.toCounts()];
   return { seconds, latencies, errors, firstError, clientCpuMs, serverCpuMs };
@@ -82,7 +91,8 @@ serveTasks(async (task: Task) => {
   const overwrite = async (): Promise<void> => {
     while (left-- > 0) await workload.begin(RequestKind.Update, store!);
   };
-  if (task.type === 'fill') await workload.load(store!);
+  const atOnce = task.records >= LARGE_FILL.records ? LARGE_FILL.inFlight : undefined;
+  if (task.type === 'fill') await workload.load(store!, undefined, atOnce);
   else await Promise.all(Array.from({ length: task.inFlight }, overwrite));
   return null;
 });

@@ -11,7 +11,7 @@ import { threeDigits } from './figures.js';
 import { type LargeOptions, measureLargeStore } from './large-store.js';
 import { ROOT } from './machine.js';
 import { measurePackages } from './packages.js';
-import { save, tableOf, writePage } from './page.js';
+import { save, tablesOf, writePage } from './page.js';
 import { measure, type Sample, type Settings } from './runner.js';
 import type { Scenario } from './scenario.js';
 import { SCENARIOS } from './scenarios.js';
@@ -27,6 +27,7 @@ interface Options extends Settings {
   readonly only?: RegExp;
   readonly before?: string;
   readonly save?: boolean;
+  readonly docs?: string;
 }
 
 function say(line: string): void {
@@ -52,9 +53,11 @@ function selected(scenario: Scenario, { only, before }: Options): Scenario {
 
 async function runScenario(name: string, options: Options): Promise<void> {
   try {
-    const measured = await measure(selected(SCENARIOS[name]!, options), options, report);
-    say(`${tableOf(measured.samples)}\n\n${measured.occasion}`);
-    if (options.save === true) save(DOCS, name, measured);
+    const scenario = selected(SCENARIOS[name]!, options);
+    const measured = await measure(scenario, options, report);
+    say(`${tablesOf(scenario, measured.samples)}\n\n${measured.occasion}`);
+    const docs = options.docs ?? (options.save === true ? DOCS : null);
+    if (docs !== null) save(docs, name, measured);
   } catch (error) {
     process.stderr.write(`FAILED: ${(error as Error).message}\n`);
     process.exitCode = 1;
@@ -66,17 +69,18 @@ exitOnInterrupt();
 const program = new Command('bench')
   .description('Measures real clusters on this machine.')
   .showHelpAfterError();
-for (const [name, { title }] of Object.entries(SCENARIOS)) {
+for (const [name, { title, seconds = 2 }] of Object.entries(SCENARIOS)) {
   const saving = new Option('--save', 'put the results into docs/benchmarks.md');
   program
     .command(name)
     .description(title)
     .option('--rounds <n>', 'turns of each side; the table shows medians', wholeNumber(1, 1000), 3)
-    .option('--seconds <n>', 'of a turn, or of load before an event', Number, 2)
+    .option('--seconds <n>', 'of a turn, or of load before an event', Number, seconds)
     .option('--warm-up <seconds>', 'of each load, before its first round', Number, 8)
     .option('--records <n>', 'use at most this number of records', wholeNumber(100, 2 ** 31))
     .option('--only <pattern>', 'only loads whose names match', (text) => new RegExp(text))
     .option('--before <directory>', 'compare the first side with that of another built checkout')
+    .option('--docs <directory>', 'save the results and the page there, not in docs')
     .addOption(saving.conflicts(['records', 'only', 'before']))
     .action((options: Options) => runScenario(name, options));
 }

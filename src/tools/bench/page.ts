@@ -4,8 +4,9 @@ import { dirname, join } from 'node:path';
 import { count, plural } from '../../cli/output.js';
 import { KEY_BYTES, VALUE_BYTES } from '../../cli/workload/mix.js';
 import { backupsSections } from './backups.js';
-import { type Figure, FIGURES, quantile, ratiosText, threeDigits } from './figures.js';
-import { EVENT_RATE, type Measured, RECORDS, type Sample } from './runner.js';
+import { type Figure, FIGURES, quantile, ratiosText, threeDigits, verdictOf } from './figures.js';
+import { EVENT_RATE, IDLE, type Measured, RECORDS, type Sample } from './runner.js';
+import type { Goal, Scenario } from './scenario.js';
 import { SCENARIOS } from './scenarios.js';
 import { valuesSection } from './values/page.js';
 import { withWeather } from './weather/page.js';
@@ -42,13 +43,14 @@ export function writePage(docs: string): void {
 /** Returns the page for the results that are saved in `docs`. */
 export function pageOf(docs: string): string {
   const results = resultsIn(docs);
-  const sections = Object.entries(SCENARIOS).flatMap(([name, { title, notes, events }]) => {
+  const sections = Object.entries(SCENARIOS).flatMap(([name, scenario]) => {
+    const { title, notes, events } = scenario;
     const measured = results[name];
     if (measured === undefined) return [];
     const { samples, rounds, seconds, occasion } = measured;
     const extent = plural(rounds, 'round') + (events === undefined ? ` of ${seconds} s` : '');
     const source = `\`make bench BENCH=${name}\`, ${extent}: ${occasion}.\n`;
-    const parts = [`## ${title}`, notes, events && EVENTS, tableOf(samples), source];
+    const parts = [`## ${title}`, notes, events && EVENTS, tablesOf(scenario, samples), source];
     return [parts.filter((part) => part !== undefined).join('\n\n')];
   });
   sections.push(valuesSection(docs), ...backupsSections(docs));
@@ -57,6 +59,37 @@ export function pageOf(docs: string): string {
     .map(([name, { title }]) => `- ${title}: \`make bench BENCH=${name}\`\n`);
   if (others.length > 0) sections.push(`## Scenarios without saved results\n\n${others.join('')}`);
   return withWeather([INTRODUCTION, ...sections].join('\n'), docs);
+}
+
+/** Returns the table of the figures, and that of the goals if there are any. */
+export function tablesOf({ goals = [] }: Scenario, samples: readonly Sample[]): string {
+  const figures = tableOf(samples.filter(({ row }) => row !== IDLE.row));
+  const lines = goals.flatMap((goal) => goalLines(goal, samples));
+  if (lines.length === 0) return figures;
+  const head = '|  |  | this | ÷ that | ratio | goal |\n| --- | --- | --: | --: | --: | --- |';
+  return [figures, '', head, ...lines].join('\n');
+}
+
+/** Returns a line for each side on which both figures were measured. Compares round by round. */
+function goalLines(goal: Goal, samples: readonly Sample[]): string[] {
+  const { about, figure, sides, row, over, bound } = goal;
+  const valuesOf = (place: { row: string; side: string; times?: number }): number[] =>
+    samples
+      .filter((sample) => sample.row === place.row && sample.side === place.side)
+      .map(({ figures }) => figures[figure]! * (place.times ?? 1));
+  return sides.flatMap((side, index) => {
+    const [own, other] = [valuesOf({ row, side }), valuesOf({ row, side, ...over })];
+    if (own.length === 0 || other.length === 0) return [];
+    const ratios = own.map((value, round) => value / other[round]!);
+    const cells = [
+      index === 0 ? about : '',
+      side,
+      ...[own, other].map((values) => threeDigits(quantile(values, 0.5))),
+      ratiosText(ratios),
+      verdictOf(quantile(ratios, 0.5), bound, '×'),
+    ];
+    return [`| ${cells.join(' | ')} |`];
+  });
 }
 
 /** Returns a table in Markdown, with a line for each row and side in the order of the samples. */
@@ -74,7 +107,9 @@ export function tableOf(samples: readonly Sample[]): string {
     return groupsOf(row, 'side').map((turns, index, [subject]) => [
       index === 0 ? turns[0]!.row : '',
       turns[0]!.side,
-      ...(hasRatio ? [index === 0 ? '' : ratioText(subject!, turns)] : []),
+      ...(hasRatio
+        ? [index === 0 || subject![0]!.side !== first.side ? '' : ratioText(subject!, turns)]
+        : []),
       ...figures.map((name) => figureText(turns, name)),
     ]);
   });

@@ -264,12 +264,12 @@ func run(all []operation) report {
 			for atomic.LoadInt32(&stopping) == 0 {
 				began := time.Now()
 				err := all[at](random)
-				if atomic.LoadInt32(&counting) == 0 {
-					continue
-				}
 				if err != nil {
 					atomic.AddInt64(&errors, 1)
 					once.Do(func() { firstError = err.Error() })
+					continue
+				}
+				if atomic.LoadInt32(&counting) == 0 {
 					continue
 				}
 				counts[at][bucketFor(time.Since(began).Microseconds())]++

@@ -12,6 +12,7 @@ import type { Report } from './figures.js';
 import { unary } from './h2load.js';
 import { LOAD_PROCESS } from './kvs.js';
 import type { Task } from './load-process.js';
+import { etcdContests } from './locks.js';
 import { etcdVersion, ROOT, versionOf } from './machine.js';
 import type { DiskSystem, Load, Surroundings, System, Turn } from './scenario.js';
 import { installValkeyClient, REPLICAS } from './valkey-client/store.js';
@@ -46,6 +47,7 @@ export async function startEtcd({ directory, defer }: Surroundings): Promise<Etc
     cluster: etcd,
     versions,
     pids: () => etcd.pids,
+    servers: () => etcd.pids,
     directories: etcd.members.map((_, index) => join(directory, `etcd-${index}`)),
     serves: (load) => ETCD_WORK.has(kindOf(load)),
     fill({ valueBytes }, keys) {
@@ -60,6 +62,10 @@ export async function startEtcd({ directory, defer }: Surroundings): Promise<Etc
     clear: () => write({ work: 'clear' }),
     async load(turn) {
       const [{ address }, servers] = [await etcd.leader(), etcd.pids];
+      if (turn.lock !== undefined) {
+        const addresses = etcd.members.map((member) => member.address);
+        return [await etcdContests(addresses, servers, turn)];
+      }
       if (turn.isUnary !== true)
         return loadPeer(ETCD_WORK.get(kindOf(turn))!, address, servers, turn);
       return [await unary({ system: 'etcd', address, servers, directory }, turn)];
@@ -78,6 +84,7 @@ export async function startRedis(surroundings: Surroundings): Promise<System> {
   const { master, pids } = await startReplicated(program, surroundings);
   return {
     versions,
+    servers: () => pids,
     // Its reads are not linearizable, and it needs no records for writes.
     serves: (load) => kindOf(load) === RequestKind.Update && load.isUnary !== true,
     fill: () => Promise.resolve(),
@@ -94,6 +101,7 @@ export async function startValkey(surroundings: Surroundings): Promise<System> {
   surroundings.defer(() => client.kill());
   return {
     versions,
+    servers: () => pids,
     serves: () => true,
     fill: (mix, records) => client.ask({ type: 'fill', target, mix, records }),
     load: async (turn) => [await client.ask<Report>({ type: 'load', target, turn, index: 0 })],

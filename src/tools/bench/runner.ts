@@ -2,8 +2,9 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { UPDATES } from '../../cli/workload/mix.js';
 import { withClusters } from '../harness/temporary-clusters.js';
-import { type Figures, figuresOf, quantile } from './figures.js';
+import { type Figures, figuresOf, quantile, type Report, threadsCpuMs } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
 import { occasionOf, versionOf } from './machine.js';
 import { startEtcd, startRedis, startValkey } from './peers.js';
@@ -13,6 +14,8 @@ import { SteadyLoad } from './steady-load.js';
 export const RECORDS = 10_000;
 /** Operations per second during events. */
 export const EVENT_RATE = 1000;
+/** The row of clusters without load. It begins after `warmUps`, when the scrub rests. */
+export const IDLE = { row: 'idle', records: 100, warmUps: 5, turns: 2 } as const;
 /** Many client processes need more warm-up, at a high rate, because each compiles its own code. */
 const MANY_PROCESSES = { inFlight: 1024, warmUps: 3 } as const;
 const PEERS = { etcd: startEtcd, redis: startRedis, valkey: startValkey } as const;
@@ -82,6 +85,7 @@ export function measure(
     }
     const peers = new Set(all.flatMap(({ system }) => system.versions));
     const occasion = occasionOf([...peers, ...versions]);
+    if (scenario.hasIdleRow === true) await measureIdle(all, settings, keep);
     await measureLoads(all, loads, settings, keep);
     const ofKvs = all.filter((one): one is Started<KvsSystem> => one.side.peer === undefined);
     if (events.length > 0) await measureEvents(ofKvs, events, settings, keep);
@@ -101,25 +105,54 @@ export function withSurroundings<T>(work: (surroundings: Surroundings) => Promis
   });
 }
 
+/** Measures all sides at once, because they do not compete for the cores. */
+async function measureIdle(
+  all: readonly Started[],
+  { rounds, seconds, warmUp }: Settings,
+  onSample: OnSample,
+): Promise<void> {
+  for (const { system } of all) await system.fill(UPDATES, IDLE.records);
+  await pause(IDLE.warmUps * warmUp * 1000);
+  const used = () =>
+    all.map(({ system }) => threadsCpuMs(system.servers()) / system.servers().length);
+  for (let round = 1; round <= rounds; round += 1) {
+    const [before, beganMs] = [used(), performance.now()];
+    await pause(IDLE.turns * seconds * 1000);
+    for (const [at, after] of used().entries()) {
+      const idleMsPerSecond = (1000 * (after - before[at]!)) / (performance.now() - beganMs);
+      onSample(
+        { row: IDLE.row, side: all[at]!.side.name, round, figures: { idleMsPerSecond } },
+        '',
+      );
+    }
+  }
+}
+
 export async function measureLoads(
   all: readonly Started[],
   loads: readonly Load[],
   settings: Settings,
   onSample: OnSample,
 ): Promise<void> {
-  const { rounds, seconds, warmUp } = settings;
-  const valueSizes = new Map<Side, number>();
+  const { rounds, seconds } = settings;
+  const filled = new Map<Side, { valueBytes: number; records: number }>();
   for (const load of loads) {
-    const serving = all.filter(({ system }) => system.serves(load));
+    const { valueBytes } = load.mix;
+    const warmUp = settings.warmUp * (load.warmUps ?? 1);
+    const serving = all.filter(({ side, system }) => {
+      return system.serves(load) && (load.sides?.includes(side.name) ?? true);
+    });
     const turnOf = (side: Side) => {
-      const records = load.records ?? recordsOf(side, settings);
+      const records = recordsOf({ ...side, ...load }, settings);
       // The lead absorbs the work that the previous side has left, such as compaction.
       return { ...load, records, seconds, leadSeconds: seconds / 2 };
     };
     for (const { side, system } of serving) {
-      if (valueSizes.get(side) !== load.mix.valueBytes) {
-        await system.fill(load.mix, recordsOf(side, settings));
-        valueSizes.set(side, load.mix.valueBytes);
+      const records = Math.max(recordsOf(side, settings), turnOf(side).records);
+      const has = filled.get(side);
+      if (has?.valueBytes !== valueBytes || has.records < records) {
+        await system.fill(load.mix, records);
+        filled.set(side, { valueBytes, records });
       }
       const runsJavaScript = side.peer === undefined || side.peer === 'valkey';
       if (!runsJavaScript || warmUp === 0) continue;
@@ -128,14 +161,19 @@ export async function measureLoads(
         const { inFlight, warmUps } = MANY_PROCESSES;
         await system.load({ ...turn, inFlight, seconds: warmUps * warmUp });
       }
-      await system.load(turn);
+      const error = errorOf(await system.load(turn));
+      if (error !== '') throw new Error(`warm-up of ${load.name}; ${side.name}: ${error}`);
     }
     for (const [round, { side, system }] of inTurns(serving, rounds)) {
       const reports = await system.load(turnOf(side));
-      const error = reports.find(({ errors }) => errors > 0)?.firstError ?? '';
+      const error = errorOf(reports);
       onSample({ row: load.name, side: side.name, round, figures: figuresOf(reports) }, error);
     }
   }
+}
+
+function errorOf(reports: readonly Report[]): string {
+  return reports.find(({ errors }) => errors > 0)?.firstError ?? '';
 }
 
 async function measureEvents(

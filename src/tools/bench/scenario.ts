@@ -1,9 +1,9 @@
 // What the table in scenarios.ts consists of, and what the runner needs of a system.
 import type { Mix } from '../../cli/workload/mix.js';
-import type { KvsClient } from '../../client/index.js';
+import type { ConnectOptions, KvsClient } from '../../client/index.js';
 import type { LocalCluster } from '../harness/local-cluster.js';
 import type { NewCluster } from '../harness/temporary-clusters.js';
-import type { Report } from './figures.js';
+import type { Bound, Figure, Report } from './figures.js';
 
 /** One table of the page: each load or event is measured on each side. */
 export interface Scenario {
@@ -16,6 +16,23 @@ export interface Scenario {
   readonly loads?: readonly Load[];
   /** Happen in this order in each round, and leave the cluster with the servers that it had. */
   readonly events?: readonly ClusterEvent[];
+  /** True if the row `IDLE` is measured before the loads. Only goals show it. */
+  readonly hasIdleRow?: boolean;
+  /** The default of `--seconds`. Default 2. */
+  readonly seconds?: number;
+  /** A second table. */
+  readonly goals?: readonly Goal[];
+}
+
+/** A bound for the ratio of one figure in two places, on each of `sides`. */
+export interface Goal {
+  readonly about: string;
+  readonly figure: Figure;
+  readonly sides: readonly string[];
+  readonly row: string;
+  /** The divisor. Default: the same row and the same side, once. */
+  readonly over: { readonly row?: string; readonly side?: string; readonly times?: number };
+  readonly bound: Bound;
 }
 
 /** A cluster that is measured. */
@@ -30,8 +47,8 @@ export interface Side {
   /** Default: the namespace `default`. */
   readonly namespace?: 'ordered' | 'causal';
   readonly hasTls?: boolean;
-  /** True if the clients have `callOrder: false`. */
-  readonly isUnordered?: boolean;
+  /** Further options of the kvs library. */
+  readonly clientOptions?: Pick<ConnectOptions, 'callOrder' | 'timeoutMs'>;
   /** Directory of the built checkout whose daemons and library run. Default: this one. */
   readonly checkout?: string;
 }
@@ -46,10 +63,16 @@ export interface Load {
   readonly processes?: number;
   /** Number of clients or causal sessions of the kvs library, in all processes. Default 1. */
   readonly clients?: number;
-  /** Number of records that the load uses. Default: all of the side. */
+  /** Number of records that the load uses. Default: all of the side. More are added for good. */
   readonly records?: number;
   /** True if h2load makes one gRPC call for each operation, always with the same key. */
   readonly isUnary?: boolean;
+  /** If set, the callers contend for one lock with this API, and the mix is not used. */
+  readonly lock?: 'library' | 'etcd';
+  /** Names of the sides that get this load. Default: all that serve it. */
+  readonly sides?: readonly string[];
+  /** Multiplies the time of the warm-up. Default 1. */
+  readonly warmUps?: number;
 }
 
 /** Something that happens to a kvs cluster under a steady, checked load. */
@@ -73,6 +96,8 @@ export interface System {
   readonly versions: readonly string[];
   /** True if the system has the operations of the load. */
   serves(load: Load): boolean;
+  /** Returns the process ids of the servers, without view leaders. */
+  servers(): number[];
   /** Writes every record once. */
   fill(mix: Mix, records: number): Promise<void>;
   /** Returns the report of each client process. */

@@ -2,7 +2,8 @@
 import { count } from '../../cli/output.js';
 import { RequestKind, type Mix, READS, UPDATES, YCSB } from '../../cli/workload/mix.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
-import type { Load, Scenario } from './scenario.js';
+import { IDLE } from './runner.js';
+import type { Goal, Load, Scenario } from './scenario.js';
 
 const UNIFORM = { by: 'zipf', exponent: 0 } as const;
 const READ: Mix = { ...READS, about: 'reads', skew: UNIFORM };
@@ -24,6 +25,56 @@ function transactions(keys: number): Mix {
 /** Returns one load for each number of operations in flight. */
 function at(mix: Mix, ...inFlight: number[]): Load[] {
   return inFlight.map((n) => ({ name: `${mix.about}, ${count(n)} in flight`, mix, inFlight: n }));
+}
+
+const [THREE, FOUR, SIX, ETCD] = ['3 servers', '4 servers', '6 servers', 'etcd'];
+const GROWN = [FOUR, SIX];
+const BUSY = { mix: WRITE, inFlight: 64, warmUps: 0.5 };
+const HOT = { mix: transactions(2), records: 10, sides: GROWN, warmUps: 0.25 };
+const CONTENDERS = { mix: WRITE, inFlight: 300, warmUps: 0.5 };
+/** The scans come last, because they add records. */
+const GROWTH = {
+  get: { ...BUSY, name: '`get`', mix: READ, sides: [THREE, SIX] },
+  set: { ...BUSY, name: '`set`', sides: [THREE, ...GROWN] },
+  setr: { ...BUSY, name: '`setr` of two keys', mix: transactions(2), warmUps: 1.25 },
+  few: { ...HOT, name: 'the same on 10 keys, 8 callers', inFlight: 8 },
+  many: { ...HOT, name: 'the same on 10 keys, 256 callers', inFlight: 256 },
+  lock: { ...CONTENDERS, name: 'lock of the library', lock: 'library', sides: GROWN },
+  etcdLock: { ...CONTENDERS, name: "lock of etcd's API", lock: 'etcd', sides: [...GROWN, ETCD] },
+  scan: {
+    ...BUSY,
+    name: 'scan of 100 among 1,000,000 keys',
+    mix: SCAN,
+    records: 1_000_000,
+    sides: [THREE, ...GROWN],
+  },
+} as const satisfies Record<string, Load>;
+
+function cpuGoal(about: string, row: string, over: Goal['over'], most: number): Goal {
+  return { about, row, over, figure: 'serverMicroseconds', sides: GROWN, bound: ['at most', most] };
+}
+
+function growthGoals({ set, setr, few, many, scan, lock, etcdLock }: typeof GROWTH): Goal[] {
+  const ofEtcd = { row: etcdLock.name, side: ETCD };
+  return [
+    cpuGoal('CPU of a `setr` ÷ two `set`, µs', setr.name, { row: set.name, times: 2 }, 2.5),
+    cpuGoal('CPU of a `setr` ÷ etcd, µs', setr.name, { side: ETCD }, 1),
+    {
+      about: '10 keys: commits/s with 256 callers ÷ with 8',
+      row: many.name,
+      over: { row: few.name },
+      figure: 'perSecond',
+      sides: GROWN,
+      bound: ['at least', 1],
+    },
+    cpuGoal('CPU of a scan ÷ three servers, µs', scan.name, { side: THREE }, 2),
+    cpuGoal('CPU of a contender, library ÷ etcd, µs', lock.name, ofEtcd, 1),
+    cpuGoal("CPU of a contender, etcd's API ÷ etcd, µs", etcdLock.name, ofEtcd, 1),
+    {
+      ...cpuGoal('CPU of an idle server ÷ etcd, ms/s', IDLE.row, { side: ETCD }, 2),
+      figure: 'idleMsPerSecond',
+    },
+  ];
 }
 
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
@@ -54,6 +105,32 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       { name: 'unary writes, 64 in flight', mix: WRITE, inFlight: 64, isUnary: true },
       ...at(transactions(64), 16),
     ],
+  },
+  growth: {
+    title: 'Six servers beside three',
+    notes: `Three servers share one log. With more, a \`setr\` may need two-phase commit. All
+servers share the cores of one machine, so compare CPU time, not throughput. Unless a row says
+otherwise, there are 100,000 keys and 64 callers. They share one client with \`callOrder: false\`,
+so that they contend as those of many processes do. Its calls fail after the default 5 s.
+
+- **etcd** has three members. For a \`setr\` it gets a transaction of two puts.
+- **Locks.** 300 contenders ask for one lock at once, each with its own lease, and release it as
+  soon as they have it. An operation is one contender. With etcd's API they use all servers.
+- **Idle** servers are measured first, with 100 records, when the scrub rests. Only this figure
+  leaves out the view leader.`,
+    sides: [
+      ...[3, 4, 6].map((servers) => ({
+        name: `${servers} servers`,
+        servers,
+        records: 100_000,
+        clientOptions: { callOrder: false, timeoutMs: 5000 },
+      })),
+      { name: ETCD, peer: 'etcd', records: 100_000 },
+    ],
+    seconds: 1.5,
+    hasIdleRow: true,
+    loads: Object.values(GROWTH),
+    goals: growthGoals(GROWTH),
   },
   failover: {
     title: 'A server is killed',
@@ -109,7 +186,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   order: {
     title: 'The order of calls',
     notes: 'What it costs that calls on one key keep their order. All callers share one client.',
-    sides: [{ name: 'in order' }, { name: '`callOrder: false`', isUnordered: true }],
+    sides: [
+      { name: 'in order' },
+      { name: '`callOrder: false`', clientOptions: { callOrder: false } },
+    ],
     loads: [
       ...at(READ, 1000),
       ...at(WRITE, 1000),

@@ -1,7 +1,7 @@
 // The rows of `make bench BENCH=values`, and their goals.
 import { InvalidArgumentError } from 'commander';
 
-import { quantile, ratiosText, threeDigits } from '../figures.js';
+import { type Bound, quantile, ratiosText, threeDigits, verdictOf } from '../figures.js';
 import { CACHES } from './caches.js';
 
 export const CALLERS = 32;
@@ -36,7 +36,7 @@ interface Row {
   /** Default: etcd. */
   readonly peer?: string;
   /** A bound for the figure of kvs, or for its ratio to that of the peer. */
-  readonly goal?: readonly [of: 'kvs' | 'ratio', is: 'at most' | 'at least', bound: number];
+  readonly goal?: readonly [of: 'kvs' | 'ratio', ...bound: Bound];
 }
 
 const LARGE = Object.keys(SIZES).slice(1);
@@ -80,9 +80,8 @@ export function lineOf(name: string, { kvs, peer, remark }: Compared): string {
   const medians = { kvs: quantile(kvs, 0.5), ratio: quantile(ratios, 0.5) };
   let verdict = '';
   if (row.goal !== undefined) {
-    const [of, is, bound] = row.goal;
-    const isMet = is === 'at most' ? medians[of] <= bound : medians[of] >= bound;
-    verdict = `${is} ${bound}${of === 'ratio' ? '×' : ''}: ${isMet ? 'met' : '**missed**'}`;
+    const [of, ...bound] = row.goal;
+    verdict = verdictOf(medians[of], bound, of === 'ratio' ? '×' : '');
   }
   const cells = [
     row.about,
