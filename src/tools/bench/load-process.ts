@@ -37,7 +37,7 @@ export type Task =
   | { readonly type: 'load'; readonly target: Target; readonly turn: Turn; readonly index: number };
 
 /** More writes in flight make larger batches, which shortens the fill. */
-const LARGE_FILL = { records: 200_000, inFlight: 4096 } as const;
+const LARGE_FILL = { records: 200_000, inFlight: 2000 } as const;
 
 const stores: WorkloadStore[] = [];
 
