@@ -10,7 +10,7 @@ export const EntryKind = {
   Intent: 3,
   Resolve: 4,
   Decision: 5,
-  /** Drops decisions that all participants have confirmed. Its writes have their `transactionKey`. */
+  /** Drops confirmed decisions. The key of each of its writes is a `transactionKey`. */
   Forget: 6,
   /** Changes nothing: every replica digests its records as they are here. */
   Digest: 7,

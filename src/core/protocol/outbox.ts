@@ -59,8 +59,8 @@ export interface DigestOptions {
   /** True: the store corrects its counts. Otherwise a wrong number of records is damage. */
   readonly recounts?: boolean;
   /**
-   * Reads only about `bytes` from the key `start` on, and checks the number of records only if that is
-   * all. Each row that it passes, of any bucket, counts as a kilobyte at least.
+   * Reads only about `bytes` from the key `start` on. Each row that it passes, of any bucket,
+   * counts as a kilobyte at least. The number of records is checked only if it reads them all.
    */
   readonly step?: { readonly start: Key; readonly bytes: number };
 }

@@ -109,7 +109,7 @@ export class WaitingVotes {
     for (const waiter of this.queues.firstOf(keys)) if ('name' in waiter) this.judge(waiter);
   }
 
-  /** Drops requests that nobody waits for, and judges those that wait for more than keys. */
+  /** Drops requests that no caller waits for, and judges those that wait for more than keys. */
   tick(): void {
     const { now, settings, parking } = this.host;
     for (const request of this.operations.keys()) {

@@ -35,7 +35,7 @@ import { changeOf } from '../../../core/records/range-lists.js';
 const SESSION_MS = 60_000;
 /** Longest wait of a poll at the primary, ms. */
 const WAIT_MS = 2000;
-/** The same for a contender that is not the next one, of which there may be hundreds, ms. */
+/** Longest wait of a contender that is not the next one, of which there may be hundreds, ms. */
 const QUIET_MS = 10_000;
 const NO_BYTES = asBuffer(null);
 const OLDEST = { ...PLAIN_READ, limit: 1, sortBy: Field.Created };
