@@ -72,6 +72,12 @@ test('the cursor skips no record that a failed toArray did not return', async ()
   expect(await keysOf(client.scan({}, { cursor: scan.cursor! }))).toEqual(KEYS.slice(1));
 });
 
+test('a scan with a limit asks each log for little more than its share', async () => {
+  const { client, requests } = scanning([], grouped(1, [0], [1], [2], [3]));
+  await client.scan({}, { limit: 100 }).toArray();
+  expect(requests.map(({ limit }) => limit)).toEqual([35, 35, 35, 35]);
+});
+
 test('a long scan asks for larger pages after its first one', async () => {
   const { client, requests } = scanning(KEYS);
   await client.scan().toArray();

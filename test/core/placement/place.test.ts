@@ -296,6 +296,14 @@ describe('the servers of a team', () => {
   });
 });
 
+test('a server leads at most one log, so a scan passes its rows once (decision 27)', () => {
+  let table: PlacementTable | null = null;
+  for (let count = 3; count <= 9; count += 1) {
+    table = placeByRing(serversOf(count), parameters, table);
+    expect([count, setsIn(table)]).toEqual([count, primaries(table).size]);
+  }
+});
+
 test('each pool of buckets is placed by itself, with its number of replicas', () => {
   const space = { name: '', mode: Mode.Strong, ttlMs: 0, deleted: false };
   const namespaces = new Map([

@@ -4,9 +4,10 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
+import { LIMITS } from '../../../src/core/common/limits.js';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
-import { walk } from '../../../src/core/records/scan-pages.js';
+import { walk, WALK_PAGE } from '../../../src/core/records/scan-pages.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { Pace } from '../../../src/storage/engine/pace.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
@@ -125,6 +126,30 @@ test('a page of all buckets needs one iterator, which reads one row more than th
   ]);
   iterators.mockRestore();
   await engine.close();
+});
+
+test.each([
+  ['count', { ...WALK_PAGE, isBulk: true, isHead: true }],
+  ['clear', { records: LIMITS.clearedKeys, isHead: true }],
+  ['scan', { records: 35 }],
+])('the pages of a %s of one log pass the rows of all logs about once', async (_, size) => {
+  const engine = await filled(await temporaryDirectory());
+  const own = BUCKETS.slice(0, 2);
+  const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
+  const keys: string[] = [];
+  let start = '';
+  do {
+    const request = { ...ALL, ...size, buckets: own, start };
+    const found = await engine.scan(request);
+    keys.push(...found.records.map((one) => one.key));
+    start = endOfPage(found, request);
+  } while (start !== '');
+  const rows = iterators.mock.results.map(({ value }) => (value as { count: number }).count);
+  iterators.mockRestore();
+  await engine.close();
+  expect(keys).toEqual(MANY.filter((name) => own.includes(bucketFor(name))));
+  expect(rows.length).toBeGreaterThan(1);
+  expect(rows.reduce((sum, one) => sum + one)).toBeLessThan(1.2 * MANY.length);
 });
 
 /** Returns the most calls that a spy gets in one turn of the event loop, until `work` ends. */
