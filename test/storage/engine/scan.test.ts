@@ -184,7 +184,8 @@ test('many walks together decode the rows of one read in each turn of the event 
   const engine = await filled(await temporaryDirectory());
   const counted = (): Promise<number> =>
     new Promise((resolve) => {
-      let [count, complete] = [0, (_: unknown): unknown => undefined];
+      let count = 0;
+      let complete: (completion: unknown) => unknown;
       const scan = (_: number, request: PageRequest): unknown =>
         engine.scan(request).then((found) => complete({ type: 'scanned', ...found }));
       const host = {
