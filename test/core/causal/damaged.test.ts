@@ -305,5 +305,5 @@ test('a bucket of which rows have vanished is counted again after its repair', (
   const digest = jest.spyOn(node as Outbox, 'digest');
   node.machine.noteDamage(new DamagedBucket(causalHalf(0), 'a row has vanished'));
   carts.cluster.pass(3000);
-  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalHalf(0)], true);
+  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalHalf(0)], { recounts: true });
 });
