@@ -12,7 +12,7 @@ import type { Pages } from './store.js';
  * functions take the user's part of keys. `onDeleted` gets the number of keys of each step.
  */
 
-/** Clears a range of a hashed namespace, one log after the other. */
+/** Clears a range of a hashed namespace. The logs go together, so that a server reads once. */
 export async function clearHashed(
   reads: BucketReads,
   { start, end }: KeyRange,
@@ -20,7 +20,7 @@ export async function clearHashed(
 ): Promise<void> {
   /** The first key that may be left in each unfinished bucket. */
   const starts = new Map(reads.buckets().map((bucket) => [bucket, start]));
-  for (const bucket of starts.keys()) {
+  const clear = async (bucket: BucketId): Promise<void> => {
     for (let from = starts.get(bucket); from !== undefined; from = starts.get(bucket)) {
       const first = keyIn(reads.namespace, from);
       const { count, more, records, log } = await reads.ask(OperationKind.Clear, first, {
@@ -41,7 +41,16 @@ export async function clearHashed(
         else if (own < next) starts.set(one, next);
       }
     }
-  }
+  };
+  const failures: unknown[] = [];
+  const stop = (error: unknown): void => {
+    failures.push(error);
+    starts.clear();
+  };
+  // The steps that are under way end first, so that `onDeleted` has all of them.
+  await Promise.all(Array.from(reads.logs().values(), (bucket) => clear(bucket).catch(stop)));
+  if (failures.length > 0) throw failures[0];
+  for (const bucket of starts.keys()) await clear(bucket);
 }
 
 /**

@@ -29,6 +29,7 @@ import {
 import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { digestsOf, Merge, pageOf, type Source } from './scan.js';
+import { SharedReads } from './shared-reads.js';
 import { Layer, recordsOf } from './layer.js';
 import { Housekeeping, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
@@ -159,6 +160,7 @@ export class Engine implements StateStore {
 
   /** What the last checkpoint has beside the records. */
   readonly saved: Checkpoint;
+  private readonly shared: SharedReads;
 
   private constructor(
     private readonly database: Database,
@@ -168,6 +170,7 @@ export class Engine implements StateStore {
     private readonly ports: EnginePorts,
   ) {
     this.saved = new Checkpoint(database);
+    this.shared = new SharedReads(database);
     values.onFailure = (error) => this.fail(error);
     this.housekeeping = new Housekeeping(values);
     this.snapshots = new Snapshots(database, values);
@@ -341,9 +344,10 @@ export class Engine implements StateStore {
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
     // Counts and sweeps take turns. Moves have a limit of their own.
     const turn = isBulk && isHead ? this.turns.next : undefined;
+    const source = isBulk && !isHead ? {} : { shared: this.shared };
     // Deletes beyond the page would make its cost depend on the size of the layers.
     for (let deletes = DELETES_PER_RECORD * (request.records + 1); ; deletes *= 8) {
-      const page = await pageOf(this.merge(copied, deletes), request, turn);
+      const page = await pageOf(this.merge(copied, deletes, source), request, turn);
       if (page.records.length > 0 || !page.more || page.passed !== undefined) return page;
     }
   }

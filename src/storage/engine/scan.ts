@@ -16,6 +16,7 @@ import type { Database } from './open.js';
 import { Pace, type PauseAfter } from './pace.js';
 import { BucketCounts } from './bucket-counts.js';
 import { bucketOf, damagedKey, editionOf, keyOf, rowRange } from './rows.js';
+import type { Row, RowIterator, SharedReads } from './shared-reads.js';
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
@@ -26,18 +27,13 @@ export interface Source {
   readonly snapshot?: ReturnType<Database['snapshot']>;
   /** True for a forward merge of a snapshot that may take minutes: see `inSteps`. */
   readonly isLong?: boolean;
+  /** Set if other merges may pass the same rows now. Not with a snapshot. */
+  readonly shared?: SharedReads;
   /** Called when the rows are no longer read. */
   readonly release: () => unknown;
 }
 
 export type RowDecoder = Pick<ValueFiles, 'decode' | 'prefetch'>;
-
-type Row = readonly [rowKey: Buffer, row: Buffer];
-
-interface RowIterator {
-  nextv(size: number): Promise<Row[]>;
-  close(): Promise<void>;
-}
 
 /** Most damaged records that a digest names. */
 const MOST_DAMAGED = 16_384;
@@ -71,13 +67,14 @@ export class Merge {
     private readonly source: Source,
     request: Pick<PageRequest, 'start' | 'end' | 'isReverse' | 'isHead'>,
   ) {
-    const { editions, snapshot } = source;
+    const { editions, snapshot, shared } = source;
     const [bucket] = editions.keys();
     this.isReverse = request.isReverse ?? false;
     this.isHead = request.isHead ?? false;
     const options = { reverse: this.isReverse, highWaterMarkBytes: BYTES_AT_ONCE, snapshot };
     const open = (after?: Buffer): RowIterator => {
       const { gte, lt } = rowRange(bucket!, request);
+      if (shared !== undefined) return shared.open({ gte, lt, ...options });
       return database.iterator({ ...(after ? { gt: after } : { gte }), lt, ...options });
     };
     this.iterator = bucket === undefined ? null : source.isLong === true ? inSteps(open) : open();

@@ -7,7 +7,7 @@ import { ClassicLevel } from 'classic-level';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
-import { walk, WALK_PAGE } from '../../../src/core/records/scan-pages.js';
+import { restOf, walk, WALK_PAGE } from '../../../src/core/records/scan-pages.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { Pace } from '../../../src/storage/engine/pace.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
@@ -132,24 +132,65 @@ test.each([
   ['count', { ...WALK_PAGE, isBulk: true, isHead: true }],
   ['clear', { records: LIMITS.clearedKeys, isHead: true }],
   ['scan', { records: 35 }],
-])('the pages of a %s of one log pass the rows of all logs about once', async (_, size) => {
+  ['reverse scan', { records: 35, isReverse: true }],
+])('a %s of three logs reads the rows from LevelDB about once', async (_, size) => {
   const engine = await filled(await temporaryDirectory());
-  const own = BUCKETS.slice(0, 2);
   const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
-  const keys: string[] = [];
-  let start = '';
-  do {
-    const request = { ...ALL, ...size, buckets: own, start };
-    const found = await engine.scan(request);
-    keys.push(...found.records.map((one) => one.key));
-    start = endOfPage(found, request);
-  } while (start !== '');
+  const isReverse = 'isReverse' in size;
+  const walks = [[0, 1], [2], [300]].map((own) => {
+    return { own, keys: [] as string[], range: { start: '', end: '' }, more: true };
+  });
+  const read = async (one: (typeof walks)[number]): Promise<void> => {
+    const { records, more } = await engine.scan({
+      ...ALL,
+      ...size,
+      ...one.range,
+      buckets: one.own,
+    });
+    one.keys.push(...records.map((found) => found.key));
+    Object.assign(one, { more, range: restOf(one.range, one.keys.at(-1)!, isReverse) });
+  };
+  // Like a client that merges the logs, the test continues those that are behind.
+  for (let open = walks; open.length > 0; open = walks.filter(({ more }) => more)) {
+    const places = open.map(({ keys }) => keys.at(-1) ?? '').toSorted();
+    const nearest = isReverse ? places.at(-1) : places[0];
+    await Promise.all(open.filter(({ keys }) => (keys.at(-1) ?? '') === nearest).map(read));
+  }
   const rows = iterators.mock.results.map(({ value }) => (value as { count: number }).count);
   iterators.mockRestore();
   await engine.close();
-  expect(keys).toEqual(MANY.filter((name) => own.includes(bucketFor(name))));
-  expect(rows.length).toBeGreaterThan(1);
+  for (const { own, keys } of walks) {
+    const expected = MANY.filter((name) => own.includes(bucketFor(name)));
+    expect(keys).toEqual(isReverse ? expected.toReversed() : expected);
+  }
+  expect(rows.length).toBeGreaterThan(walks.length);
   expect(rows.reduce((sum, one) => sum + one)).toBeLessThan(1.2 * MANY.length);
+});
+
+test('scans that share their reads have the records of their call, while batches are written', async () => {
+  const engine = await filled(await temporaryDirectory());
+  const store = new SimulatedStore(new Prng(1));
+  for (const name of MANY) store.put(bucketFor(name), record(name));
+  const random = new Prng(2);
+  const checks: Promise<unknown>[] = [];
+  for (let version = 2; version < 600; version += 1) {
+    const name = MANY[random.whole(0, 300)]!;
+    const isRemoved = random.whole(0, 2) === 0;
+    for (const each of [engine, store]) {
+      if (isRemoved) each.remove(bucketFor(name), name);
+      else each.put(bucketFor(name), record(name, version));
+    }
+    if (version % 10 === 0) checks.push(engine.settled());
+    const range = { start: MANY[random.whole(0, 20)]!, end: MANY[300]! };
+    const size = { records: random.whole(1, 200), isReverse: version % 3 === 0 };
+    const request = { ...ALL, ...range, ...size, buckets: [random.pick(BUCKETS)] };
+    const expected = plain(store.scan(request));
+    checks.push(engine.scan(request).then((found) => expect(plain(found)).toEqual(expected)));
+    await turn();
+    if (version % 50 === 0) await Promise.all(checks.splice(0));
+  }
+  await Promise.all(checks);
+  await engine.close();
 });
 
 /** Returns the most calls that a spy gets in one turn of the event loop, until `work` ends. */

@@ -1,0 +1,97 @@
+import type { Buffer } from 'node:buffer';
+
+import type { Database } from './open.js';
+
+export type Row = readonly [rowKey: Buffer, row: Buffer];
+
+export interface RowIterator {
+  nextv(size: number): Promise<Row[]>;
+  close(): Promise<void>;
+}
+
+/** Bounds and direction of a read. No row has the key of a bound. */
+export interface RowWalk {
+  readonly gte: Buffer;
+  readonly lt: Buffer;
+  readonly reverse: boolean;
+  readonly highWaterMarkBytes: number;
+}
+
+/** The rows that follow `after` in the direction of a walk; none if the walk ends there. */
+interface Run {
+  readonly after: Buffer;
+  readonly end: Buffer;
+  readonly reverse: boolean;
+  readonly reading: Promise<Row[]>;
+  /** Null until they are read. */
+  rows: Row[] | null;
+}
+
+/** Runs that are kept. Each has about `highWaterMarkBytes` at most. */
+const MOST_RUNS = 32;
+
+/**
+ * Lets concurrent walks of a range share their reads from LevelDB. A scan, count or clear has one
+ * walk for each log, and a server may read for several logs (docs/decisions/0027). The walk that is
+ * ahead waits for LevelDB, so the others catch up.
+ *
+ * Only walks that began in the same `ChainedLevel.generation` share rows. Their rows can differ
+ * only by a batch that was being written, whose records each of them also has from memory.
+ */
+export class SharedReads {
+  private runs: Run[] = [];
+  private generation = -1;
+
+  constructor(private readonly database: Database) {}
+
+  /** Returns an iterator over the rows as they are now. */
+  open(walk: RowWalk): RowIterator {
+    const { database } = this;
+    if (this.generation !== database.generation) this.runs = [];
+    this.generation = database.generation;
+    const { runs } = this;
+    const { reverse } = walk;
+    const [first, end] = reverse ? [walk.lt, walk.gte] : [walk.gte, walk.lt];
+    const isBefore = (one: Buffer, other: Buffer): boolean =>
+      one.compare(other) === (reverse ? 1 : -1);
+    const own = database.iterator(walk);
+    let [after, ownAfter] = [first, first];
+
+    const hasNext = (run: Run): boolean => {
+      if (run.reverse !== reverse || isBefore(after, run.after)) return false;
+      const last = run.rows?.at(-1)?.[0];
+      const isInside = last === undefined ? after.equals(run.after) : isBefore(after, last);
+      return isInside && end.equals(run.end);
+    };
+    const readOwn = async (size: number): Promise<Row[]> => {
+      if (ownAfter !== after) {
+        // The iterator has the row with this key, unless that came with the batch named above.
+        own.seek(after);
+        const row = await own.next();
+        if (row?.[0].equals(after) !== true) own.seek(after);
+      }
+      const rows = await own.nextv(size);
+      ownAfter = rows.at(-1)?.[0] ?? after;
+      return rows;
+    };
+    const begin = (size: number): Run => {
+      const run: Run = { after, end, reverse, reading: readOwn(size), rows: null };
+      if (runs.push(run) > MOST_RUNS) runs.shift();
+      return run;
+    };
+    return {
+      async nextv(size) {
+        const run = runs.findLast(hasNext) ?? begin(size);
+        run.rows ??= await run.reading.catch((error: unknown) => {
+          runs.length = 0;
+          throw error;
+        });
+        const from = run.after === after ? 0 : run.rows.findIndex(([key]) => isBefore(after, key));
+        const rows = run.rows.slice(Math.max(0, from), from + size);
+        after = rows.at(-1)?.[0] ?? after;
+        return rows;
+      },
+      close: () => own.close(),
+    };
+  }
+}
