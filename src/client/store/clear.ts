@@ -4,6 +4,7 @@ import { OperationKind } from '../../core/common/operation.js';
 import type { KeyRange, OrderedAnswer } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluation.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import type { BucketReads } from './bucket-reads.js';
 import type { Pages } from './store.js';
 
@@ -49,7 +50,8 @@ export async function clearHashed(
   };
   // The steps that are under way end first, so that `onDeleted` has all of them.
   await Promise.all(Array.from(reads.logs().values(), (bucket) => clear(bucket).catch(stop)));
-  if (failures.length > 0) throw failures[0];
+  const isUnknown = (error: unknown) => error instanceof KvsError && error.outcome === 'unknown';
+  if (failures.length > 0) throw failures.find(isUnknown) ?? failures[0];
   for (const bucket of starts.keys()) await clear(bucket);
 }
 

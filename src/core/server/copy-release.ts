@@ -173,11 +173,13 @@ export class CopyCheck {
 
   /** Call at the end of a backfill, which has read all records. */
   onCopied({ buckets, hasLost }: ReplicaState): void {
-    const halves = [...buckets, ...buckets.map(causalHalf)].filter((half) => {
-      return this.due.get(half)?.isForNewCopy !== false;
-    });
-    if (hasLost) this.begin(halves, true);
-    else this.end(halves);
+    const halves = [...buckets, ...buckets.map(causalHalf)];
+    const fewer = new Set(halves.filter((half) => this.due.get(half)?.isForNewCopy === false));
+    const others = halves.filter((half) => !fewer.has(half));
+    if (hasLost) {
+      this.begin(others, true);
+      this.begin(Array.from(fewer), false);
+    } else this.end(others);
   }
 
   onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {

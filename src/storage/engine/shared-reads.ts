@@ -56,9 +56,11 @@ export class SharedReads {
       one.compare(other) === (reverse ? 1 : -1);
     const own = database.iterator(walk);
     let [after, ownAfter] = [first, first];
+    // A damaged key may be out of order, and must not lead back to an earlier run.
+    const used = new WeakSet<Run>();
 
     const hasNext = (run: Run): boolean => {
-      if (run.reverse !== reverse || isBefore(after, run.after)) return false;
+      if (run.reverse !== reverse || used.has(run) || isBefore(after, run.after)) return false;
       const last = run.rows?.at(-1)?.[0];
       const isInside = last === undefined ? after.equals(run.after) : isBefore(after, last);
       return isInside && end.equals(run.end);
@@ -79,15 +81,24 @@ export class SharedReads {
       if (runs.push(run) > MOST_RUNS) runs.shift();
       return run;
     };
+    const nextRows = async (size: number): Promise<Row[]> => {
+      const run = runs.findLast(hasNext) ?? begin(size);
+      used.add(run);
+      const rows = await run.reading.catch((error: unknown) => {
+        runs.length = 0;
+        throw error;
+      });
+      run.rows = rows;
+      return run.after === after
+        ? rows
+        : rows.slice(rows.findIndex(([key]) => isBefore(after, key)));
+    };
+    let left: Row[] = [];
     return {
       async nextv(size) {
-        const run = runs.findLast(hasNext) ?? begin(size);
-        run.rows ??= await run.reading.catch((error: unknown) => {
-          runs.length = 0;
-          throw error;
-        });
-        const from = run.after === after ? 0 : run.rows.findIndex(([key]) => isBefore(after, key));
-        const rows = run.rows.slice(Math.max(0, from), from + size);
+        if (left.length === 0) left = await nextRows(size);
+        const rows = left.slice(0, size);
+        left = left.slice(size);
         after = rows.at(-1)?.[0] ?? after;
         return rows;
       },

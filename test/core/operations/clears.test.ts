@@ -1,5 +1,5 @@
 // Clears and counts of ranges of hashed keys, with the steps that the client library repeats.
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { BucketReads } from '../../../src/client/store/bucket-reads.js';
 import { clearHashed } from '../../../src/client/store/clear.js';
@@ -10,11 +10,12 @@ import { Operation, OperationKind, Result } from '../../../src/core/common/opera
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { Cluster, text, threeServers } from '../cluster.js';
 import { answerOf } from '../ordered/namespace.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
 import { as, both, setUsers, viewWithUsers } from '../users.js';
-import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
+import { following, LOG, rowOf, viewOf, viewOfTwo, withBuckets } from '../views.js';
 
 const ALL = [1, 2, 3];
 const BUCKETS = [0, 1, 2, 3];
@@ -73,6 +74,14 @@ async function cleared(reads: BucketReads, range: KeyRange): Promise<number> {
   await clearHashed(reads, range, (count) => (deleted += count));
   return deleted;
 }
+
+test('a clear whose logs fail in different ways has an unknown outcome if any step has', async () => {
+  const unknown = KvsError.ofCode(Code.OutcomeUnknown, 'no answer');
+  const errors = [KvsError.ofCode(Code.Unavailable, 'refused'), unknown];
+  const ask = () => Promise.reject(errors.shift());
+  const reads = new BucketReads(0, () => viewOfTwo(), ask, jest.fn<() => never>());
+  await expect(cleared(reads, RANGE)).rejects.toBe(unknown);
+});
 
 test('a clear deletes its range in bounded steps, and a count has the same keys', async () => {
   const cluster = filled();

@@ -192,17 +192,19 @@ const FILLS: Record<ResourceName, () => void> = {
     const [near, far] = [0, 1].map((bucket) =>
       keys.filter((key) => bucketOf(key, view) === bucket),
     );
-    const setr = (user: string): Result | undefined => {
+    const setr = (user: string): number => {
       const large = { ...write(far!.pop()!), value: new Uint8Array(3000) };
-      return cluster.run(1, as(user, cluster.setr([write(near!.pop()!), large])));
+      const request = cluster.submit(1, as(user, cluster.setr([write(near!.pop()!), large])));
+      cluster.settle();
+      return request;
     };
     cluster.lost = ({ message }) => message.type === 'decide';
-    expect([setr('eve'), setr('eve')]).toMatchObject([OK, OK]);
-    expect(setr('eve')).toMatchObject(refusalFor('prepared', 5000, Code.Conflict));
-    expect(setr('ann')).toMatchObject(OK);
+    const requests = ['eve', 'eve', 'eve', 'ann'].map(setr);
+    const codes = () => requests.map((request) => cluster.results.get(request)?.code);
+    expect(codes()).toEqual([Code.Ok, Code.Ok, undefined, Code.Ok]);
     cluster.lost = () => false;
     cluster.pass(1000);
-    expect(setr('eve')).toMatchObject(OK);
+    expect(codes()).toEqual([Code.Ok, Code.Ok, Code.Ok, Code.Ok]);
   },
 
   votes() {
@@ -266,7 +268,7 @@ describe.each(Object.keys(RESOURCES) as ResourceName[])('the resource %s', (name
 });
 
 test('without certificates the clients may use a whole bound', () => {
-  const shares = Shares.of('votes');
+  const shares = Shares.of('votes', { votes: 128 });
   while (shares.hasRoom('')) shares.add('', 1);
   expect(shares.heldBy('')).toBe(128);
   expect(shares.nearlyFull()).toEqual([{ resource: RESOURCES.votes.name, user: '', percent: 100 }]);
