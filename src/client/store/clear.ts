@@ -50,9 +50,12 @@ export async function clearHashed(
   };
   // The steps that are under way end first, so that `onDeleted` has all of them.
   await Promise.all(Array.from(reads.logs().values(), (bucket) => clear(bucket).catch(stop)));
-  const isUnknown = (error: unknown) => error instanceof KvsError && error.outcome === 'unknown';
   if (failures.length > 0) throw failures.find(isUnknown) ?? failures[0];
   for (const bucket of starts.keys()) await clear(bucket);
+}
+
+function isUnknown(error: unknown): boolean {
+  return error instanceof KvsError && error.outcome === 'unknown';
 }
 
 /**

@@ -151,10 +151,10 @@ test.each([
     Object.assign(one, { more, range: restOf(one.range, one.keys.at(-1)!, isReverse) });
   };
   // Like a client that merges the logs, the test continues those that are behind.
-  for (let open = walks; open.length > 0; open = walks.filter(({ more }) => more)) {
-    const places = open.map(({ keys }) => keys.at(-1) ?? '').toSorted();
+  for (let left = walks; left.length > 0; left = walks.filter(({ more }) => more)) {
+    const places = left.map(({ keys }) => keys.at(-1) ?? '').toSorted();
     const nearest = isReverse ? places.at(-1) : places[0];
-    await Promise.all(open.filter(({ keys }) => (keys.at(-1) ?? '') === nearest).map(read));
+    await Promise.all(left.filter(({ keys }) => (keys.at(-1) ?? '') === nearest).map(read));
   }
   const rows = iterators.mock.results.map(({ value }) => (value as { count: number }).count);
   iterators.mockRestore();
