@@ -40,12 +40,12 @@ describe('getr', () => {
 
   test('a commit between its parts is seen whole', () => {
     const cluster = two();
-    // The part for bucket 1 is under way while everything is overwritten.
+    // Bucket 0 has the new values, and bucket 1 has not received the decision.
     cluster.lost = ({ message }) => message.type === 'decide';
     const value = new TextEncoder().encode('new');
     const condition = ConditionKind.None;
     const writes = keys.map((key) => ({ key, value, condition, ifVersion: 0 }));
-    cluster.submit(1, cluster.setr(writes));
+    cluster.run(1, cluster.setr(writes));
     const read = cluster.submit(3, cluster.getr(keys));
     cluster.settle();
     expect(cluster.results.get(read)).toBeUndefined();
@@ -59,7 +59,7 @@ describe('getr', () => {
     cluster.lost = ({ message }) => message.type === 'decide';
     const value = new TextEncoder().encode('new');
     const condition = ConditionKind.None;
-    cluster.submit(1, cluster.setr(keys.map((key) => ({ key, value, condition, ifVersion: 0 }))));
+    cluster.run(1, cluster.setr(keys.map((key) => ({ key, value, condition, ifVersion: 0 }))));
     const read = cluster.submit(1, cluster.getr(keys));
     cluster.pass(6000);
     expect(cluster.results.get(read)?.code).toBe(Code.Unavailable);
