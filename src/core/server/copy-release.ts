@@ -130,6 +130,8 @@ export class CopyCheck {
   /** Buckets and halves to read. Requests share a read, because each passes all rows. */
   private readonly wanted = new Set<BucketId>();
   private isReading = false;
+  /** Buckets whose target has a server only until a move ends: see `LeavingReplicas`. */
+  private readonly extended = new Set<BucketId>();
 
   constructor(
     private readonly host: ReplicationContext,
@@ -153,6 +155,7 @@ export class CopyCheck {
     for (const [bucket, old] of before.rows.entries()) {
       const row = view.rows[bucket];
       if (row === old) continue;
+      const planned = this.plannedCopies(bucket, old, row);
       const halves = [bucket, causalHalf(bucket)];
       if (row?.target.includes(self) !== true) {
         if (row?.replicas.includes(self) !== true) ended.push(...halves);
@@ -160,15 +163,26 @@ export class CopyCheck {
       }
       const had = [old.target, old.replicas, row.before].some((all) => all.includes(self));
       // A server that was about to leave may take the place of another one in a set that shrinks.
-      const former = old.target.includes(self) ? old.target : row.replicas;
+      const former = old.target.includes(self) ? planned : row.replicas.length;
       if (!had) added.push(...halves);
-      else if (row.target.length < former.length) {
+      else if (row.target.length < former) {
         fewer.push(...halves.filter((half) => store.counts(half).records > 0));
       }
     }
     this.end(ended);
     this.begin(added, true);
     this.begin(fewer, false);
+  }
+
+  /** Returns the number of copies that the plan had in `old`, and notes if `row` is extended. */
+  private plannedCopies(bucket: BucketId, old: LogRow, row: LogRow | undefined): number {
+    const copies = old.target.length - Number(this.extended.has(bucket));
+    if (row?.target.join() !== old.target.join()) {
+      if (row !== undefined && isExtended(old, row)) this.extended.add(bucket);
+      else this.extended.delete(bucket);
+    }
+    // This also holds if the extension came before a restart, or in a skipped view.
+    return Math.min(copies, old.before.length || Infinity);
   }
 
   /** Call at the end of a backfill, which has read all records. */
@@ -271,6 +285,11 @@ export class CopyCheck {
 
 /** A bucket or causal half, and its new `Unread.start`. */
 type Step = readonly [half: BucketId, start: Key | null];
+
+function isExtended(old: LogRow, { target, before }: LogRow): boolean {
+  const isAppended = target.slice(0, -1).join() === old.target.join();
+  return isAppended && target.length > before.length && before.includes(target.at(-1)!);
+}
 
 function isDue({ ending, target, replicas }: LogRow): boolean {
   return ending === null && target.every((one) => replicas.includes(one));

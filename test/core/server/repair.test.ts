@@ -333,6 +333,24 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect([held(cluster, 1), held(cluster, 3)]).toEqual(['abcd', 'abcd']);
   });
 
+  test.each([[[]], [ALL]])(
+    'costs no read if it was in the target only until a move ended (%j)',
+    (before) => {
+      const cluster = withDamage();
+      cluster.nodes.set(4, new Node(cluster, 4, 1));
+      for (const node of cluster.nodes.values()) node.forgets = true;
+      const digests = FOUR.map((server) => jest.spyOn(cluster.node(server), 'digest'));
+      cluster.adopt(viewOf(2, { ...rowOf(2, [1, 2], [1, 2, 4]), before: ALL }, FOUR));
+      cluster.adopt(viewOf(3, { ...rowOf(2, [1, 2], [1, 2, 4, 3]), before: ALL }, FOUR));
+      cluster.pass(2000);
+      cluster.adopt(viewOf(4, { ...rowOf(4, [1, 2, 4], [1, 2, 4, 3]), before }, FOUR));
+      cluster.adopt(viewOf(5, rowOf(4, [1, 2, 4]), FOUR));
+      cluster.pass(1000);
+      expect(held(cluster, 3)).toBe('');
+      expect(digests.flatMap(({ mock }) => mock.calls)).toEqual([]);
+    },
+  );
+
   test('waits for the read of the others after their restart', () => {
     const cluster = withoutThird();
     for (const server of [1, 2]) {
