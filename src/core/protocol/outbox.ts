@@ -58,6 +58,8 @@ export interface Unread {
 export interface DigestOptions {
   /** True: the store corrects its counts. Otherwise a wrong number of records is damage. */
   readonly recounts?: boolean;
+  /** True if a view change waits for it, so that it must not share its time with scrubs. */
+  readonly isAwaited?: boolean;
   /**
    * Reads only about `bytes` from the key `start` on. Each row that it passes, of any bucket,
    * counts as a kilobyte at least. The number of records is checked only if it reads them all.

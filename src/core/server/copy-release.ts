@@ -268,7 +268,7 @@ export class CopyCheck {
     });
     const start = reads.map((read) => read.start).reduce((a, b) => (a < b ? a : b));
     const step = { start, bytes: STEP_CHUNKS * host.settings.chunkBytes };
-    host.outbox.digest(token, halves, isResumed ? { step } : {});
+    host.outbox.digest(token, halves, { isAwaited: true, ...(isResumed && { step }) });
   }
 
   private grouped(steps: readonly Step[]): Unread[] {

@@ -31,7 +31,7 @@ import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { digestsOf, Merge, pageOf, type Source } from './scan.js';
 import { SharedReads } from './shared-reads.js';
 import { Layer, recordsOf } from './layer.js';
-import { Housekeeping, TurnQueue } from './pace.js';
+import { Housekeeping, pauseInWriting, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
@@ -389,7 +389,7 @@ export class Engine implements StateStore {
   /** See `Outbox.digest`. */
   async digest(
     buckets: readonly BucketId[],
-    { recounts = false, step }: DigestOptions = {},
+    { recounts = false, isAwaited = false, step }: DigestOptions = {},
   ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[]; next?: Key }> {
     const live = buckets.map((bucket) => this.countsOf(bucket));
     const expected = live.map((counts) => counts.copy());
@@ -397,7 +397,7 @@ export class Engine implements StateStore {
     const snapshot = this.database.snapshot();
     const request = { ...WHOLE, buckets, start: step?.start ?? '' };
     const merge = this.merge(request, Infinity, { snapshot, isLong: true });
-    const { pauseAfter } = this.housekeeping;
+    const pauseAfter = isAwaited ? pauseInWriting : this.housekeeping.pauseAfter;
     const reading = digestsOf(merge, buckets, damage, pauseAfter, step?.bytes ?? Infinity);
     const { all, ...rest } = await reading.finally(() => snapshot.close());
     const isWhole = request.start <= '\0' && rest.next === undefined;
