@@ -20,6 +20,7 @@ import { assertNotAborted, briefly, onAbort, untilAborted, untilAnswered } from 
 import type { Fence } from '../store/store.js';
 import type { TokenScope } from '../token-scope.js';
 import { closedError } from '../view-source.js';
+import { enter } from './entrance.js';
 import { isOutage, Lease } from './lease.js';
 import type { OrderedStore } from './ordered-store.js';
 import { changeOf } from '../../core/records/range-lists.js';
@@ -160,14 +161,17 @@ export class Lock implements PublicLock, Fence {
         wait.assertWanted();
         // A former key would keep its place in the queue until its lease ends.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
-        const granted = store.lease(ttlMs, { timeoutMs });
-        leave = async () => (await granted.catch(() => null))?.revoke();
+        const entry = enter(store.connection, `${store.space.number} ${queue}`);
         try {
+          if (entry.turn !== null) await untilAborted(entry.turn, wait.attempt);
+          const granted = store.lease(ttlMs, { timeoutMs });
+          leave = async () => (await granted.catch(() => null))?.revoke();
           const lease = await untilAborted(granted, wait.attempt);
           const key = `${queue}${placeOf(Lease.grantedAt(lease))}/${nextArrival()}-${lease.id}`;
           const queued = store.write(key, value, { lease, timeoutMs }, ({ version }) => version);
           const lock = new Lock(store, lease, key, await untilAborted(queued, wait.attempt));
           leave = () => lock.release();
+          entry.end();
           const seen = await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
           wait.assertWanted();
           // If the lease has ended meanwhile, others may have the lock.
@@ -176,6 +180,8 @@ export class Lock implements PublicLock, Fence {
           clock.setTimeout(() => void lock.#guard(seen, quietMs), UNWATCHED_MS).unref();
           return lock;
         } catch (error) {
+          // A caller's own short timeout says nothing about the cluster.
+          entry.end(timeoutMs === undefined && isOutage(error) ? error : undefined);
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
           if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
         }
