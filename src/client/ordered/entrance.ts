@@ -13,7 +13,7 @@ interface Line {
 }
 
 /** The place of a contender before the queue of a lock. */
-export interface Entry {
+export interface Admission {
   /** Resolves when it may join the queue; null if it may at once. */
   readonly turn: Promise<void> | null;
   /** Gives the place up. With `outage`, those that wait fail with it. Later calls do nothing. */
@@ -26,7 +26,7 @@ const LINES = new WeakMap<object, Map<string, Line>>();
  * Lets the contenders of a client join the queue of a lock a few at a time. Otherwise hundreds of
  * requests would share one timeout, which a busy cluster misses for all of them.
  */
-export function enter(client: object, lock: string): Entry {
+export function enter(client: object, lock: string): Admission {
   const lines = LINES.get(client) ?? new Map<string, Line>();
   const line = lines.get(lock) ?? { joining: new Set(), waiting: new Set() };
   LINES.set(client, lines.set(lock, line));

@@ -21,7 +21,7 @@ const NO_BYTES = Buffer.alloc(0);
  */
 export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   /** Grows when the write of a batch begins, and when it ends. */
-  generation = 0;
+  writeCount = 0;
   /** Number of the last batch. */
   private number = 0;
   /** End of the last batch. Stays rejected after a failure. */
@@ -62,9 +62,9 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     const number = ++this.number;
     if (number === 1) batch.put(CHAIN_KEY, NO_BYTES);
     else batch.del(batchKey(number - 1));
-    this.generation += 1;
+    this.writeCount += 1;
     await batch.put(batchKey(number), NO_BYTES).write({ sync: true });
-    this.generation += 1;
+    this.writeCount += 1;
     await this.mark?.set(number);
   }
 }

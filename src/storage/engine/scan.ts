@@ -16,7 +16,7 @@ import type { Database } from './open.js';
 import { Pace, type PauseAfter } from './pace.js';
 import { BucketCounts } from './bucket-counts.js';
 import { bucketOf, damagedKey, editionOf, keyOf, rowRange } from './rows.js';
-import type { Row, RowIterator, SharedReads } from './shared-reads.js';
+import type { KeyedRow, RowIterator, SharedReads } from './shared-reads.js';
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
@@ -50,7 +50,7 @@ export class Merge {
   /** Null if no bucket has rows. */
   private readonly iterator: RowIterator | null;
   private isRead: boolean;
-  private rows: readonly Row[] = [];
+  private rows: readonly KeyedRow[] = [];
   private nextRow = 0;
   private nextWrite = 0;
   /** Number of rows that were read, and of those that belong to the source; both plus 1. */

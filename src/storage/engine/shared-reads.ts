@@ -2,10 +2,10 @@ import type { Buffer } from 'node:buffer';
 
 import type { Database } from './open.js';
 
-export type Row = readonly [rowKey: Buffer, row: Buffer];
+export type KeyedRow = readonly [rowKey: Buffer, row: Buffer];
 
 export interface RowIterator {
-  nextv(size: number): Promise<Row[]>;
+  nextv(size: number): Promise<KeyedRow[]>;
   close(): Promise<void>;
 }
 
@@ -22,9 +22,9 @@ interface Run {
   readonly after: Buffer;
   readonly end: Buffer;
   readonly reverse: boolean;
-  readonly reading: Promise<Row[]>;
+  readonly reading: Promise<KeyedRow[]>;
   /** Null until they are read. */
-  rows: Row[] | null;
+  rows: KeyedRow[] | null;
 }
 
 /** Runs that are kept. Each has about `highWaterMarkBytes` at most. */
@@ -35,20 +35,20 @@ const MOST_RUNS = 32;
  * walk for each log, and a server may read for several logs (docs/decisions/0027). The walk that is
  * ahead waits for LevelDB, so the others catch up.
  *
- * Only walks that began in the same `ChainedLevel.generation` share rows. Their rows can differ
+ * Only walks that began at the same `ChainedLevel.writeCount` share rows. Their rows can differ
  * only by a batch that was being written, whose records each of them also has from memory.
  */
 export class SharedReads {
   private runs: Run[] = [];
-  private generation = -1;
+  private writeCount = -1;
 
   constructor(private readonly database: Database) {}
 
   /** Returns an iterator over the rows as they are now. */
   open(walk: RowWalk): RowIterator {
     const { database } = this;
-    if (this.generation !== database.generation) this.runs = [];
-    this.generation = database.generation;
+    if (this.writeCount !== database.writeCount) this.runs = [];
+    this.writeCount = database.writeCount;
     const { runs } = this;
     const { reverse } = walk;
     const [first, end] = reverse ? [walk.lt, walk.gte] : [walk.gte, walk.lt];
@@ -65,7 +65,7 @@ export class SharedReads {
       const isInside = last === undefined ? after.equals(run.after) : isBefore(after, last);
       return isInside && end.equals(run.end);
     };
-    const readOwn = async (size: number): Promise<Row[]> => {
+    const readOwn = async (size: number): Promise<KeyedRow[]> => {
       if (ownAfter !== after) {
         // The iterator has the row with this key, unless that came with the batch named above.
         own.seek(after);
@@ -81,7 +81,7 @@ export class SharedReads {
       if (runs.push(run) > MOST_RUNS) runs.shift();
       return run;
     };
-    const nextRows = async (size: number): Promise<Row[]> => {
+    const nextRows = async (size: number): Promise<KeyedRow[]> => {
       const run = runs.findLast(hasNext) ?? begin(size);
       used.add(run);
       const rows = await run.reading.catch((error: unknown) => {
@@ -93,7 +93,7 @@ export class SharedReads {
         ? rows
         : rows.slice(rows.findIndex(([key]) => isBefore(after, key)));
     };
-    let left: Row[] = [];
+    let left: KeyedRow[] = [];
     return {
       async nextv(size) {
         if (left.length === 0) left = await nextRows(size);
