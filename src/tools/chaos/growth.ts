@@ -61,6 +61,8 @@ export async function grow(
     const calm = await records.during(rate, () => pause(CAPACITY.forMs));
     say(`${options.records} records of ${options.valueBytes} B; at rest: ${calm}`);
     for (const step of options.steps) {
+      // Two copies take no writes while one is killed, unless one is enough (D2).
+      if (step === SHRINK) await client.admin.settings.change({ minInSync: 1 });
       if (step === 'cold-start') await startCold(cluster);
       const change = new Change(cluster, client, await cluster.status());
       const writesBefore = records.writes;
@@ -180,7 +182,8 @@ class Change {
       this.note(status);
       const { members, viewChange, underReplicated } = status;
       const holders = members.filter(({ buckets }) => buckets > 0).length;
-      if (holders === servers && underReplicated === 0 && viewChange?.phase === 'idle') return true;
+      const isWhole = underReplicated === 0 || servers < REPLICAS;
+      if (holders === servers && isWhole && viewChange?.phase === 'idle') return true;
       if (isRough && performance.now() - beganMs > (faults + 0.25) * FAULT_EVERY_MS) {
         faults += 1;
         coverage.count('fault kill or pause');
