@@ -26,7 +26,6 @@ interface Claim {
   readonly writes: readonly ConditionalWrite[];
   /** The decision has this version or a later one. */
   readonly version: Version;
-  decided: boolean;
 }
 
 /** A transaction whose intent is in this log. */
@@ -135,7 +134,7 @@ export class Participant {
     assert(wereFree, 'a key is locked by at most one transaction');
     if (intent === null) {
       const version = primary.state.version + 1;
-      this.claims.set(key, { writes: message.writes, version, decided: false });
+      this.claims.set(key, { writes: message.writes, version });
       this.vote(message, { version, deleted, writes: message.writes.length }, Code.Ok, '');
     } else {
       this.hold(key, intent, false);
@@ -154,7 +153,6 @@ export class Participant {
   decideClaim(transaction: string, commit: boolean): readonly EntryWrite[] {
     const claim = this.claims.get(transaction);
     if (claim === undefined) return [];
-    claim.decided = true;
     return commit ? this.serving.stored(claim.writes) : [];
   }
 

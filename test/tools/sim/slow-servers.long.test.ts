@@ -106,8 +106,8 @@ describe('a secondary', () => {
     const { epoch } = weather;
     weather.pass(20_000);
     expect([weather.epoch, weather.slow]).toEqual([epoch, [server]]);
-    // The sudden delay and the interval of heartbeats add up to the time after which a server is
-    // down. In some seeds it leaves the set for that reason first, which counts as a view change.
+    // A sudden delay in both directions can take the server out of the set before it is marked as
+    // slow. That counts as a view change.
     const phases = [ChangePhase.None, ...(name.includes('link') ? [ChangePhase.Done] : [])];
     expect(phases).toContain(weather.world.view.change.phase);
     expect(sent).not.toContain('snapshotChunk');
