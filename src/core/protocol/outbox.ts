@@ -151,7 +151,10 @@ export interface PageRequest extends KeyRange {
   readonly records: number;
   /** The page ends with the record that reaches this size of keys and values, at the latest. */
   readonly bytes: number;
-  /** A forward page may end, even without a record, after passing this number of stored rows. */
+  /**
+   * A forward page may end, even without a record, after passing this number of stored rows. If
+   * this is set, a page may also end at a deleted key, after many others.
+   */
   readonly rows?: number;
   /** True for a pass over all records, most of which must come from the disk. */
   readonly isBulk?: boolean;

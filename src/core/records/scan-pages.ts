@@ -94,14 +94,15 @@ export function scanned(
 
 /**
  * Reads the records of some buckets in a range, a page at a time, in key order, with only the heads
- * of their values. `page` returns false to stop. `done` gets true if the end was reached.
- * A lost record is a `damageMark`. Other damage ends the walk.
+ * of their values. `page` gets the key after which more may follow, or '', and returns false to
+ * stop. `done` gets true if the end was reached. A lost record is a `damageMark`. Other damage ends
+ * the walk.
  */
 export function walk(
   host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost'>,
   buckets: readonly BucketId[],
   range: KeyRange,
-  page: (records: readonly StoredRecord[], more: boolean) => boolean,
+  page: (records: readonly StoredRecord[], last: Key) => boolean,
   done: (whole: boolean) => void,
 ): void {
   const token = host.expect((completion) => {
@@ -109,9 +110,10 @@ export function walk(
       done(false);
       return;
     }
-    const { records, more } = completion;
-    const goesOn = page(records, more);
-    if (goesOn && more) walk(host, buckets, restOf(range, records.at(-1)!.key), page, done);
+    const { records, more, passed } = completion;
+    const last = more ? (passed ?? records.at(-1)!.key) : '';
+    const goesOn = page(records, last);
+    if (goesOn && more) walk(host, buckets, restOf(range, last), page, done);
     else done(goesOn);
   });
   host.outbox.scan(token, {
@@ -121,6 +123,8 @@ export function walk(
     isHead: true,
     isBulk: true,
     passesDamage: true,
+    // Only deleted keys end a page early, so the key that it has passed has no record.
+    rows: Infinity,
     ...WALK_PAGE,
   });
 }
@@ -143,11 +147,11 @@ export function countStep(
   const untilMs = host.now + COUNT_STEP.ms;
   let [count, read] = [0, 0];
   const last: AnsweredRecord[] = [];
-  const page = (records: readonly StoredRecord[], more: boolean): boolean => {
+  const page = (records: readonly StoredRecord[], key: Key): boolean => {
     for (const record of records) if (isCounted(record)) count += 1;
     read += records.length;
-    if (!more || (read < COUNT_STEP.records && host.now < untilMs)) return true;
-    last.push({ key: records.at(-1)!.key, value: NO_VALUE, version: 0 });
+    if (key === '' || (read < COUNT_STEP.records && host.now < untilMs)) return true;
+    last.push({ key, value: NO_VALUE, version: 0 });
     return false;
   };
   walk(host, buckets, rangeOfOperation(operation), page, (whole) => {

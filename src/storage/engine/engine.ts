@@ -77,6 +77,8 @@ const BEHIND_BYTES = 3 * 1024 * 1024;
 
 /** Deletes in the layers that a scan copies for each record of its page, at first. */
 const DELETES_PER_RECORD = 16;
+/** Most deletes in the layers that the first read of a page passes: about 30 ms. */
+const MANY_DELETES = 4096;
 /**
  * Part of a bulk page that may come from the layers; it ends early if they have more. The layers
  * hold few of all records, so a copy of a whole page of them would mostly be thrown away.
@@ -346,9 +348,13 @@ export class Engine implements StateStore {
     const turn = isBulk && isHead ? this.turns.next : undefined;
     const source = isBulk && !isHead ? {} : { shared: this.shared };
     // Deletes beyond the page would make its cost depend on the size of the layers.
-    for (let deletes = DELETES_PER_RECORD * (request.records + 1); ; deletes *= 8) {
+    const first = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
+    for (let deletes = first; ; deletes *= 8) {
       const page = await pageOf(this.merge(copied, deletes, source), request, turn);
-      if (page.records.length > 0 || !page.more || page.passed !== undefined) return page;
+      if (page.records.length > 0 || !page.more) return page;
+      // Later reads then leave these rows to LevelDB, which passes them many times faster.
+      if (deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
+      if (page.passed !== undefined) return page;
     }
   }
 

@@ -87,6 +87,11 @@ export class Merge {
     return isCut && this.nextWrite === writes.length;
   }
 
+  /** Key of the last write that the source has. */
+  get lastWritten(): Key {
+    return this.source.newer.writes.at(-1)?.key ?? '';
+  }
+
   /** Returns the next record, which may be a `damageMark`; null if `read` is due. */
   next(): StoredRecord | null {
     while (!this.isCut) {
@@ -223,7 +228,8 @@ async function fill(
       }
       // One more record tells if there are more.
     } while (await read(limits.records + 1 - records.length));
-    return { records, more: merge.isCut };
+    const mayEnd = merge.isCut && records.length === 0 && limits.rows !== undefined;
+    return { records, more: merge.isCut, ...(mayEnd && { passed: merge.lastWritten }) };
   } finally {
     await merge.close();
   }

@@ -7,7 +7,7 @@ import { ClassicLevel } from 'classic-level';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
-import { restOf, walk, WALK_PAGE } from '../../../src/core/records/scan-pages.js';
+import { countStep, restOf, walk, WALK_PAGE } from '../../../src/core/records/scan-pages.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { Pace } from '../../../src/storage/engine/pace.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
@@ -250,6 +250,39 @@ test('a scan finds the records behind more deletes than it copies at first', asy
   expect(plain(await engine.scan(ALL))).toEqual(plain({ records: [record(MANY[0]!)], more: true }));
   expect(await keysIn(engine, { start: MANY[1]! })).toEqual([MANY.at(-1)]);
   expect(await keysIn(engine, { end: MANY.at(-1)!, isReverse: true })).toEqual([MANY[0]]);
+  await engine.close();
+});
+
+test('a count ends a step among many deleted keys, and the engine then stores the deletes', async () => {
+  const engine = await open(await temporaryDirectory());
+  const names = Array.from({ length: 10_000 }, (_, at) => `key ${String(at).padStart(5, '0')}`);
+  for (const name of names) engine.put(0, record(name));
+  await engine.settled();
+  for (const name of names.slice(0, -1)) engine.remove(0, name);
+  let complete: (completion: unknown) => unknown;
+  let now = 0;
+  const scan = (_: number, request: PageRequest): unknown =>
+    engine.scan(request).then((found) => complete({ type: 'scanned', ...found }));
+  const host = {
+    outbox: { scan },
+    expect: (done: never) => (complete = done),
+    areLost: () => true,
+    // Each page uses up the time of a step.
+    get now() {
+      return (now += 1000);
+    },
+  };
+  const stepFrom = (start: string): Promise<unknown> =>
+    new Promise((resolve) => {
+      countStep(host as never, [0], { key: start, end: '' } as never, () => true, resolve);
+    });
+  expect(await stepFrom('')).toMatchObject({
+    count: 0,
+    more: true,
+    records: [{ key: names[4095] }],
+  });
+  while (engine.overlayBytes > 0) await turn();
+  expect(await stepFrom(`${names[4095]}\0`)).toMatchObject({ count: 1, more: false });
   await engine.close();
 });
 
