@@ -350,10 +350,11 @@ export class Engine implements StateStore {
     // Deletes beyond the page would make its cost depend on the size of the layers.
     const first = Math.min(MANY_DELETES, DELETES_PER_RECORD * (request.records + 1));
     for (let deletes = first; ; deletes *= 8) {
-      const page = await pageOf(this.merge(copied, deletes, source), request, turn);
+      const merge = this.merge(copied, deletes, source);
+      const page = await pageOf(merge, request, turn);
       if (page.records.length > 0 || !page.more) return page;
       // Later reads then leave these rows to LevelDB, which passes them many times faster.
-      if (deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
+      if (merge.isCut && deletes >= MANY_DELETES && this.timer !== null) void this.drainLayers();
       if (page.passed !== undefined) return page;
     }
   }
