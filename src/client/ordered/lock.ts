@@ -161,7 +161,8 @@ export class Lock implements PublicLock, Fence {
         wait.assertWanted();
         // A former key would keep its place in the queue until its lease ends.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
-        const entry = enter(store.connection, `${store.space.number} ${queue}`);
+        // A timeout says something only about the contenders that have the same one.
+        const entry = enter(store.connection, `${store.space.number} ${timeoutMs} ${queue}`);
         try {
           if (entry.turn !== null) await untilAborted(entry.turn, wait.attempt);
           const granted = store.lease(ttlMs, { timeoutMs });
@@ -180,8 +181,7 @@ export class Lock implements PublicLock, Fence {
           clock.setTimeout(() => void lock.#guard(seen, quietMs), UNWATCHED_MS).unref();
           return lock;
         } catch (error) {
-          // A caller's own short timeout says nothing about the cluster.
-          entry.end(timeoutMs === undefined && isOutage(error) ? error : undefined);
+          entry.end(isOutage(error) ? error : undefined);
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
           if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
         }

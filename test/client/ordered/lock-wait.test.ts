@@ -146,3 +146,16 @@ test('contenders that have not joined the queue fail with an outage, or pass the
   await expect(entries[18]!.turn).rejects.toBe(outage);
   expect(enter(client, 'a').turn).toBeNull();
 });
+
+test('an outage ends the contenders with the same timeout together, and no others', async () => {
+  const queue = new FakeQueue(0);
+  const space = queue.namespace();
+  let refused = 0;
+  queue.refusal = () => (refused++ < 16 ? KvsError.ofCode(Code.Unavailable, 'away') : null);
+  const hasty = Array.from({ length: 40 }, () => {
+    return space.withLock('a', () => 'held', { timeoutMs: 500 }).catch((error) => error.code);
+  });
+  const patient = space.withLock('a', () => 'held', { timeoutMs: 60_000 });
+  expect(new Set(await Promise.all(hasty))).toEqual(new Set(['UNAVAILABLE']));
+  expect(await patient).toBe('held');
+});
