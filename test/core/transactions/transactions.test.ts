@@ -43,8 +43,7 @@ describe('setr', () => {
 
   test('commits that meet one that holds a key wait, and follow in the order of age (T1)', () => {
     const cluster = two();
-    // Deletes are not batched.
-    const writes = keys.map((key) => ({ ...write(key), value: null }));
+    const writes = keys.map((key) => write(key));
     // It cannot be decided.
     cluster.lost = ({ message }) => message.type === 'vote';
     const requests = Array.from({ length: 12 }, (_, at) => {
@@ -273,7 +272,6 @@ describe('setr', () => {
       writes: [write('a')],
       waitedMs: 0,
       hasNext: false,
-      batch: '',
     };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();
