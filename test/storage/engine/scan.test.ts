@@ -221,21 +221,29 @@ test('the newest writes are sorted in short turns, and a scan has those that cam
   await engine.close();
 });
 
+/** Returns the host of one walk at a time. Its clock is so fast that a step has one page. */
+function hostOf(engine: Engine): Parameters<typeof countStep>[0] {
+  let complete: (completion: unknown) => unknown;
+  let now = 0;
+  const scan = (_: number, request: PageRequest): unknown =>
+    engine.scan(request).then((found) => complete({ type: 'scanned', ...found }));
+  return {
+    outbox: { scan },
+    expect: (done: never) => (complete = done),
+    areLost: () => true,
+    get now() {
+      return (now += 1000);
+    },
+  } as never;
+}
+
 test('many walks together decode the rows of one read in each turn of the event loop', async () => {
   const engine = await filled(await temporaryDirectory());
   const counted = (): Promise<number> =>
     new Promise((resolve) => {
       let count = 0;
-      let complete: (completion: unknown) => unknown;
-      const scan = (_: number, request: PageRequest): unknown =>
-        engine.scan(request).then((found) => complete({ type: 'scanned', ...found }));
-      const host = {
-        outbox: { scan },
-        expect: (done: never) => (complete = done),
-        areLost: () => true,
-      };
       const add = ({ length }: readonly unknown[]): boolean => (count += length) > 0;
-      walk(host as never, BUCKETS, ALL, add, () => resolve(count));
+      walk(hostOf(engine), BUCKETS, ALL, add, () => resolve(count));
     });
   const decoded = jest.spyOn(engine.values, 'decode');
   const counts = Promise.all(Array.from({ length: 8 }, counted));
@@ -259,22 +267,10 @@ test('a count ends a step among many deleted keys, and the engine then stores th
   for (const name of names) engine.put(0, record(name));
   await engine.settled();
   for (const name of names.slice(0, -1)) engine.remove(0, name);
-  let complete: (completion: unknown) => unknown;
-  let now = 0;
-  const scan = (_: number, request: PageRequest): unknown =>
-    engine.scan(request).then((found) => complete({ type: 'scanned', ...found }));
-  const host = {
-    outbox: { scan },
-    expect: (done: never) => (complete = done),
-    areLost: () => true,
-    // Each page uses up the time of a step.
-    get now() {
-      return (now += 1000);
-    },
-  };
+  const host = hostOf(engine);
   const stepFrom = (start: string): Promise<unknown> =>
     new Promise((resolve) => {
-      countStep(host as never, [0], { key: start, end: '' } as never, () => true, resolve);
+      countStep(host, [0], { key: start, end: '' } as never, () => true, resolve);
     });
   expect(await stepFrom('')).toMatchObject({
     count: 0,
