@@ -602,6 +602,7 @@ const PEERS = {
     writes: many(LIMITS.setrWrites),
     log: LOG,
     waitedMs: whole(0, 2 ** 32 - 1),
+    batch: NAME,
   },
   VoteProgress: TRANSACTION,
   Vote: {
@@ -611,6 +612,7 @@ const PEERS = {
     detail: TEXT,
     deleted: whole(0, LIMITS.setrWrites),
     writes: whole(0, LIMITS.setrWrites),
+    batch: NAME,
   },
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,

@@ -426,6 +426,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     writes: some(write),
     waitedMs: small,
     hasNext: flag,
+    batch: text,
   }),
   voteProgress: of('voteProgress', { ...transaction, isLocked: flag }),
   vote: fc.oneof(
@@ -435,6 +436,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
       version: whole,
       deleted: fc.nat(256),
       writes: fc.nat(256),
+      batch: text,
       code: fc.constant(Code.Ok),
       detail: text,
     }),
@@ -444,6 +446,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
       version: whole,
       deleted: fc.constant(0),
       writes: fc.constant(0),
+      batch: fc.constant(''),
       code,
       detail: text,
     }),

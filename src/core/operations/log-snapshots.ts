@@ -1,5 +1,5 @@
 import { Code } from '../common/codes.js';
-import type { LogId } from '../common/ids.js';
+import type { Key, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type Operation, Result } from '../common/operation.js';
 import {
@@ -159,12 +159,18 @@ export class LogSnapshots {
 
   /** Returns the writes of the committed transactions of which this log only has the intent. */
   private unresolved(state: ReplicaState, committed: readonly CommittedTransaction[]): KeptWrite[] {
-    return committed.flatMap(({ transaction, version }) => {
-      const writes = state.intents.get(transaction)?.transaction?.writes ?? [];
-      return writes.map(({ key, value }) => {
-        return { key, bucket: state.bucketOf(key), record: value && { key, value, version } };
-      });
-    });
+    // The transactions of a batch share keys.
+    const newest = new Map<Key, KeptWrite>();
+    for (const { transaction, version } of committed.toSorted((a, b) => a.version - b.version)) {
+      for (const { key, value } of state.intents.get(transaction)?.transaction?.writes ?? []) {
+        newest.set(key, {
+          key,
+          bucket: state.bucketOf(key),
+          record: value && { key, value, version },
+        });
+      }
+    }
+    return Array.from(newest.values());
   }
 
   private answer(

@@ -44,6 +44,10 @@ export class ReplacedValues {
     return isWrite && logsPrevious(key, this.host.view) ? this.copies([{ key }]) : NO_RECORDS;
   }
 
+  logs(key: Key): boolean {
+    return logsPrevious(key, this.host.view);
+  }
+
   onLogged({ replaced }: Entry): void {
     if (replaced.length > 0) this.uncommittedBytes += sizeOf(replaced);
   }

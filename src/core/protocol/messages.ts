@@ -357,6 +357,8 @@ export interface VoteRequest {
   readonly waitedMs: number;
   /** True if another log is asked as soon as this one has locked its keys. */
   readonly hasNext: boolean;
+  /** Name of the transactions that share their locks with this one (`Batches`); '' if none do. */
+  readonly batch: string;
 }
 
 /** Participant to coordinator, before its vote. */
@@ -381,6 +383,8 @@ export interface Vote {
   readonly deleted: number;
   /** Number of writes that a yes is for. */
   readonly writes: number;
+  /** The batch in which a yes shares its locks; '' if it does not. */
+  readonly batch: string;
   /** Reason for a no. */
   readonly code: Code;
   readonly detail: string;

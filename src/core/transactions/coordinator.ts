@@ -21,6 +21,7 @@ import { logFor } from '../view/log-layout.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
+import { Batches, isBlind } from './batches.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
 
 /** The writes of a transaction in one log. */
@@ -40,6 +41,9 @@ interface Transaction {
   readonly participants: readonly BucketId[];
   /** Empty once it is decided, because a participant may not confirm that for a long time. */
   parts: ReadonlyMap<BucketId, Part>;
+  /** See `Batches`. */
+  blindKeys: readonly Key[];
+  batch: string;
   readonly requests: { request: number; operation: Operation }[];
   /** voting · deciding: the decision is being logged · decided: it is being sent to participants */
   phase: 'voting' | 'deciding' | 'decided';
@@ -62,7 +66,8 @@ interface Transaction {
   askAgainMs: number;
   /** Epoch of the last request. A newer view may have other primaries, which are asked at once. */
   askedEpoch: Epoch;
-  readonly beganMs: number;
+  /** When it, or the oldest one of its batch, began. */
+  beganMs: number;
   /** When a participant last reported progress. */
   heardMs: number;
   /** When the last of `requests` times out. */
@@ -76,6 +81,7 @@ const MOST_RESENDS = 4;
 /** Most transactions of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED = 'its time ended in the queue of a key; no key was changed; allow more time';
+const UNBATCHED = 'a failover has separated it from transactions that share its locks';
 const ABORTED = { committed: false, version: 0 };
 
 /**
@@ -93,12 +99,22 @@ export class Coordinator {
   /** Transactions that all participants have confirmed, for the next Forget entry. */
   private finished: string[] = [];
   private finishedMs = 0;
+  private readonly batches: Batches<Transaction>;
 
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
     private readonly host: ReplicationContext,
-  ) {}
+  ) {
+    this.batches = new Batches(primary.state.id, (members, batch) => {
+      for (const transaction of members) {
+        transaction.batch = batch;
+        transaction.beganMs = members[0]!.beganMs;
+        transaction.heardMs = host.now;
+        this.askNext(transaction);
+      }
+    });
+  }
 
   /** Takes over decisions that not every participant has confirmed. */
   begin(): void {
@@ -124,7 +140,8 @@ export class Coordinator {
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;
     }
-    const parts = this.partsOf(changesOf(operation));
+    const writes = changesOf(operation);
+    const parts = this.partsOf(writes);
     const participants = Array.from(parts.keys());
     const { key: first } = operation;
     const home = this.primary.state.bucketOf(first);
@@ -132,7 +149,12 @@ export class Coordinator {
     // After that the client does not wait any more, but other operations may wait for its keys.
     transaction.deadlineMs = this.host.now + operation.timeoutMs;
     transaction.requests.push({ request, operation });
-    this.askNext(transaction);
+    if (writes.every((write) => isBlind(write) && !this.serving.replaced.logs(write.key))) {
+      transaction.blindKeys = writes.map((write) => write.key);
+    }
+    // Until it is asked for, it is like one that waits in a queue.
+    transaction.isWaiting = true;
+    this.batches.add(transaction);
   }
 
   onProgress(message: VoteProgress): void {
@@ -160,9 +182,12 @@ export class Coordinator {
     if (part === undefined) return;
     // A yes may be for the intent of an earlier coordinator, which grouped the writes by other
     // logs. Intents of different logs share no key, so equal numbers show that none is missing.
-    if (!message.yes || message.writes !== part.writes.length) {
+    const isRegrouped = message.writes !== part.writes.length;
+    // The others of an earlier batch may be decided in another log, and get the same version.
+    const isForeign = message.batch !== '' && message.batch !== transaction.batch;
+    if (!message.yes || isRegrouped || isForeign) {
       transaction.code = message.yes ? Code.Conflict : message.code;
-      transaction.detail = message.yes ? REGROUPED : message.detail;
+      transaction.detail = !message.yes ? message.detail : isRegrouped ? REGROUPED : UNBATCHED;
       this.decide(transaction, false);
       return;
     }
@@ -296,6 +321,7 @@ export class Coordinator {
   tick(): void {
     const { now, settings, view } = this.host;
     this.forgetIfDue();
+    this.batches.askIfOlder(now - MOST_RESENDS * settings.resendMs);
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
@@ -324,6 +350,7 @@ export class Coordinator {
     }
     this.transactions.clear();
     this.finished = [];
+    this.batches.clear();
   }
 
   private create(
@@ -341,6 +368,8 @@ export class Coordinator {
       home,
       participants,
       parts,
+      blindKeys: [],
+      batch: '',
       requests: [],
       phase: 'voting',
       asked: 0,
@@ -406,7 +435,8 @@ export class Coordinator {
     }
   }
 
-  private askVote({ id, parts, participants, home, beganMs }: Transaction, at: number): void {
+  private askVote(transaction: Transaction, at: number): void {
+    const { id, parts, participants, home, beganMs, batch } = transaction;
     const bucket = participants[at]!;
     const { log, writes } = parts.get(bucket)!;
     const left = participants.length - 1 - at;
@@ -424,6 +454,7 @@ export class Coordinator {
       writes,
       waitedMs: Math.round(this.host.now - beganMs),
       hasNext: left > Number(isOwnLast),
+      batch,
     });
   }
 
@@ -452,6 +483,7 @@ export class Coordinator {
     transaction.phase = 'deciding';
     transaction.parts = new Map();
     transaction.commit = commit;
+    this.batches.onDecided(transaction);
   }
 
   private tell(transaction: Transaction): void {

@@ -28,9 +28,14 @@ interface Claim {
   readonly version: Version;
 }
 
+/** The batch of intents that shared a key under an earlier primary. No coordinator has it. */
+const INHERITED = '?';
+
 /** A transaction whose intent is in this log. */
 interface Held {
   readonly intent: Entry;
+  /** See `VoteRequest.batch`. */
+  batch: string;
   /** True when the intent is on every replica, so the vote was sent. */
   durable: boolean;
   /** The decision. An abort may arrive before the intent is durable, and waits for that. */
@@ -80,9 +85,13 @@ export class Participant {
         if (held.decided !== null) this.onDecide(held.decided);
         continue;
       }
-      this.hold(key, intent, true);
+      this.hold(key, intent, '', true);
       this.locks.lock(writesOf(intent), key);
       this.hasten(key);
+    }
+    for (const held of this.held.values()) {
+      if (writesOf(held.intent).some(({ key }) => this.locks.isShared(key)))
+        held.batch ||= INHERITED;
     }
   }
 
@@ -107,7 +116,7 @@ export class Participant {
     const { client, clientSequence } = message;
     const held = this.held.get(key);
     if (held !== undefined) {
-      if (held.durable) this.voteYes(held.intent);
+      if (held.durable) this.voteYes(held.intent, held.batch);
       return true;
     }
     if (primary.state.dedup.lookup(client, clientSequence) !== 'new') return true;
@@ -130,14 +139,15 @@ export class Participant {
     }
     const deleted = this.serving.deletedBy(message.writes);
     const intent = isOurs ? null : this.logIntent(message, deleted);
-    const wereFree = this.locks.lock(message.writes, key);
-    assert(wereFree, 'a key is locked by at most one transaction');
+    const { batch } = message;
+    const wereFree = this.locks.lock(message.writes, key, batch);
+    assert(wereFree, 'a key is locked by at most one transaction or batch');
     if (intent === null) {
       const version = primary.state.version + 1;
       this.claims.set(key, { writes: message.writes, version });
-      this.vote(message, { version, deleted, writes: message.writes.length }, Code.Ok, '');
+      this.vote(message, { version, deleted, writes: message.writes.length, batch }, Code.Ok, '');
     } else {
-      this.hold(key, intent, false);
+      this.hold(key, intent, batch, false);
       if (message.hasNext) this.report(message, true);
     }
     return true;
@@ -166,16 +176,35 @@ export class Participant {
       return;
     }
     held.decided = message;
+    if (held.batch === '') this.resolve(held);
+    else this.resolveBatch(held.batch);
+  }
+
+  /** Resolves the writes of each key in the order of their versions, once that is known. */
+  private resolveBatch(batch: string): void {
+    const open = Array.from(this.held.values()).filter((held) => held.batch === batch);
+    open.sort((one, other) => (one.decided?.version ?? 0) - (other.decided?.version ?? 0));
+    const awaited = new Set<Key>();
+    for (const held of open) {
+      const keys = writesOf(held.intent).map(({ key }) => key);
+      const { decided } = held;
+      if (decided !== null && !(decided.commit && keys.some((key) => awaited.has(key)))) {
+        this.resolve(held);
+      } else if (!held.resolving) for (const key of keys) awaited.add(key);
+    }
+  }
+
+  private resolve(held: Held): void {
     if (!held.durable || held.resolving) return;
     held.resolving = true;
-    const { intent } = held;
+    const { intent, decided } = held;
     assert(
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
     const begun: number = intent.sequence;
-    const body = resolution(message.coordinatorBucket, message.commit);
-    this.serving.log(EntryKind.Resolve, message.version, begun, intent, '', null, body);
+    const body = resolution(decided!.coordinatorBucket, decided!.commit);
+    this.serving.log(EntryKind.Resolve, decided!.version, begun, intent, '', null, body);
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */
@@ -201,7 +230,7 @@ export class Participant {
     if (held === undefined) return;
     if (kind === EntryKind.Intent) {
       held.durable = true;
-      if (held.decided === null) this.voteYes(entry);
+      if (held.decided === null) this.voteYes(entry, held.batch);
       else this.onDecide(held.decided);
       return;
     }
@@ -226,7 +255,7 @@ export class Participant {
 
   /** Retries what waits for the keys. Single operations first, or commits would starve them. */
   private letOthers(writes: readonly { readonly key: Key }[]): void {
-    const keys = writes.map(({ key }) => key);
+    const keys = writes.map(({ key }) => key).filter((key) => this.locks.holder(key) === undefined);
     this.host.parking.retry(this.primary.state.id, keys);
     this.waiting.wake(keys);
   }
@@ -266,9 +295,9 @@ export class Participant {
     this.waiting.tick();
   }
 
-  private hold(key: string, intent: Entry, durable: boolean): void {
+  private hold(key: string, intent: Entry, batch: string, durable: boolean): void {
     const askedMs = durable ? -Infinity : this.host.now;
-    this.held.set(key, { intent, durable, decided: null, resolving: false, askedMs });
+    this.held.set(key, { intent, batch, durable, decided: null, resolving: false, askedMs });
     this.prepared.add(ownerOf(intent.client), entryBytes(intent));
   }
 
@@ -298,7 +327,8 @@ export class Participant {
     }
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
-    this.serving.endWhatIsDue(message.writes.map(({ key }) => key));
+    // A delete would get a later version than the writes of the batch that are not applied yet.
+    this.serving.endWhatIsDue(place.keys.filter((key) => this.locks.holder(key) === undefined));
     for (const write of message.writes) {
       const objection = this.objectionTo(write, transaction);
       if (objection !== null) return objection;
@@ -338,7 +368,7 @@ export class Participant {
     return this.serving.log(EntryKind.Intent, version, deleted, message, '', null, body);
   }
 
-  private voteYes(intent: Entry): void {
+  private voteYes(intent: Entry, batch: string): void {
     assert(this.isCommitted(intent), 'a participant votes yes only when its intent is committed');
     // The intent must survive like a write (D2). The coordinator repeats its request.
     if (!this.primary.hasEnough) return;
@@ -348,13 +378,14 @@ export class Participant {
       version: intent.version,
       deleted: intent.previous,
       writes: writesOf(intent).length,
+      batch,
     };
     this.vote({ ...intent, coordinatorBucket, bucket }, yes, Code.Ok, '');
   }
 
   private vote(
     of: Pick<VoteRequest, 'client' | 'clientSequence' | 'coordinatorBucket' | 'bucket'>,
-    yes: Pick<Vote, 'version' | 'deleted' | 'writes'> | null,
+    yes: Pick<Vote, 'version' | 'deleted' | 'writes' | 'batch'> | null,
     code: Code,
     detail: string,
   ): void {
@@ -369,6 +400,7 @@ export class Participant {
       version: yes?.version ?? 0,
       deleted: yes?.deleted ?? 0,
       writes: yes?.writes ?? 0,
+      batch: yes?.batch ?? '',
       code,
       detail,
     });

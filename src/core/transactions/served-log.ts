@@ -20,6 +20,8 @@ export interface ServedLog extends LogOperations {
   readonly participant: OwnClaims;
   readonly coordinator: OwnVotes;
   readonly replaced: {
+    /** True if writes of the key log the value that they replace. */
+    logs(key: Key): boolean;
     /** Returns why the values that the writes replace do not fit into an entry, or ''. */
     excessOf(writes: readonly EntryWrite[]): string;
   };

@@ -64,10 +64,10 @@ export class WaitingVotes {
     return this.placeOf(name, request);
   }
 
-  /** True if the keys are free, and no older request waits for one of them. */
-  isDue(waiter: Waiter): boolean {
-    const isFree = (key: Key): boolean => this.locks.holder(key) === undefined;
-    return this.queues.isFirst(waiter) && waiter.keys.every(isFree);
+  /** True if the request may lock its keys, and no older one waits for one of them. */
+  isDue(vote: WaitingVote): boolean {
+    const isFree = (key: Key): boolean => this.locks.admits(key, vote.request.batch);
+    return this.queues.isFirst(vote) && vote.keys.every(isFree);
   }
 
   /** Drops the request if its user has no room. The coordinator repeats it with its age. */

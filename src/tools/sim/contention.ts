@@ -1,5 +1,5 @@
 import { Code, CODES } from '../../core/common/codes.js';
-import type { Key } from '../../core/common/ids.js';
+import type { Key, Version } from '../../core/common/ids.js';
 import { ConditionKind, Operation, OperationKind } from '../../core/common/operation.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
 import { toBytes, type Violation } from '../checkers/history.js';
@@ -22,7 +22,7 @@ interface OpenCall {
 
 /**
  * Callers write a few keys with `setr`, without conditions, pauses or faults. Each call must commit
- * in its first attempt, and none may starve (T1).
+ * in its first attempt, none may starve, and each key ends with its highest version (T1).
  */
 export class Contention {
   private readonly world: World;
@@ -30,6 +30,7 @@ export class Contention {
   /** Oldest first. */
   private readonly open = new Set<OpenCall>();
   private readonly problems = new Set<string>();
+  private readonly versions = new Map<Key, Version[]>();
   private calls = 0;
 
   constructor(
@@ -56,8 +57,19 @@ export class Contention {
     const untilMs = clock.now + 6 * TIMEOUT_MS;
     while (this.open.size > 0 && clock.now < untilMs) clock.run(clock.now + 100);
     if (this.open.size > 0) this.problems.add('a setr is not answered');
+    for (const [key, versions] of this.versions) this.verify(key, versions);
+    clock.run(clock.now + 1000);
     const own = Array.from(this.problems, (what) => ({ promise: 'T1', what, keys: [] }));
     return [...own, ...watch.violations];
+  }
+
+  private verify(key: Key, versions: readonly Version[]): void {
+    const { problems } = this;
+    if (new Set(versions).size < versions.length) problems.add('two writes have the same version');
+    const operation = Operation.of({ kind: OperationKind.Get, key, timeoutMs: TIMEOUT_MS });
+    this.world.operate(CLIENTS, 1, operation, ({ version }) => {
+      if (version !== Math.max(...versions)) problems.add('a key lacks its last write');
+    });
   }
 
   private call(caller: number, clientSequence: number): void {
@@ -77,15 +89,22 @@ export class Contention {
     });
     const call = { keys, overtakes: 0 };
     open.add(call);
-    world.operate(CLIENTS + caller, random.whole(1, world.hosts.length), operation, ({ code }) => {
-      if (code !== Code.Ok) problems.add(`a setr without conditions failed: ${CODES[code].name}`);
-      for (const older of open) {
-        if (older === call) break;
-        if (older.keys.some((key) => keys.includes(key))) older.overtakes += 1;
-        if (older.overtakes > MOST_OVERTAKES) problems.add('a setr starves');
-      }
-      open.delete(call);
-      this.call(caller, clientSequence + 1);
-    });
+    world.operate(
+      CLIENTS + caller,
+      random.whole(1, world.hosts.length),
+      operation,
+      ({ code, version }) => {
+        for (const key of keys)
+          this.versions.set(key, [...(this.versions.get(key) ?? []), version]);
+        if (code !== Code.Ok) problems.add(`a setr without conditions failed: ${CODES[code].name}`);
+        for (const older of open) {
+          if (older === call) break;
+          if (older.keys.some((key) => keys.includes(key))) older.overtakes += 1;
+          if (older.overtakes > MOST_OVERTAKES) problems.add('a setr starves');
+        }
+        open.delete(call);
+        this.call(caller, clientSequence + 1);
+      },
+    );
   }
 }

@@ -1426,6 +1426,7 @@ export const FIELDS = {
     log: [8, 'uint32'],
     waitedMs: [9, 'uint32'],
     hasNext: [10, 'bool'],
+    batch: [11, 'string'],
   },
   VoteProgress: {
     client: [1, 'bytes'],
@@ -1445,6 +1446,7 @@ export const FIELDS = {
     detail: [8, 'string'],
     deleted: [9, 'uint32'],
     writes: [10, 'uint32'],
+    batch: [11, 'string'],
   },
   Decide: {
     client: [1, 'bytes'],

@@ -14,7 +14,7 @@ import {
 import { RESERVED } from '../../../src/core/view/namespace.js';
 import { Cluster, threeServers } from '../cluster.js';
 import { answerOf, asked, PREFIX, put, transaction } from '../ordered/namespace.js';
-import { spread, two, write } from '../transactions/two-logs.js';
+import { contending, spread, two, write } from '../transactions/two-logs.js';
 import { rowOf, viewOf } from '../views.js';
 
 const { Check, Keep, Pause, Read, Release, Take } = SnapshotStep;
@@ -239,4 +239,12 @@ test('versions continue above the floor of the view, also at the next primary', 
   expect(cluster.run(1, step(Check))?.snapshot?.parts).toMatchObject([{ version: 1e9 }]);
   floored(3, [3, 1, 2], 2e9);
   expect(cluster.run(3, cluster.set('a', 'x'))?.version).toBe(2e9 + 1);
+});
+
+test('a snapshot has the last write of a batch that is decided, but not resolved', () => {
+  const cluster = two();
+  const first = contending(cluster, 4).operations[0]!.clientSequence;
+  cluster.lost = ({ message }) => message.type === 'decide' && message.clientSequence !== first;
+  cluster.pass(100);
+  expect(recordsOf(cluster, take(cluster))).toEqual(['a=3', 'b=3']);
 });

@@ -43,7 +43,8 @@ describe('setr', () => {
 
   test('commits that meet one that holds a key wait, and follow in the order of age (T1)', () => {
     const cluster = two();
-    const writes = keys.map((key) => write(key));
+    // Deletes are not batched.
+    const writes = keys.map((key) => ({ ...write(key), value: null }));
     // It cannot be decided.
     cluster.lost = ({ message }) => message.type === 'vote';
     const requests = Array.from({ length: 12 }, (_, at) => {
@@ -272,6 +273,7 @@ describe('setr', () => {
       writes: [write('a')],
       waitedMs: 0,
       hasNext: false,
+      batch: '',
     };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();

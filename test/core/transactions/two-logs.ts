@@ -55,3 +55,15 @@ export function spread(): {
   const keys = ['a', 'b'];
   return { cluster, near: keys.find(isNear)!, far: keys.find((key) => !isNear(key))! };
 }
+
+/** Submits writes of `a` and `b` with the values 0, 1 and so on. All but the first form a batch. */
+export function contending(
+  cluster: Cluster,
+  length: number,
+): { readonly operations: Operation[]; readonly requests: number[] } {
+  const operations = Array.from({ length }, (_, at) => {
+    const own = new TextEncoder().encode(String(at));
+    return cluster.setr(['a', 'b'].map((key) => ({ ...write(key), value: own })));
+  });
+  return { operations, requests: operations.map((operation) => cluster.submit(1, operation)) };
+}

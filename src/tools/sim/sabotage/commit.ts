@@ -49,6 +49,17 @@ export const COMMIT: readonly Sabotage[] = [
       }),
   },
   {
+    name: 'resolve-in-any-order',
+    breaks: 'T1: transactions that share a lock are applied as their decisions arrive',
+    contention: true,
+    install: () =>
+      wrap(Participant.prototype, 'resolveBatch', (_original, self, [batch]) => {
+        for (const held of self['held'].values()) {
+          if (held.batch === batch && held.decided !== null) self['resolve'](held);
+        }
+      }),
+  },
+  {
     name: 'forget-intents',
     breaks: 'D3: a snapshot or checkpoint does not carry the intents',
     install: () =>
@@ -64,7 +75,7 @@ export const COMMIT: readonly Sabotage[] = [
     install: () =>
       wrap(Participant.prototype, 'logIntent', (original, self, args) => {
         const intent = original(...args);
-        self['voteYes'](intent);
+        self['voteYes'](intent, args[0].batch);
         return intent;
       }),
   },

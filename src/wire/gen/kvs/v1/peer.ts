@@ -411,6 +411,8 @@ export interface VoteRequest {
   waitedMs: number;
   /** Another log is asked as soon as this one has locked its keys. */
   hasNext: boolean;
+  /** Name of the transactions that share their locks with this one. Empty if none do. */
+  batch: string;
 }
 
 /** From a participant to the coordinator, before its vote. */
@@ -438,6 +440,8 @@ export interface Vote {
   deleted: number;
   /** Number of writes that a yes is for. */
   writes: number;
+  /** The batch in which a yes shares its locks. Empty if it does not. */
+  batch: string;
 }
 
 export interface Decide {
@@ -4381,6 +4385,7 @@ function createBaseVoteRequest(): VoteRequest {
     log: 0,
     waitedMs: 0,
     hasNext: false,
+    batch: "",
   };
 }
 
@@ -4419,6 +4424,9 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     }
     if (message.hasNext !== false) {
       writer.uint32(80).bool(message.hasNext);
+    }
+    if (message.batch !== "") {
+      writer.uint32(90).string(message.batch);
     }
     return writer;
   },
@@ -4526,6 +4534,14 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             message.hasNext = reader.bool();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.batch = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4553,6 +4569,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     message.log = object.log ?? 0;
     message.waitedMs = object.waitedMs ?? 0;
     message.hasNext = object.hasNext ?? false;
+    message.batch = object.batch ?? "";
     return message;
   },
 };
@@ -4672,6 +4689,7 @@ function createBaseVote(): Vote {
     detail: "",
     deleted: 0,
     writes: 0,
+    batch: "",
   };
 }
 
@@ -4706,6 +4724,9 @@ export const Vote: MessageFns<Vote> = {
     }
     if (message.writes !== 0) {
       writer.uint32(80).uint32(message.writes);
+    }
+    if (message.batch !== "") {
+      writer.uint32(90).string(message.batch);
     }
     return writer;
   },
@@ -4803,6 +4824,14 @@ export const Vote: MessageFns<Vote> = {
             message.writes = reader.uint32();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.batch = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4830,6 +4859,7 @@ export const Vote: MessageFns<Vote> = {
     message.detail = object.detail ?? "";
     message.deleted = object.deleted ?? 0;
     message.writes = object.writes ?? 0;
+    message.batch = object.batch ?? "";
     return message;
   },
 };
