@@ -1,6 +1,6 @@
 import type { Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
-import { Code } from '../core/common/codes.js';
+import { Code, CODES } from '../core/common/codes.js';
 import {
   changesOf,
   type Draft,
@@ -74,6 +74,11 @@ export class CallPlace {
   /** Number of calls directly before this one that succeeded in one pipeline. */
   streak = Infinity;
   hasFailed = false;
+  /**
+   * True if the cluster has not answered this call or an earlier one in time. Then later calls get
+   * no new timeout, so that in an outage they fail together.
+   */
+  hasStalled = false;
   /** Causal keys: the clock and the context of the last earlier write that succeeded. */
   clock = 0;
   context: Context | null = null;
@@ -181,6 +186,7 @@ export class CallOrder<Call extends OrderedCall> {
   keep(place: CallPlace): void {
     place.call = null;
     place.state = State.Begun;
+    place.hasStalled = false;
   }
 
   /** Call when a call or a task has ended, also if it never began. */
@@ -190,6 +196,7 @@ export class CallOrder<Call extends OrderedCall> {
     place.state = State.Ended;
     place.call = null;
     place.hasFailed = result !== null && result.code !== Code.Ok;
+    if (result !== null && !CODES[result.code].retryable) place.hasStalled = false;
     if (result?.code === Code.Ok && call?.operation.stamp) {
       place.clock = call.operation.stamp.clock;
       place.context = result.context;
@@ -322,6 +329,7 @@ export class CallOrder<Call extends OrderedCall> {
     const streak = hasFailed ? 0 : place.streak + 1;
     for (const follower of followers) {
       follower.blockers -= 1;
+      follower.hasStalled ||= place.hasStalled;
       follower.streak = Math.min(follower.streak, streak);
       if (clock > follower.clock) {
         follower.clock = clock;

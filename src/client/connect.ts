@@ -97,7 +97,8 @@ export async function connect(
     throw withCaller(error);
   }
   const router = new Router(views, views.gateways, credentials);
-  const connection = new Connection(views, router, timeoutMs, options.callOrder);
+  const isPatient = options.timeoutMs === undefined;
+  const connection = new Connection(views, router, timeoutMs, options.callOrder, isPatient);
   if (lazy === true) void connection.events.connect();
   return new Client(connection, namespace) as unknown as KvsClient;
 }

@@ -46,6 +46,8 @@ export class Connection {
     readonly timeoutMs: number,
     /** False if calls do not wait for earlier ones on their keys (D8). */
     readonly keepsOrder = true,
+    /** True if the user has set no default timeout: see `ResultReceiver.isPatient`. */
+    readonly isPatient = false,
   ) {
     this.events = new ConnectionEvents(views);
     views.watch((view) => {
@@ -86,7 +88,7 @@ export class Connection {
    */
   send<T>(
     operation: Operation,
-    signal: AbortSignal | undefined,
+    { signal, timeoutMs }: CallOptions,
     read: (result: Result) => T,
     order: boolean | ResultReceiver['onConflict'] = true,
   ): Promise<T> {
@@ -98,6 +100,7 @@ export class Connection {
       else if (signal?.aborted === true) request.done(refused(Code.Unavailable, ''));
       else {
         if (typeof order === 'function') request.onConflict = order;
+        request.isPatient = this.isPatient && timeoutMs === undefined;
         const number = this.router.submit(operation, request, this.keepsOrder && order !== false);
         if (signal !== undefined) request.stop = onAbort(signal, () => this.router.abort(number));
       }
@@ -179,6 +182,7 @@ class Request<T> implements ResultReceiver {
   /** Stops listening to the signal. */
   stop: (() => void) | null = null;
   onConflict: ResultReceiver['onConflict'] = undefined;
+  isPatient = false;
   /** False for the requests that watches, locks and leases make in the background. */
   private readonly isAwaited: boolean;
 

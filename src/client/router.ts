@@ -15,6 +15,7 @@ import { Mode, namespaceOf } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { WindowMap } from '../core/common/window-map.js';
 import { Code, CODES } from '../core/common/codes.js';
+import { LIMITS } from '../core/common/limits.js';
 import { slownessOf } from '../core/view/slow-members.js';
 import { isUp, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from '../core/common/write-clock.js';
@@ -53,6 +54,8 @@ const CLOCKS_TRIED = 3;
 /** Receives the outcome of an operation, once. */
 export interface ResultReceiver {
   done(result: Result): void;
+  /** True if the timeout begins again while the call advances in a queue: see `renew`. */
+  readonly isPatient?: boolean;
   /** Takes over the place of a transaction that has had a conflict, in order to repeat it. */
   readonly onConflict?: ((place: CallPlace) => void) | undefined;
 }
@@ -86,13 +89,15 @@ class Call implements Asker, OrderedCall {
   isOrdered = true;
   /** After this time without an answer, a second attempt is sent in parallel, ms. */
   readonly patienceMs: number;
+  /** The latest that `deadlineMs` can become. */
+  readonly lastMs: number;
 
   constructor(
     readonly number: number,
     /** The operation as the next attempt sends it. */
     public operation: Operation,
     readonly outcome: ResultReceiver,
-    readonly deadlineMs: number,
+    public deadlineMs: number,
     public attemptMs: number,
     private readonly router: CallKeeper,
   ) {
@@ -101,6 +106,7 @@ class Call implements Asker, OrderedCall {
     const waitMs = ordered !== null && 'waitMs' in ordered ? ordered.waitMs : 0;
     // A second attempt of a queued get would take a turn that no update uses.
     this.patienceMs = ATTEMPT_MS + (isQueued ? timeoutMs : waitMs);
+    this.lastMs = outcome.isPatient === true ? attemptMs + LIMITS.timeoutMs : deadlineMs;
   }
 
   get isLongPoll(): boolean {
@@ -217,8 +223,13 @@ export class Router implements CallKeeper, CallSender<Call> {
   }
 
   begin(call: Call, before: readonly Call[]): void {
-    if (this.closed || call.refusal !== null) return;
+    if (this.closed) return;
     const now = clock.now();
+    if (call.refusal !== null) {
+      this.wakeAt(call.deadlineMs, now);
+      return;
+    }
+    if (call.place?.hasStalled !== true) renew(call, now);
     // The server is only slow. Copies of a whole pipeline would make it slower.
     if (call.open === 1 && call.attempts === 1 && call.address === this.answering) {
       call.attemptMs = now;
@@ -226,7 +237,7 @@ export class Router implements CallKeeper, CallSender<Call> {
       return;
     }
     if (isTooLate(call, now)) {
-      this.giveUp(call);
+      this.timeOut(call);
       return;
     }
     const { operation, leastClock } = operationBehind(
@@ -364,6 +375,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     if (!noEffect) call.uncertain = true;
     call.lastRefusal = result;
+    if (result.more) renew(call, clock.now());
     const isStale = result.code === Code.StaleClock;
     if (isStale) this.clock.correct(wallMs(), result.version);
     // A permission may be newer than the view of the server.
@@ -414,7 +426,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     const now = clock.now();
     if (isTooLate(call, now)) {
-      this.giveUp(call);
+      this.timeOut(call);
       return;
     }
     const { least, most } = BACKOFF_MS;
@@ -439,12 +451,13 @@ export class Router implements CallKeeper, CallSender<Call> {
     const now = clock.now();
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
-      if (now >= call.deadlineMs) {
-        this.giveUp(call);
+      const isWaiting = call.place?.isWaiting === true;
+      if (now >= (isWaiting ? call.lastMs : call.deadlineMs)) {
+        this.timeOut(call);
         continue;
       }
-      if (call.place?.isWaiting === true) {
-        nextMs = Math.min(nextMs, call.deadlineMs);
+      if (isWaiting) {
+        nextMs = Math.min(nextMs, call.lastMs);
         continue;
       }
       const isLate = now - call.attemptMs >= call.patienceMs;
@@ -454,6 +467,12 @@ export class Router implements CallKeeper, CallSender<Call> {
       nextMs = Math.min(nextMs, dueOf(call));
     }
     if (nextMs < Infinity) this.wakeAt(nextMs, now);
+  }
+
+  private timeOut(call: Call): void {
+    const { place, outcome } = call;
+    if (place !== null && !place.isWaiting && outcome.isPatient === true) place.hasStalled = true;
+    this.giveUp(call);
   }
 
   /** Ends a call whose time is over, and reports the known reason. */
@@ -570,10 +589,19 @@ function wallMs(): number {
   return ORIGIN_MS + clock.now();
 }
 
+/**
+ * Begins the timeout of a patient call again. Time in a queue that advances is no sign of an outage
+ * (T1): the queue of the client's own calls on a key, or that of transactions at a server.
+ */
+function renew(call: Call, now: number): void {
+  call.deadlineMs = Math.min(call.lastMs, now + call.operation.timeoutMs);
+}
+
 /** Returns when the call must be checked if nothing happens before. */
 function dueOf(call: Call): number {
   const { deadlineMs, refusal: final, retryMs, attemptMs, patienceMs, place } = call;
-  if (final !== null || place?.isWaiting === true) return deadlineMs;
+  if (place?.isWaiting === true) return call.lastMs;
+  if (final !== null) return deadlineMs;
   return Math.min(deadlineMs, retryMs, attemptMs + patienceMs);
 }
 

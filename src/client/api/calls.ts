@@ -13,7 +13,8 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /**
    * Longest wait for the cluster in ms, including retries: 1 to 60 000. Default: that of the
-   * client. A call with many requests, such as a scan, applies it to each of them.
+   * client. A call with many requests, such as a scan, applies it to each of them. If neither sets
+   * one, a wait of up to 60 s in the queue of a key does not count.
    */
   readonly timeoutMs?: number | undefined;
 }

@@ -105,11 +105,11 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
   }
 
   get<T>(key: Key, options: KeyReadOptions, read: (result: Result) => T): Promise<T> {
-    const { at, confirm, signal } = options;
+    const { at, confirm } = options;
     if (at === undefined) {
       const kind = confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
       const operation = this.factory.make(kind, this.prefix + key, null, options);
-      return this.connection.send(operation, signal, read, this.isOrdered);
+      return this.connection.send(operation, options, read, this.isOrdered);
     }
     return this.read(rangeOfKey(key), { revision: at }, options).then((result) => {
       const [found] = result.ordered.results[0]?.versions ?? [];
@@ -128,7 +128,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     if (under === undefined && ttlMs === undefined && lease === 0) {
       const kind = value === null ? OperationKind.Delete : OperationKind.Set;
       const operation = this.factory.make(kind, this.prefix + key, value, options);
-      return this.connection.send(operation, options.signal, read, this.isOrdered);
+      return this.connection.send(operation, options, read, this.isOrdered);
     }
     return this.commit([{ ...options, key, value, lease }], options).then((result) => {
       const { revision: version, results } = result.ordered;
@@ -303,11 +303,11 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
   }
 
   ask(ordered: OrderedRequest, options: CallOptions): Promise<Answered> {
-    const { signal, timeoutMs = this.connection.timeoutMs } = options;
+    const { timeoutMs = this.connection.timeoutMs } = options;
     const leastMs = 'waitMs' in ordered ? 2 * ordered.waitMs : 0;
     const parts = { ordered, timeoutMs: Math.max(timeoutMs, leastMs) };
     const operation = this.factory.make(kindOf(ordered), this.prefix, null, parts);
-    return this.connection.send(operation, signal, answered, this.isOrdered);
+    return this.connection.send(operation, options, answered, this.isOrdered);
   }
 
   /** Ignores the refusal with this code, which means that the request has nothing left to do. */

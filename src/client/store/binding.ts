@@ -34,7 +34,7 @@ export class Binding {
     return found && this.bind(found);
   }
 
-  /** Runs work with the store, at once if that is known. A wait shortens its `timeoutMs`. */
+  /** Runs work with the store, at once if that is known. A wait counts for a `timeoutMs`. */
   use<Options extends CallOptions, T>(
     options: Options,
     work: (store: Store, options: Options) => Promise<T>,
@@ -42,7 +42,8 @@ export class Binding {
     const store = this.known();
     if (store !== null) return work(store, options);
     return this.stores.when(this.name, options, (found, timeoutMs) => {
-      return work(this.bind(found), { ...options, timeoutMs });
+      const isPatient = found.connection.isPatient && options.timeoutMs === undefined;
+      return work(this.bind(found), isPatient ? options : { ...options, timeoutMs });
     });
   }
 

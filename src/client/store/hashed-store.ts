@@ -38,6 +38,7 @@ import type {
   KeyReadOptions,
   Store,
 } from './store.js';
+import { LIMITS } from '../../core/common/limits.js';
 import { alone } from './turns.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
@@ -182,7 +183,7 @@ export class HashedStore implements Store {
     read: (result: Result) => T,
   ): Promise<T> {
     const operation = this.factory.make(kind, key, value, parts);
-    return this.connection.send(operation, parts.signal, read, this.isOrdered);
+    return this.connection.send(operation, parts, read, this.isOrdered);
   }
 
   private stored(key: Key): Key {
@@ -202,11 +203,13 @@ export class HashedStore implements Store {
   /** Sends a transaction, and again after a conflict. `read` also gets its request number. */
   private async commit<T>(
     changes: readonly ConditionalWrite[],
-    { under, signal, timeoutMs = this.connection.timeoutMs }: Fenced,
+    options: Fenced,
     read: (result: Result, number: number) => T,
   ): Promise<T> {
     const { connection, factory } = this;
-    const deadlineMs = clock.now() + timeoutMs;
+    const { under, signal, timeoutMs = connection.timeoutMs } = options;
+    const isPatient = connection.isPatient && options.timeoutMs === undefined;
+    const deadlineMs = clock.now() + (isPatient ? LIMITS.timeoutMs : timeoutMs);
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
     // The lock is in a namespace.
     const context = under && factory.viewContext;
@@ -218,13 +221,16 @@ export class HashedStore implements Store {
         const parts = {
           writes,
           context,
-          timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.now())),
+          timeoutMs: Math.min(timeoutMs, Math.max(1, Math.ceil(deadlineMs - clock.now()))),
         };
         const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
         try {
           const numbered = (result: Result): T => read(result, operation.clientSequence);
           const order = this.isOrdered && attempt === 1 && keep;
-          return await connection.send(operation, signal, numbered, order);
+          // A repeat that waits in a queue again must not double the longest wait.
+          const isRenewed = deadlineMs - clock.now() > LIMITS.timeoutMs - timeoutMs;
+          const call = isRenewed ? options : { signal, timeoutMs };
+          return await connection.send(operation, call, numbered, order);
         } catch (error) {
           if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
             throw error;

@@ -9,7 +9,7 @@ import type { ViewSource } from '../view-source.js';
  */
 export interface StoreConnection extends Pick<
   Connection,
-  'timeoutMs' | 'keepsOrder' | 'send' | 'originOf'
+  'timeoutMs' | 'isPatient' | 'keepsOrder' | 'send' | 'originOf'
 > {
   readonly views: Pick<ViewSource, 'view' | 'clusterId' | 'watch'>;
   readonly router: {

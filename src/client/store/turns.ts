@@ -1,5 +1,6 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
 import type { KeyRange } from '../../core/common/ordered.js';
 import { keyIn, storedRange } from '../../core/view/namespace.js';
 import { clock } from '../../runtime/clock.js';
@@ -55,15 +56,26 @@ async function inTurn<Options extends CallOptions, T>(
   const turn = deferred<boolean>();
   const place = take(order, () => turn.resolve(true));
   const giveWay = (): void => order.end(place);
+  const { signal, timeoutMs = connection.timeoutMs } = options;
+  const isPatient = connection.isPatient && options.timeoutMs === undefined;
+  let left = options;
   try {
-    if (!place.isWaiting) return await work(store, options, giveWay);
-    const { signal, timeoutMs = connection.timeoutMs } = options;
-    const deadlineMs = clock.now() + timeoutMs;
-    const timer = clock.setTimeout(() => turn.resolve(false), timeoutMs);
-    const isTurn = await untilAborted(turn.promise, signal).finally(() => clock.clear(timer));
-    const leftMs = Math.floor(deadlineMs - clock.now());
-    if (!isTurn || leftMs < 1) throw KvsError.ofCode(Code.Unavailable, LATE);
-    return await work(store, { ...options, timeoutMs: leftMs }, giveWay);
+    if (place.isWaiting) {
+      const deadlineMs = clock.now() + timeoutMs;
+      const waitMs = isPatient ? LIMITS.timeoutMs : timeoutMs;
+      const timer = clock.setTimeout(() => turn.resolve(false), waitMs);
+      const isTurn = await untilAborted(turn.promise, signal).finally(() => clock.clear(timer));
+      const leftMs = Math.floor(deadlineMs - clock.now());
+      const isRenewed = isPatient && !place.hasStalled;
+      if (!isTurn || (leftMs < 1 && !isRenewed)) throw KvsError.ofCode(Code.Unavailable, LATE);
+      if (!isRenewed) left = { ...options, timeoutMs: leftMs };
+    }
+    const outcome = await work(store, left, giveWay).catch((error: unknown) => {
+      place.hasStalled ||= isPatient && error instanceof KvsError && error.retryable;
+      throw error;
+    });
+    place.hasStalled = false;
+    return outcome;
   } finally {
     giveWay();
   }

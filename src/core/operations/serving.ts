@@ -39,6 +39,8 @@ import {
   KEPT_TTL,
 } from '../common/operation.js';
 import { Participant } from '../transactions/participant.js';
+import { stillQueued } from '../transactions/waiting-votes.js';
+import { transactionKey } from '../replication/replica-state.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
@@ -697,8 +699,19 @@ export class Serving {
   private isAnyLocked(request: number, operation: Operation, keys: readonly Key[]): boolean {
     const isLocked = keys.some((key) => this.blocked(request, operation, key));
     if (!isLocked) this.participant.waiting.deleteOperation(request);
-    else if (keys.length > 1) this.participant.waiting.addOperation(request, keys);
+    else if (keys.length > 1) this.enqueue(request, operation, keys);
     return isLocked;
+  }
+
+  private enqueue(request: number, operation: Operation, keys: readonly Key[]): void {
+    const { host, primary } = this;
+    const { waiting } = this.participant;
+    const { client, clientSequence } = operation;
+    const name = clientSequence === 0 ? '' : transactionKey(client, clientSequence);
+    const earlier = waiting.addOperation(request, keys, name);
+    if (earlier === undefined || !host.parking.remove(earlier, primary.state.id, keys)) return;
+    waiting.deleteOperation(earlier);
+    host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!), Code.Unavailable));
   }
 
   /** Returns false if the write of one key was answered or refused, or waits. */

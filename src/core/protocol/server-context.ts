@@ -77,6 +77,8 @@ export interface WaitingOperations {
    * key that it waits for, if any.
    */
   add(request: number, operation: Operation, at: PlaceId, code: Code, why: string, key?: Key): void;
+  /** Removes a request that waits for one of the keys. Returns false if it does not. */
+  remove(request: number, at: PlaceId, keys: readonly Key[]): boolean;
   /** Retries the operations that wait at a place. `keys`: only these can have become free. */
   retry(at: PlaceId, keys?: readonly Key[] | null): void;
   retryAll(): void;

@@ -53,6 +53,16 @@ export class ParkedOperations {
     entryOf(groups, `${code} ${why}`, () => []).push(parked);
   }
 
+  remove(request: number, at: PlaceId, keys: readonly Key[]): boolean {
+    for (const key of keys) {
+      for (const group of this.byPlace.get(at)?.get(key)?.values() ?? []) {
+        const index = group.findIndex((parked) => parked.request === request);
+        if (index >= 0) return group.splice(index, 1).length > 0;
+      }
+    }
+    return false;
+  }
+
   /** Returns when the request first waited on this server; the present time if it has not. */
   sinceMs(request: number): number {
     return this.since.get(request) ?? this.host.now;
@@ -138,7 +148,7 @@ export class ParkedOperations {
       for (const [key, groups] of byKey) {
         for (const [name, group] of groups) {
           const wanted = group.filter(isWanted);
-          if (wanted.length === 0) continue;
+          if (wanted.length === 0 && group.length > 0) continue;
           for (const parked of wanted) taken.push(parked);
           if (wanted.length === group.length) groups.delete(name);
           else

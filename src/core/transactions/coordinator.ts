@@ -23,6 +23,7 @@ import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Batches, isBlind } from './batches.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
+import { stillQueued } from './waiting-votes.js';
 
 /** The writes of a transaction in one log. */
 interface Part {
@@ -136,6 +137,10 @@ export class Coordinator {
     const key = transactionKey(operation.client, operation.clientSequence);
     const known = this.transactions.get(key);
     if (known !== undefined) {
+      if (known.phase === 'voting' && known.isWaiting) {
+        const queued = stillQueued(this.host, known.home, Code.OutcomeUnknown);
+        for (const earlier of known.requests.splice(0)) this.host.answer(earlier.request, queued);
+      }
       known.requests.push({ request, operation });
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;
@@ -326,7 +331,8 @@ export class Coordinator {
       const revocation = this.revocationOf(transaction.requests);
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
       if (transaction.phase === 'voting' && (revocation !== null || isLate)) {
-        transaction.code = revocation?.code ?? Code.Unavailable;
+        const code = transaction.isWaiting ? Code.Conflict : Code.Unavailable;
+        transaction.code = revocation?.code ?? code;
         const why = transaction.isWaiting ? WAITED : 'a participant did not vote in time';
         transaction.detail = revocation?.detail ?? why;
         this.decide(transaction, false);

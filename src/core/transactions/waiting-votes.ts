@@ -1,5 +1,6 @@
-import type { Key } from '../common/ids.js';
-import { sizeOf } from '../common/operation.js';
+import type { Code } from '../common/codes.js';
+import type { BucketId, Key } from '../common/ids.js';
+import { Result, sizeOf } from '../common/operation.js';
 import { ownerOf, Shares } from '../common/shares.js';
 import type { VoteRequest } from '../protocol/messages.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -30,7 +31,9 @@ export interface WaitingVote extends Waiter {
 export class WaitingVotes {
   readonly shares: Shares;
   private readonly votes = new Map<string, WaitingVote>();
-  private readonly operations = new Map<number, Waiter>();
+  private readonly operations = new Map<number, Waiter & { readonly transaction: string }>();
+  /** The request of the last attempt of each transaction in `operations`. */
+  private readonly attempts = new Map<string, number>();
   private readonly queues = new KeyQueues<Waiter | WaitingVote>();
 
   constructor(
@@ -88,17 +91,27 @@ export class WaitingVotes {
     this.wake(vote.keys);
   }
 
-  addOperation(request: number, keys: readonly Key[]): void {
-    if (this.operations.has(request)) return;
-    const waiter = { keys, sinceMs: this.host.parking.sinceMs(request) };
+  /**
+   * `transaction`: the name of a write; empty for a read. Its repeat takes over the age of the
+   * earlier attempt, whose request is returned.
+   */
+  addOperation(request: number, keys: readonly Key[], transaction: string): number | undefined {
+    if (this.operations.has(request)) return undefined;
+    const earlier = this.attempts.get(transaction);
+    const former = earlier === undefined ? undefined : this.operations.get(earlier);
+    const sinceMs = former?.sinceMs ?? this.host.parking.sinceMs(request);
+    const waiter = { keys, sinceMs, transaction };
+    if (transaction !== '') this.attempts.set(transaction, request);
     this.operations.set(request, waiter);
     this.queues.add(waiter);
+    return earlier;
   }
 
   deleteOperation(request: number): void {
     const waiter = this.operations.size === 0 ? undefined : this.operations.get(request);
     if (waiter === undefined) return;
     this.operations.delete(request);
+    if (this.attempts.get(waiter.transaction) === request) this.attempts.delete(waiter.transaction);
     this.queues.delete(waiter);
     this.wake(waiter.keys);
   }
@@ -125,4 +138,15 @@ export class WaitingVotes {
     // Sent as a message, because the handler of messages catches errors of damaged records.
     if (this.isDue(vote)) this.host.send(this.host.self, vote.request);
   }
+}
+
+/**
+ * Returns the answer to an attempt of a transaction whose repeat has taken its place in the queues.
+ * It shows the client that the cluster works, so that it can wait longer (T1).
+ */
+export function stillQueued(host: ServerContext, bucket: BucketId, code: Code): Result {
+  const result = Result.from(host, bucket, code);
+  result.detail = 'the transaction waits in the queue of a key';
+  result.more = true;
+  return result;
 }

@@ -17,6 +17,8 @@ export interface Evidence {
   holders(): ReadonlySet<Ordinal> | null;
   /** A live server that replicates with it reports that it receives nothing from it. */
   isMissed(server: Ordinal): boolean;
+  /** It is known to be slow, and is in no replica set, so nothing waits for it. */
+  isHeldBack(server: Ordinal): boolean;
 }
 
 /** Servers that are about to be down although they have not been silent for long. */
@@ -29,7 +31,11 @@ export interface Away {
   readonly leaving: ReadonlySet<Ordinal>;
 }
 
-const NO_EVIDENCE: Evidence = { holders: () => null, isMissed: () => false };
+const NO_EVIDENCE: Evidence = {
+  holders: () => null,
+  isMissed: () => false,
+  isHeldBack: () => false,
+};
 
 /** Result of one look at the clock. */
 export interface Findings {
@@ -179,7 +185,7 @@ export class FailureDetector {
     down: readonly Ordinal[],
     { dead, lost, leaving }: Away,
     now: number,
-    { holders, isMissed } = NO_EVIDENCE,
+    { holders, isMissed, isHeldBack } = NO_EVIDENCE,
   ): Findings {
     const { downAfterMs, replaceAfterMs } = this.settings;
     for (const server of this.awaited) {
@@ -190,7 +196,11 @@ export class FailureDetector {
     this.strain.tick(up, now);
     const isDue = (server: Ordinal): boolean =>
       dead.has(server) || this.countedMs(server, now) >= downAfterMs;
-    this.silent = new Set(up.filter(isDue));
+    const due = up.filter(isDue);
+    // The delay that made a server slow also delays its heartbeats (H2).
+    const isLate = (server: Ordinal): boolean =>
+      !dead.has(server) && this.countedMs(server, now) < 2 * downAfterMs && isHeldBack(server);
+    this.silent = new Set(due.every(isLate) ? [] : due);
     const waits = this.awaitsOthers(up, dead, now);
     const isGone = (server: Ordinal): boolean =>
       !leaving.has(server) && ((!waits && this.silent.has(server)) || lost.has(server));

@@ -5,6 +5,7 @@ import { groupOf } from '../view/log-layout.js';
 import type { RowChange } from '../view/replica-set-changes.js';
 import {
   describeSlow,
+  isHeldBack,
   isSlow,
   MOST_STRIKES,
   probationMs,
@@ -118,6 +119,15 @@ export class SlowServers {
       if (!isWatched) this.release(member, wallMs);
     }
     this.settleRows();
+  }
+
+  /** True if the server is on probation, and no log has or needs it. */
+  isOut(server: Ordinal): boolean {
+    const { membership } = this.draft;
+    const isSpared = (row: LogRow): boolean =>
+      !row.replicas.includes(server) &&
+      (!row.target.includes(server) || isHeldBack(membership, row, server));
+    return isSlow(membership, server) && this.draft.rows().every(isSpared);
   }
 
   /** Takes slow servers out of the replica sets that can spare them. */

@@ -566,6 +566,7 @@ export class ViewLeader {
       {
         holders: () => this.draft.holders(),
         isMissed: (server) => reachability.missing(server).some((one) => this.isLive(one)),
+        isHeldBack: (server) => this.slow.isOut(server),
       },
     );
     this.brake = brake;

@@ -52,6 +52,7 @@ export interface IncomingCall {
  */
 export class GatewayCall implements StoreConnection {
   readonly keepsOrder = false;
+  readonly isPatient = false;
   readonly timeoutMs: number;
   /** The operation that was sent last. */
   last: Operation | null = null;
@@ -90,7 +91,7 @@ export class GatewayCall implements StoreConnection {
   }
 
   /** Retries with the same number until the timeout (D4). Rejects unless the result is Ok. */
-  async send<T>(operation: Operation, _signal: unknown, read: (result: Result) => T): Promise<T> {
+  async send<T>(operation: Operation, _options: unknown, read: (result: Result) => T): Promise<T> {
     const { views: gateway, call } = this;
     const { client, clientSequence, timeoutMs } = operation;
     const draft: Draft<Operation> = operation;

@@ -22,7 +22,6 @@ function slowDisk(extraMs: number): Fault {
 }
 
 const STUTTER = stutter(300, 700);
-const SLOW_LINK: Fault = (weather, server) => weather.delay(server, 750, true);
 const SLOWNESS: readonly (readonly [string, Fault])[] = [
   ['is paused for 300 ms of each second', STUTTER],
   ['runs 5 ms of every 50', stutter(45, 5)],
@@ -30,7 +29,7 @@ const SLOWNESS: readonly (readonly [string, Fault])[] = [
   ['needs 100 ms more for a flush', slowDisk(100)],
   ['needs 400 ms more for a flush', slowDisk(400)],
   ['receives messages 750 ms late', (weather, server) => weather.delay(server, 750, false)],
-  ['has a link with 750 ms of delay', SLOW_LINK],
+  ['has a link with 750 ms of delay', (weather, server) => weather.delay(server, 750, true)],
 ];
 const KILL: Fault = (weather, server) => weather.host(server).crash();
 const DEATH: readonly (readonly [string, Fault])[] = [
@@ -94,7 +93,7 @@ describe('a secondary', () => {
     expect(weather.row.replicas).toContain(server);
   });
 
-  function staysOut(fault: Fault): ChangePhase {
+  test.each(SLOWNESS)('that %s stays out while there are no writes', (_, fault) => {
     const weather = new Weather();
     weather.readEveryMs = Infinity;
     weather.pass(1000);
@@ -108,15 +107,7 @@ describe('a secondary', () => {
     weather.pass(20_000);
     expect([weather.epoch, weather.slow]).toEqual([epoch, [server]]);
     expect(sent).not.toContain('snapshotChunk');
-    return weather.world.view.change.phase;
-  }
-
-  test.each(SLOWNESS)('that %s stays out while there are no writes', (_, fault) => {
-    const phase = staysOut(fault);
-    // See "View change by a slow link" in docs/known-failures.md.
-    if (fault === SLOW_LINK && process.env['KNOWN_FAILURES'] === undefined) {
-      expect(phase).toBe(ChangePhase.Done);
-    } else expect(phase).toBe(ChangePhase.None);
+    expect(weather.world.view.change.phase).toBe(ChangePhase.None);
   });
 
   test('that is cut off again and again returns after the first probation each time', () => {

@@ -1,0 +1,124 @@
+// The default timeout does not count the time in a queue that advances (T1). Time is virtual.
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
+
+import { Client } from '../../src/client/client.js';
+import { Connection } from '../../src/client/connection.js';
+import type { CallOptions, KvsClient } from '../../src/client/index.js';
+import { ViewSource } from '../../src/client/view-source.js';
+import { LIMITS } from '../../src/core/common/limits.js';
+import { clock, type Timer } from '../../src/runtime/clock.js';
+import type { KvsError } from '../../src/runtime/kvs-error.js';
+import { write } from '../core/transactions/two-logs.js';
+import { rowOf, withBuckets } from '../core/views.js';
+import { Machines } from './machines.js';
+
+const TWO_LOGS = [rowOf(1, [1, 2, 3]), withBuckets(rowOf(1, [2, 3, 1]), [1])];
+const TIMEOUT_MS = 5000;
+/** Virtual time of a round trip. */
+const ROUND_MS = 200;
+
+afterEach(() => void jest.restoreAllMocks());
+
+/** Returns a client with the default timeout, and a function that waits for its calls. */
+function start() {
+  const machines = new Machines(TWO_LOGS);
+  const { cluster } = machines;
+  const timers = new Map<Timer, { readonly dueMs: number; readonly run: () => void }>();
+  jest.spyOn(clock, 'now').mockImplementation(() => cluster.now);
+  const clear = clock.clear.bind(clock);
+  jest.spyOn(clock, 'clear').mockImplementation((one) => void (timers.delete(one!) || clear(one)));
+  jest.spyOn(clock, 'setTimeout').mockImplementation((run, ms) => {
+    const timer: Timer = { ref: () => timer, unref: () => timer };
+    timers.set(timer, { dueMs: cluster.now + ms, run });
+    return timer;
+  });
+  const views = new ViewSource('127.0.0.1:1', '', TIMEOUT_MS);
+  views.view = machines.view;
+  const connection = new Connection(views, machines.router, TIMEOUT_MS, true, true);
+  jest.spyOn(connection.events, 'check').mockReturnValue();
+  const kvs = new Client(connection, 'default') as unknown as KvsClient;
+
+  /** Returns the distinct outcomes of the calls, and their time. `onRound` gets the time so far. */
+  async function ended(calls: readonly Promise<unknown>[], onRound = (_ms: number): void => {}) {
+    const beganMs = cluster.now;
+    const all = await machines.until(Promise.allSettled(calls), () => {
+      cluster.pass(ROUND_MS - 20);
+      onRound(cluster.now - beganMs);
+      for (const [timer, { dueMs, run }] of Array.from(timers)) {
+        if (dueMs <= cluster.now && timers.delete(timer)) run();
+      }
+    });
+    const codes = all.map((one) => ('reason' in one ? (one.reason as KvsError).code : 'OK'));
+    await kvs.close({ timeoutMs: 0 });
+    return { codes: Array.from(new Set(codes)).toSorted(), ms: cluster.now - beganMs };
+  }
+  return { machines, cluster, kvs, ended };
+}
+
+type Call = (kvs: KvsClient, at: number, options?: CallOptions) => Promise<unknown>;
+
+const pair = (keys: readonly string[]) => keys.map((key) => ({ key, delete: true as const }));
+const update: Call = (kvs, at, options) => kvs.update('a', () => `${at}`, options);
+const alternate: Call = (kvs, at, options) =>
+  at % 2 ? kvs.get('a', options) : kvs.set('a', 'x', options);
+
+describe.each<[string, Call]>([
+  ['setr', (kvs, at, options) => kvs.setr(pair(at % 2 ? ['a', 'b'] : ['b', 'a']), options)],
+  ['get and set', alternate],
+  ['update', update],
+  ['update, get and set', (kvs, at, options) => (at % 3 ? alternate : update)(kvs, at, options)],
+])('100 calls of %s on one key', (_, call) => {
+  const callsOf = (kvs: KvsClient, options?: CallOptions): Promise<unknown>[] =>
+    Array.from({ length: 100 }, (__, at) => call(kvs, at, options));
+
+  test('succeed, although they take longer than the default timeout', async () => {
+    const { kvs, ended } = start();
+    const { codes, ms } = await ended(callsOf(kvs));
+    expect(codes).toEqual(['OK']);
+    expect(ms).toBeGreaterThan(TIMEOUT_MS);
+  });
+
+  test('end at a timeout that the caller has set', async () => {
+    const { kvs, ended } = start();
+    const { codes, ms } = await ended(callsOf(kvs, { timeoutMs: TIMEOUT_MS }));
+    expect(codes).toContain('UNAVAILABLE');
+    expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
+  });
+
+  test('fail together when the cluster stops answering', async () => {
+    const { kvs, machines, ended } = start();
+    const { codes, ms } = await ended(callsOf(kvs), (passedMs) => {
+      if (passedMs >= 3000) machines.fate = () => 'lost';
+    });
+    expect(codes).toContain('UNAVAILABLE');
+    expect(ms).toBeLessThan(3000 + TIMEOUT_MS + 1000);
+  });
+});
+
+describe.each([
+  ['two logs', ['a', 'b']],
+  ['one log', ['b', 'key-0']],
+])('a setr in %s whose key another client holds', (_, keys) => {
+  async function outcome(heldMs: number, options?: CallOptions) {
+    const { kvs, cluster, ended } = start();
+    cluster.lost = ({ message }) => message.type === 'decide' || message.type === 'decisionQuery';
+    cluster.run(1, cluster.setr([write('a'), write('b')]));
+    return ended([kvs.setr(pair(keys), options)], (ms) => {
+      if (ms >= heldMs) cluster.lost = () => false;
+    });
+  }
+
+  test('waits beyond the default timeout', async () => {
+    expect((await outcome(4 * TIMEOUT_MS)).codes).toEqual(['OK']);
+  });
+
+  test.each([
+    [TIMEOUT_MS, { timeoutMs: TIMEOUT_MS }],
+    [LIMITS.timeoutMs, {}],
+  ])('is not done after %d ms with the options %j', async (limitMs, options) => {
+    const { codes, ms } = await outcome(Infinity, options);
+    expect(codes).toEqual([keys[0] === 'a' ? 'CONFLICT' : 'UNAVAILABLE']);
+    expect(ms).toBeGreaterThan(0.8 * limitMs);
+    expect(ms).toBeLessThan(limitMs + 1000);
+  });
+});
