@@ -375,13 +375,21 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     if (!noEffect) call.uncertain = true;
     call.lastRefusal = result;
-    if (result.more) renew(call, clock.now());
+    if (result.more && call.deadlineMs < call.lastMs) this.onQueued(call);
     const isStale = result.code === Code.StaleClock;
     if (isStale) this.clock.correct(wallMs(), result.version);
     // A permission may be newer than the view of the server.
     const isOld = result.code === Code.NotAllowed && result.epoch < (this.views.view?.epoch ?? 0);
     if ((!retryable && !isOld) || isStale) call.refusal = result;
     this.goOn(call);
+  }
+
+  /** Renews a call whose queue advances. The server needs a repeat before the former deadline. */
+  private onQueued(call: Call): void {
+    const now = clock.now();
+    call.retryMs = call.deadlineMs - 2 * ATTEMPT_MS;
+    renew(call, now);
+    this.wakeAt(dueOf(call), now);
   }
 
   onBroken(call: Call, broken: LinkBroken, address: string): void {

@@ -6,10 +6,11 @@ import { Connection } from '../../src/client/connection.js';
 import type { CallOptions, KvsClient } from '../../src/client/index.js';
 import { ViewSource } from '../../src/client/view-source.js';
 import { LIMITS } from '../../src/core/common/limits.js';
+import { bucketOf } from '../../src/core/view/key-location.js';
 import { clock, type Timer } from '../../src/runtime/clock.js';
 import type { KvsError } from '../../src/runtime/kvs-error.js';
 import { write } from '../core/transactions/two-logs.js';
-import { rowOf, withBuckets } from '../core/views.js';
+import { rowOf, viewOfTwo, withBuckets } from '../core/views.js';
 import { Machines } from './machines.js';
 
 const TWO_LOGS = [rowOf(1, [1, 2, 3]), withBuckets(rowOf(1, [2, 3, 1]), [1])];
@@ -95,30 +96,45 @@ describe.each<[string, Call]>([
   });
 });
 
+/** Two keys of the first log, and two of the second. */
+const [[A, C], [B, D]] = [0, 1].map((bucket) => {
+  const keys = Array.from({ length: 20 }, (_, at) => `key-${at}`);
+  return keys.filter((key) => bucketOf(key, viewOfTwo()) === bucket);
+}) as [[string, string], [string, string]];
+
 describe.each([
-  ['two logs', ['a', 'b']],
-  ['one log', ['b', 'key-0']],
-])('a setr in %s whose key another client holds', (_, keys) => {
-  async function outcome(heldMs: number, options?: CallOptions) {
+  ['two logs', [A, B]],
+  ['one log', [A, C]],
+])('a setr in %s', (_, keys) => {
+  /** Transactions of another client are ahead on all keys. At most one commits each second. */
+  async function outcome(options?: CallOptions, isStuck = false) {
     const { kvs, cluster, ended } = start();
-    cluster.lost = ({ message }) => message.type === 'decide' || message.type === 'decisionQuery';
-    cluster.run(1, cluster.setr([write('a'), write('b')]));
+    let passes = 0;
+    cluster.lost = ({ message }) =>
+      message.type === 'vote' && message.bucket === 1 && passes-- <= 0;
+    for (let at = 0; at < 12; at += 1) {
+      // Deletes are not batched.
+      const writes = (at % 2 ? [A, B] : [C, D]).map((key) => ({ ...write(key), value: null }));
+      cluster.submit(1, Object.assign(cluster.setr(writes), { timeoutMs: LIMITS.timeoutMs }));
+      cluster.pass(100);
+    }
     return ended([kvs.setr(pair(keys), options)], (ms) => {
-      if (ms >= heldMs) cluster.lost = () => false;
+      if (ms % 1000 < ROUND_MS && !isStuck) passes = 1;
     });
   }
 
-  test('waits beyond the default timeout', async () => {
-    expect((await outcome(4 * TIMEOUT_MS)).codes).toEqual(['OK']);
+  test('waits beyond the default timeout while others commit', async () => {
+    const { codes, ms } = await outcome();
+    expect(codes).toEqual(['OK']);
+    expect(ms).toBeGreaterThan(TIMEOUT_MS);
   });
 
   test.each([
-    [TIMEOUT_MS, { timeoutMs: TIMEOUT_MS }],
-    [LIMITS.timeoutMs, {}],
-  ])('is not done after %d ms with the options %j', async (limitMs, options) => {
-    const { codes, ms } = await outcome(Infinity, options);
-    expect(codes).toEqual([keys[0] === 'a' ? 'CONFLICT' : 'UNAVAILABLE']);
-    expect(ms).toBeGreaterThan(0.8 * limitMs);
+    ['its own timeout', TIMEOUT_MS, { timeoutMs: TIMEOUT_MS }, false],
+    ['the default timeout if no other one commits', TIMEOUT_MS, {}, true],
+  ])('is not done after %s', async (_why, limitMs, options, isStuck) => {
+    const { codes, ms } = await outcome(options, isStuck);
+    expect(codes).toEqual(['UNAVAILABLE']);
     expect(ms).toBeLessThan(limitMs + 1000);
   });
 });

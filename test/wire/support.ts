@@ -428,7 +428,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     hasNext: flag,
     batch: text,
   }),
-  voteProgress: of('voteProgress', { ...transaction, isLocked: flag }),
+  voteProgress: of('voteProgress', { ...transaction, isLocked: flag, isAdvancing: flag }),
   vote: fc.oneof(
     of('vote', {
       ...transaction,

@@ -37,7 +37,10 @@ export interface ConnectOptions {
   readonly tls?: boolean | TlsOptions | undefined;
   /** A bearer token, which replaces a certificate of the client. Needs `tls`. */
   readonly token?: string | undefined;
-  /** The default `timeoutMs` of calls, and the time for `connect`: 1 to 60 000. Default: 5000. */
+  /**
+   * The default `timeoutMs` of calls, and the time for `connect`: 1 to 60 000. Default: 5000, which
+   * leaves out the time in the queue of a key.
+   */
   readonly timeoutMs?: number | undefined;
   /** `connect` resolves at once, and connects in the background. Calls wait for the cluster. */
   readonly lazy?: boolean | undefined;

@@ -38,7 +38,6 @@ import type {
   KeyReadOptions,
   Store,
 } from './store.js';
-import { LIMITS } from '../../core/common/limits.js';
 import { alone } from './turns.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
@@ -209,7 +208,7 @@ export class HashedStore implements Store {
     const { connection, factory } = this;
     const { under, signal, timeoutMs = connection.timeoutMs } = options;
     const isPatient = connection.isPatient && options.timeoutMs === undefined;
-    const deadlineMs = clock.now() + (isPatient ? LIMITS.timeoutMs : timeoutMs);
+    let deadlineMs = clock.now() + timeoutMs;
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
     // The lock is in a namespace.
     const context = under && factory.viewContext;
@@ -221,17 +220,16 @@ export class HashedStore implements Store {
         const parts = {
           writes,
           context,
-          timeoutMs: Math.min(timeoutMs, Math.max(1, Math.ceil(deadlineMs - clock.now()))),
+          timeoutMs: isPatient ? timeoutMs : Math.max(1, Math.ceil(deadlineMs - clock.now())),
         };
         const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
         try {
           const numbered = (result: Result): T => read(result, operation.clientSequence);
           const order = this.isOrdered && attempt === 1 && keep;
-          // A repeat that waits in a queue again must not double the longest wait.
-          const isRenewed = deadlineMs - clock.now() > LIMITS.timeoutMs - timeoutMs;
-          const call = isRenewed ? options : { signal, timeoutMs };
-          return await connection.send(operation, call, numbered, order);
+          return await connection.send(operation, options, numbered, order);
         } catch (error) {
+          // The first attempt may have waited in a queue for longer than the timeout.
+          if (isPatient && attempt === 1) deadlineMs = clock.now() + timeoutMs;
           if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
             throw error;
         }

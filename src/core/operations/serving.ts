@@ -709,9 +709,10 @@ export class Serving {
     const { client, clientSequence } = operation;
     const name = clientSequence === 0 ? '' : transactionKey(client, clientSequence);
     const earlier = waiting.addOperation(request, keys, name);
-    if (earlier === undefined || !host.parking.remove(earlier, primary.state.id, keys)) return;
+    if (earlier === undefined || !waiting.isAdvancing(keys)) return;
+    if (!host.parking.remove(earlier, primary.state.id, keys)) return;
     waiting.deleteOperation(earlier);
-    host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!), Code.Unavailable));
+    host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));
   }
 
   /** Returns false if the write of one key was answered or refused, or waits. */

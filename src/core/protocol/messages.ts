@@ -368,6 +368,8 @@ export interface VoteProgress extends TransactionId {
   readonly bucket: BucketId;
   /** True: the keys are locked, and the intent is being logged. False: the request waits. */
   readonly isLocked: boolean;
+  /** True if another transaction has just committed one of the keys for which it waits. */
+  readonly isAdvancing: boolean;
 }
 
 export interface Vote {

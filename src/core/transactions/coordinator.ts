@@ -23,7 +23,7 @@ import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Batches, isBlind } from './batches.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
-import { stillQueued } from './waiting-votes.js';
+import { PROGRESS_MS, stillQueued } from './waiting-votes.js';
 
 /** The writes of a transaction in one log. */
 interface Part {
@@ -52,6 +52,8 @@ interface Transaction {
   asked: number;
   /** True while the last of them reports that it waits. */
   isWaiting: boolean;
+  /** When a participant last reported that its queue advances, monotonic ms. */
+  advancedMs: number;
   /** Number of reports of the others that they wait again. */
   relapses: number;
   readonly votes: Set<BucketId>;
@@ -137,11 +139,9 @@ export class Coordinator {
     const key = transactionKey(operation.client, operation.clientSequence);
     const known = this.transactions.get(key);
     if (known !== undefined) {
-      if (known.phase === 'voting' && known.isWaiting) {
-        const queued = stillQueued(this.host, known.home, Code.OutcomeUnknown);
-        for (const earlier of known.requests.splice(0)) this.host.answer(earlier.request, queued);
-      }
-      known.requests.push({ request, operation });
+      const isQueued = known.phase === 'voting' && this.host.now - known.advancedMs < PROGRESS_MS;
+      if (isQueued) this.host.answer(request, stillQueued(this.host, known.home));
+      else known.requests.push({ request, operation });
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;
     }
@@ -166,6 +166,7 @@ export class Coordinator {
     const transaction = this.find(message);
     if (transaction?.phase !== 'voting' || transaction.votes.has(message.bucket)) return;
     transaction.heardMs = this.host.now;
+    if (message.isAdvancing) transaction.advancedMs = this.host.now;
     const isLast = message.bucket === transaction.participants[transaction.asked - 1];
     if (isLast && message.isLocked) this.askNext(transaction);
     else if (isLast) transaction.isWaiting = true;
@@ -331,8 +332,7 @@ export class Coordinator {
       const revocation = this.revocationOf(transaction.requests);
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
       if (transaction.phase === 'voting' && (revocation !== null || isLate)) {
-        const code = transaction.isWaiting ? Code.Conflict : Code.Unavailable;
-        transaction.code = revocation?.code ?? code;
+        transaction.code = revocation?.code ?? Code.Unavailable;
         const why = transaction.isWaiting ? WAITED : 'a participant did not vote in time';
         transaction.detail = revocation?.detail ?? why;
         this.decide(transaction, false);
@@ -380,6 +380,7 @@ export class Coordinator {
       phase: 'voting',
       asked: 0,
       isWaiting: false,
+      advancedMs: -Infinity,
       relapses: 0,
       votes: new Set(),
       confirmed: new Set(),

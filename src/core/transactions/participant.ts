@@ -155,7 +155,8 @@ export class Participant {
 
   private report(request: VoteRequest, isLocked: boolean): void {
     const { client, clientSequence, coordinatorBucket, bucket } = request;
-    const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked };
+    const isAdvancing = !isLocked && this.waiting.isAdvancing(request.writes.map(({ key }) => key));
+    const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked, isAdvancing };
     this.host.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
   }
 
@@ -224,7 +225,7 @@ export class Participant {
     const { kind } = entry;
     if (kind === EntryKind.Set || kind === EntryKind.Delete) return;
     const key = transactionKey(entry.client, entry.clientSequence);
-    if (kind === EntryKind.Decision || kind === EntryKind.Commit) this.endClaim(key);
+    if (kind === EntryKind.Decision || kind === EntryKind.Commit) this.endClaim(key, entry);
     if (kind !== EntryKind.Intent && kind !== EntryKind.Resolve) return;
     const held = this.held.get(key);
     if (held === undefined) return;
@@ -240,16 +241,18 @@ export class Participant {
     for (const write of writes) this.host.quotas.onWritten(write.key);
     this.locks.release(writes, key);
     const { client, clientSequence } = entry;
-    const { coordinatorBucket = 0 } = entry.transaction ?? {};
+    const { coordinatorBucket = 0, commit = false } = entry.transaction ?? {};
+    if (commit) this.waiting.onCommitted(writes);
     this.confirm({ client, clientSequence, coordinatorBucket }, this.placeIn(held.intent));
     this.letOthers(writes);
   }
 
-  private endClaim(key: string): void {
+  private endClaim(key: string, { transaction }: Entry): void {
     const claim = this.claims.get(key);
     if (claim === undefined) return;
     this.claims.delete(key);
     this.locks.release(claim.writes, key);
+    if (transaction?.commit === true) this.waiting.onCommitted(claim.writes);
     this.letOthers(claim.writes);
   }
 

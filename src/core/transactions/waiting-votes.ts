@@ -1,4 +1,4 @@
-import type { Code } from '../common/codes.js';
+import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { Result, sizeOf } from '../common/operation.js';
 import { ownerOf, Shares } from '../common/shares.js';
@@ -11,6 +11,8 @@ import { KeyQueues, type Waiter } from './key-queues.js';
 const REQUEST_BYTES = 1024;
 /** A coordinator that has not repeated a request for this multiple of `resendMs` is gone. */
 const FORGOTTEN_RESENDS = 8;
+/** A commit counts as progress of a queue for this time, ms. Clients repeat a request each second. */
+export const PROGRESS_MS = 1500;
 
 /** A vote request, with its place in the queues. */
 export interface WaitingVote extends Waiter {
@@ -116,6 +118,15 @@ export class WaitingVotes {
     this.wake(waiter.keys);
   }
 
+  /** Call when a transaction that held these keys has committed. An abort is no progress. */
+  onCommitted(writes: readonly { readonly key: Key }[]): void {
+    if (this.size > 0) for (const { key } of writes) this.queues.advance(key, this.host.now);
+  }
+
+  isAdvancing(keys: readonly Key[]): boolean {
+    return this.queues.hasAdvanced(keys, this.host.now - PROGRESS_MS);
+  }
+
   /** Judges the next request of each key again. */
   wake(keys: readonly Key[]): void {
     if (this.votes.size === 0) return;
@@ -141,11 +152,11 @@ export class WaitingVotes {
 }
 
 /**
- * Returns the answer to an attempt of a transaction whose repeat has taken its place in the queues.
- * It shows the client that the cluster works, so that it can wait longer (T1).
+ * Returns the refusal of one of two attempts of a transaction whose queue advances. The other one
+ * keeps the place. It shows the client that the cluster works, so that it can wait longer (T1).
  */
-export function stillQueued(host: ServerContext, bucket: BucketId, code: Code): Result {
-  const result = Result.from(host, bucket, code);
+export function stillQueued(host: ServerContext, bucket: BucketId): Result {
+  const result = Result.from(host, bucket, Code.Unavailable);
   result.detail = 'the transaction waits in the queue of a key';
   result.more = true;
   return result;

@@ -201,7 +201,8 @@ export class FailureDetector {
     const isLate = (server: Ordinal): boolean =>
       !dead.has(server) && this.countedMs(server, now) < 2 * downAfterMs && isHeldBack(server);
     this.silent = new Set(due.every(isLate) ? [] : due);
-    const waits = this.awaitsOthers(up, dead, now);
+    const timely = up.filter((server) => !due.includes(server) || !isLate(server));
+    const waits = this.awaitsOthers(timely, dead, now);
     const isGone = (server: Ordinal): boolean =>
       !leaving.has(server) && ((!waits && this.silent.has(server)) || lost.has(server));
     const gone = up.filter(isGone);

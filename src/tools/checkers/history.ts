@@ -143,7 +143,7 @@ export class History {
       call.changes = call.changes.map((change) => ({ ...change, value }));
     }
     // A page whose records have all expired ends at an unknown key.
-    if (result?.more === true && result.records.length === 0) call.keys = [];
+    if (outcome === 'ok' && result?.more === true && result.records.length === 0) call.keys = [];
     const last = result?.more === true ? result.records.at(-1) : undefined;
     if (last !== undefined) {
       const { isReverse } = call.operation;

@@ -356,7 +356,7 @@ export interface OperationResult {
   detail: string;
   /** Records that a scan or a getr found. */
   records: Record[];
-  /** Further records follow. In a refusal of a transaction: its repeat waits in the queue of a key. */
+  /** Further records follow. In a refusal of a transaction: another attempt waits in a queue. */
   more: boolean;
   /** Number of logs that took part in a setr or a getr. */
   participants: number;

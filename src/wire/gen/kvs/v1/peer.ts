@@ -423,6 +423,8 @@ export interface VoteProgress {
   bucket: number;
   /** True: the keys are locked, and the intent is being logged. False: the request waits. */
   isLocked: boolean;
+  /** True if another transaction has just committed one of the keys for which it waits. */
+  isAdvancing: boolean;
 }
 
 export interface Vote {
@@ -4575,7 +4577,14 @@ export const VoteRequest: MessageFns<VoteRequest> = {
 };
 
 function createBaseVoteProgress(): VoteProgress {
-  return { client: Buffer.alloc(0), clientSequence: 0, coordinatorBucket: 0, bucket: 0, isLocked: false };
+  return {
+    client: Buffer.alloc(0),
+    clientSequence: 0,
+    coordinatorBucket: 0,
+    bucket: 0,
+    isLocked: false,
+    isAdvancing: false,
+  };
 }
 
 export const VoteProgress: MessageFns<VoteProgress> = {
@@ -4594,6 +4603,9 @@ export const VoteProgress: MessageFns<VoteProgress> = {
     }
     if (message.isLocked !== false) {
       writer.uint32(40).bool(message.isLocked);
+    }
+    if (message.isAdvancing !== false) {
+      writer.uint32(48).bool(message.isAdvancing);
     }
     return writer;
   },
@@ -4651,6 +4663,14 @@ export const VoteProgress: MessageFns<VoteProgress> = {
             message.isLocked = reader.bool();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isAdvancing = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4673,6 +4693,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.isLocked = object.isLocked ?? false;
+    message.isAdvancing = object.isAdvancing ?? false;
     return message;
   },
 };
