@@ -3,6 +3,7 @@ import type { BucketId, Epoch, Ordinal } from '../core/common/ids.js';
 import { holdersOf } from '../core/causal/gossip.js';
 import {
   afterDoubt,
+  type Draft,
   isOfBucket,
   isWrite,
   type Operation,
@@ -340,8 +341,20 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Retries with a later clock, which is safe because no other attempt is open. */
   private takeLaterClock(call: Call): void {
     call.refusedClocks += 1;
-    call.refusal = null;
     call.operation = stamped(call.operation, null);
+    this.repeat(call);
+  }
+
+  /** Retries as a write from after an accepted loss. No earlier attempt can have an effect. */
+  private takeLaterEpoch(call: Call, epoch: Epoch): void {
+    const draft: Draft<Operation> = stamped(call.operation, call.operation.stamp);
+    draft.firstEpoch = epoch;
+    call.operation = draft;
+    this.repeat(call);
+  }
+
+  private repeat(call: Call): void {
+    call.refusal = null;
     const now = clock.now();
     this.attempt(call, now);
     this.wakeAt(dueOf(call), now);
@@ -362,7 +375,9 @@ export class Router implements CallKeeper, CallSender<Call> {
       this.answering = '';
       return;
     }
-    if (!noEffect) call.uncertain = true;
+    // A caller that numbers its own writes may have sent this one before, in another call.
+    const mayBeRetry = result.code === Code.StaleEpoch && call.operation.firstEpoch === 0;
+    if (!noEffect || mayBeRetry) call.uncertain = true;
     call.lastRefusal = result;
     const isStale = result.code === Code.StaleClock;
     if (isStale) this.clock.correct(wallMs(), result.version);
@@ -405,6 +420,10 @@ export class Router implements CallKeeper, CallSender<Call> {
     // A write that may have taken effect keeps its clock.
     if (call.refusal?.code === Code.StaleClock && !call.uncertain) {
       this.takeLaterClock(call);
+      return;
+    }
+    if (call.refusal?.code === Code.StaleEpoch && !call.uncertain) {
+      this.takeLaterEpoch(call, call.refusal.epoch);
       return;
     }
     if (call.refusal !== null) {

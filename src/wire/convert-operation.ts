@@ -75,6 +75,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     condition: operation.condition as number,
     ifVersion: operation.ifVersion,
     clientSequence: operation.clientSequence,
+    firstEpoch: operation.firstEpoch,
     after: operation.after?.slice() ?? [],
     writes: operation.writes === null ? [] : operation.writes.map(writeToWire),
     bucket: operation.bucket,
@@ -145,6 +146,7 @@ export function operationFromWire(
   draft.client = client;
   draft.clientSequence = operation.clientSequence;
   draft.resolvedBelow = resolvedBelow;
+  draft.firstEpoch = operation.firstEpoch;
   draft.after = operation.after.length === 0 ? null : operation.after;
   draft.writes = writes;
   draft.bucket = operation.bucket;

@@ -118,6 +118,7 @@ export function writeOperation(
     out.endShort(inner);
   }
   if (operation.ttlMs !== 0) out.farNumber(17, operation.ttlMs);
+  if (operation.firstEpoch !== 0) out.farNumber(19, operation.firstEpoch);
   if (identity !== '') out.farAscii(IDENTITY, identity);
   if (ordered !== null) writeOrdered(out, ORDERED, ordered);
   out.end(start, guess);
@@ -224,6 +225,7 @@ function readOperation(
   let condition = 0;
   let ifVersion = 0;
   let clientSequence = 0;
+  let firstEpoch = 0;
   let after: number[] | null = null;
   let writes: ConditionalWrite[] | null = null;
   let bucket = 0;
@@ -294,6 +296,9 @@ function readOperation(
       case 136:
         ttlMs = input.varint();
         break;
+      case 152:
+        firstEpoch = input.varint();
+        break;
       case 8 * AFTER + 2:
         input.end = input.lengthEnd();
         while (isPlain && input.at < input.end) {
@@ -319,6 +324,7 @@ function readOperation(
     bucket <= MOST.bucket &&
     limit <= MOST.limit &&
     bucketEpoch <= MOST.bucketEpoch &&
+    firstEpoch <= MOST.bucketEpoch &&
     hops <= MOST.hops &&
     ttlMs <= MOST.ttlMs &&
     named.length <= MOST.identity;
@@ -345,6 +351,7 @@ function readOperation(
   operation.client = client;
   operation.clientSequence = clientSequence;
   operation.resolvedBelow = resolvedBelow;
+  operation.firstEpoch = firstEpoch;
   operation.after = after;
   operation.writes = writes;
   operation.bucket = bucket;

@@ -262,6 +262,7 @@ const OPERATIONS = {
     value: VALUE,
     ...CONDITIONAL,
     clientSequence: NUMBER,
+    firstEpoch: EPOCH,
     after: many(LIMITS.setrWrites, NUMBER),
     writes: WRITES_UNDER_LOCK,
     bucket: BUCKET,
@@ -468,7 +469,7 @@ const LEADER = {
     name: USER,
     id: { ...size(LIMITS.tokenIdBytes, LIMITS.tokenIdBytes), isOptional: true },
   },
-  RestoreViewRequest: { versionFloor: FLOOR, users: many(LIMITS.users) },
+  RestoreViewRequest: { versionFloor: whole(0, LIMITS.restoredFloor), users: many(LIMITS.users) },
   RecordBackupRequest: { ageMs: WALL },
   ListUsersRequest: {},
 } as const satisfies Partial<Ranges>;

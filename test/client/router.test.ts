@@ -234,6 +234,21 @@ describe('the router', () => {
     expect(asked[0]).toBe(3 - slow);
   });
 
+  test.each([
+    ['is sent again if no attempt had an effect', 1, [], Code.Ok, [1, 9]],
+    ['is unknown if an attempt may have', 1, [Code.OutcomeUnknown], Code.OutcomeUnknown, [1, 1]],
+    ['is unknown if the caller numbered it', 0, [], Code.OutcomeUnknown, [0]],
+  ])('a write from before an accepted loss %s (D4)', async (_, first, before, code, sent) => {
+    const epochs: number[] = [];
+    const address = await serverOf(({ firstEpoch }, answer) => {
+      const usual = firstEpoch < 9 ? Code.StaleEpoch : Code.Ok;
+      answer(resultOf(before[epochs.push(firstEpoch) - 1] ?? usual, 9));
+    });
+    const operation = Object.assign(within(write, 5000), { firstEpoch: first });
+    expect((await ask(routerOf(address).router, operation)).code).toBe(code);
+    expect(epochs).toEqual(sent);
+  });
+
   test('gives a causal write a later clock only while it cannot have taken effect', async () => {
     const clocks: (number | undefined)[] = [];
     const refuse = (code: Code, version: number): Result =>

@@ -10,6 +10,7 @@ import type {
   Sequence,
   Version,
 } from '../../src/core/common/ids.js';
+import { MAX_EPOCH } from '../../src/core/common/ids.js';
 import type { LeaderMessage, PeerMessage, ReplicaMeta } from '../../src/core/protocol/messages.js';
 import {
   ConditionKind,
@@ -523,6 +524,7 @@ function operationOf(
     ifVersion,
     client,
     clientSequence: number,
+    firstEpoch: MAX_EPOCH,
     writes,
     bucket,
     limit,

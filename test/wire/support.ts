@@ -499,10 +499,11 @@ const single = fc
         ),
         ttl,
         fc.option(fc.array(whole, { minLength: 1, maxLength: 40 })),
+        epoch,
       )
       .map(([name, data, how, ifVersion, id, clientSequence, ...more]) => {
         const [resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, ...last] = more;
-        const [hops, reads, seen, ttlMs, after] = last;
+        const [hops, reads, seen, ttlMs, after, firstEpoch] = last;
         return Operation.of({
           kind,
           key: name,
@@ -522,6 +523,7 @@ const single = fc
           context: seen,
           ttlMs,
           after,
+          firstEpoch,
         });
       }),
   );

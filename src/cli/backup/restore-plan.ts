@@ -1,6 +1,7 @@
 import { IncompatibleBuild } from '../../core/common/build.js';
 import type { Settings } from '../../client/api/admin.js';
 import { LIMITS } from '../../core/common/limits.js';
+import { versionsIn, versionsUntil } from '../../core/common/version-floor.js';
 import { isExpired, type User } from '../../core/view/access.js';
 import { Mode, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
 import { protocolOf, type View } from '../../core/view/view.js';
@@ -9,11 +10,7 @@ import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
 import type { Contents, SavedSpace } from './contents.js';
 
-/** More versions than a log gives out in a millisecond. */
-const VERSIONS_PER_MS = 1000;
-/** No cluster gave out a version before this time. */
-const FIRST_MS = Date.UTC(2026, 0);
-/** Covers a clock that is 19 hours late, or the versions that 16 accepted losses skip (D6). */
+/** Covers a clock that is 19 hours late, or the versions that 16 accepted losses may skip (D6). */
 const VERSIONS_SPARE = 2 ** 36;
 
 export interface RestoreOptions {
@@ -83,13 +80,9 @@ export function refuseOlderCluster({ build, view: saved }: Contents, view: View)
  * If the backup shows that a clock was wrong, it also counts on from the backup's own version.
  */
 export function versionFloorOf({ version, createdMs }: Contents, wallMs: number): number {
-  const isPlausible = createdMs <= wallMs && version <= versionsBetween(FIRST_MS, createdMs);
-  const own = isPlausible ? 0 : version + versionsBetween(createdMs, wallMs) + VERSIONS_SPARE;
-  return Math.min(LIMITS.versionFloor, Math.max(own, versionsBetween(FIRST_MS, wallMs)));
-}
-
-function versionsBetween(fromMs: number, toMs: number): number {
-  return Math.max(0, toMs - fromMs) * VERSIONS_PER_MS;
+  const isPlausible = createdMs <= wallMs && version <= versionsUntil(createdMs);
+  const own = isPlausible ? 0 : version + versionsIn(wallMs - createdMs) + VERSIONS_SPARE;
+  return Math.min(LIMITS.restoredFloor, Math.max(own, versionsUntil(wallMs)));
 }
 
 export function settingsOf({ parameters: saved }: View, { parameters }: View): Settings {

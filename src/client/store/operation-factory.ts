@@ -49,7 +49,8 @@ export class OperationFactory {
     value: Uint8Array | null,
     options: OperationParts,
   ): Operation {
-    const { numbering } = this.connection.router;
+    const { router, views } = this.connection;
+    const { numbering } = router;
     const reads = isRead(kind);
     const [condition, ifVersion] = conditionOf(options);
     const operation = Operation.draft(kind, key);
@@ -60,6 +61,7 @@ export class OperationFactory {
     operation.client = numbering.id;
     operation.clientSequence = reads ? 0 : numbering.next();
     operation.resolvedBelow = numbering.resolvedBelow;
+    if (!reads && numbering.isOfCaller !== true) operation.firstEpoch = views.view?.epoch ?? 1;
     operation.writes = options.writes ?? null;
     operation.bucket = options.bucket ?? 0;
     operation.limit = options.limit ?? (isScan(kind) ? LIMITS.scanRecords : 0);

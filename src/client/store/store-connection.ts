@@ -13,7 +13,10 @@ export interface StoreConnection extends Pick<
 > {
   readonly views: Pick<ViewSource, 'view' | 'clusterId' | 'watch'>;
   readonly router: {
-    readonly numbering: Pick<Numbering, 'id' | 'next' | 'resolvedBelow'>;
+    readonly numbering: Pick<Numbering, 'id' | 'next' | 'resolvedBelow'> & {
+      /** Set if the caller chose the number, so that an earlier call may have sent the write. */
+      readonly isOfCaller?: true;
+    };
     /** Absent if the calls have no order (D8). */
     readonly order?: Router['order'];
   };

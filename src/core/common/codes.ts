@@ -105,9 +105,9 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     'STALE_EPOCH',
     GRPC.unavailable,
     5,
+    false,
     true,
-    true,
-    'refresh the view and try again',
+    'unless an earlier attempt may have taken effect, send it as a new write',
   ),
   [Code.Unavailable]: row(
     'UNAVAILABLE',

@@ -37,7 +37,9 @@ export const LIMITS = {
   /** Keys that one read of a snapshot names. */
   snapshotKeys: 1024,
   /** Highest floor of versions. They stay exact when the cluster counts on. */
-  versionFloor: 2 ** 51,
+  versionFloor: 2 ** 52,
+  /** Highest floor that a restore or a clock sets. It leaves room for 500,000 accepted losses. */
+  restoredFloor: 2 ** 51,
   hops: 4,
   timeoutMs: 60_000,
   replicas: 16,

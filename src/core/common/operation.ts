@@ -118,6 +118,11 @@ export class Operation {
   readonly clientSequence: number;
   readonly resolvedBelow: number;
   /**
+   * Epoch of the client's view when it numbered the write; 0 if it has no view. A log that was
+   * founded later may have lost the result of an earlier attempt (D4).
+   */
+  readonly firstEpoch: Epoch;
+  /**
    * Numbers of writes of the client that must take effect first (D8). The operation is refused
    * unless the log of its key has them. Only for a write or a get.
    */
@@ -172,6 +177,7 @@ export class Operation {
     this.client = '';
     this.clientSequence = 0;
     this.resolvedBelow = 0;
+    this.firstEpoch = 0;
     this.after = null;
     this.writes = null;
     this.bucket = 0;
@@ -219,6 +225,7 @@ export function readdressed(
   draft.client = operation.client;
   draft.clientSequence = operation.clientSequence;
   draft.resolvedBelow = operation.resolvedBelow;
+  draft.firstEpoch = operation.firstEpoch;
   draft.after = operation.after;
   draft.writes = operation.writes;
   draft.bucket = operation.bucket;

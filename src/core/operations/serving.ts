@@ -3,7 +3,12 @@ import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
 import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import type { DedupResult } from '../protocol/messages.js';
-import { RESOLVED } from '../protocol/request-results.js';
+import {
+  BEFORE_LOSS,
+  LOST_REQUESTS,
+  RESOLVED,
+  SOON_AFTER_LOSS,
+} from '../protocol/request-results.js';
 import {
   checkSize,
   Entry,
@@ -605,8 +610,8 @@ export class Serving {
   }
 
   /** Logs an entry that changes no record. */
-  note(kind: EntryKind, version: Version = this.primary.state.version): void {
-    this.log(kind, version, 0, NO_REQUEST, '', null, null);
+  note(kind: EntryKind, version: Version = this.primary.state.version, request = NO_REQUEST): void {
+    this.log(kind, version, 0, request, '', null, null);
   }
 
   current(key: Key): Current {
@@ -771,10 +776,20 @@ export class Serving {
     const { id } = primary.state;
     if (this.closed(request, operation, 'for a write')) return false;
     if (operation.client === '') return this.hasRoom(request, operation);
+    if (operation.client === LOST_REQUESTS.client) {
+      host.refuse(request, id, Code.Invalid, 'this client id is reserved; use 16 random bytes');
+      return false;
+    }
     const { dedup } = primary.state;
     const verdict = dedup.lookup(operation.client, operation.clientSequence);
     if (verdict === 'resolved') {
       host.refuse(request, id, Code.AlreadyResolved, RESOLVED);
+      return false;
+    }
+    // An abort proves nothing here: it may stand in for a decision that was lost.
+    if ((verdict === 'new' || !verdict.committed) && this.mayPrecedeLoss(operation)) {
+      const why = operation.firstEpoch > 0 ? BEFORE_LOSS : SOON_AFTER_LOSS;
+      host.refuse(request, id, Code.StaleEpoch, why);
       return false;
     }
     if (verdict !== 'new') {
@@ -793,6 +808,13 @@ export class Serving {
     }
     this.waits.add(sequence, request, operation, 'written');
     return false;
+  }
+
+  /** True if an attempt of the write may have reached this log before an accepted loss (D4). */
+  private mayPrecedeLoss({ firstEpoch }: Operation): boolean {
+    const { primary } = this;
+    if (firstEpoch >= primary.founded) return false;
+    return firstEpoch > 0 || primary.state.dedup.lacksResults(primary.clockMs);
   }
 
   /**

@@ -1,6 +1,7 @@
 import type { BucketId, Key, Version } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { LeaseId, Revision } from '../common/ordered.js';
+import { versionAfterLoss } from '../common/version-floor.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import { bare } from '../records/stored-value.js';
@@ -61,9 +62,10 @@ export class MixedRows {
     } else if (!name.startsWith(Row.value) || !this.isNewestValue(name)) put(null);
   }
 
-  /** Continues `skipped` revisions after all kept ones. `version`: the highest one of the log. */
-  finish(version: Version, skipped: number): void {
-    const revision = Math.max(this.stored, Math.max(this.modified, version) + skipped);
+  /** Continues above all lost revisions. `version`: the highest one of the log. */
+  finish(version: Version, floor: Version): void {
+    const kept = Math.max(this.modified, version);
+    const revision = Math.max(this.stored, versionAfterLoss(kept, floor));
     const state = { ...NO_STATE, revision, compacted: revision, trimmed: revision };
     this.write({ key: Row.state, value: packState(state) }, version);
   }

@@ -46,8 +46,10 @@ import {
   type Former,
   leaseRow,
   newestRow,
+  packState,
   packSweep,
   Row,
+  skippedTo,
   type Sweep,
   withSpares,
 } from './rows.js';
@@ -98,7 +100,7 @@ export class OrderedSpaces implements SpaceWriter {
       () => host.store,
       bareOf,
       () => log.commitPoint,
-      (prefix) => host.view.namespaces.get(namespaceOf(prefix))?.firstRevision ?? 0,
+      (prefix) => this.firstRevisionOf(prefix),
       (key) => host.isLost(key),
     );
     this.former = new FormerVersions(
@@ -136,10 +138,30 @@ export class OrderedSpaces implements SpaceWriter {
       this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
       return;
     }
+    this.skipLostRevisions(space);
     const isGet = kind === OperationKind.Get || kind === OperationKind.ConfirmedGet;
     if (isGet) this.keys.get(request, operation, space);
     else if (ordered === null) this.keys.write(request, operation, space);
     else this.carryOut(request, operation, space, ordered);
+  }
+
+  private firstRevisionOf(prefix: Key): Revision {
+    return this.host.view.namespaces.get(namespaceOf(prefix))?.firstRevision ?? 0;
+  }
+
+  /** Skips the revisions that were assigned after the copy from which the log continues (D6). */
+  private skipLostRevisions(space: Space): void {
+    const first = this.firstRevisionOf(space.prefix);
+    if (this.rows.knownRevision(space.prefix) >= first) return;
+    // The end of a restore skips them.
+    if (!this.log.mayAct || this.restores.isUnderWay(space)) return;
+    // While the state is damaged, no revision is assigned either.
+    this.host.guarded(() => {
+      const state = this.rows.stateOf(space, false);
+      if (state.revision >= first) return;
+      const written = [{ key: Row.state, value: packState(skippedTo(state, first)) }];
+      this.logRows(null, space, written, answerAt(first));
+    });
   }
 
   private carryOut(
@@ -268,6 +290,7 @@ export class OrderedSpaces implements SpaceWriter {
     for (const space of this.log.spaces) {
       this.host.guarded(() => {
         if (this.restores.isUnderWay(space)) return;
+        this.skipLostRevisions(space);
         this.host.guarded(() => this.leases.tick(space));
         this.history.tick(space);
       });

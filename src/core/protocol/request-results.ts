@@ -31,6 +31,21 @@ export const RESOLVED =
   'the result of this request is not kept any more: its client has resolved it, or numbered ' +
   `${DEDUP_LIMITS.unresolved} later writes; an earlier attempt may have taken effect`;
 
+/** Detail of the refusal of a write that was numbered before an accepted loss. */
+export const BEFORE_LOSS =
+  'a data loss was accepted after this write was first sent, and its result may be lost';
+
+/** The same for a write that does not state when it was numbered. */
+export const SOON_AFTER_LOSS =
+  `a data loss was accepted less than ${DEDUP_AGE_MS / 60_000} minutes ago, so a new write ` +
+  'cannot be told from a retry whose result is lost; send new writes without an idempotency key';
+
+/**
+ * Stands for the clients whose results an accepted loss has destroyed. The first entry after the
+ * loss gives it a row, so the time of the loss reaches every copy and successor of the log.
+ */
+export const LOST_REQUESTS = { client: 'results are lost', clientSequence: 1, resolvedBelow: 1 };
+
 interface ClientRow {
   floor: number;
   atMs: number;
@@ -111,10 +126,18 @@ export class RequestResults {
     return this.rowOf(client) !== undefined;
   }
 
+  /** True until the results that an accepted loss has destroyed would have been dropped. */
+  lacksResults(nowMs: number): boolean {
+    const row = this.clients.get(LOST_REQUESTS.client);
+    return row !== undefined && row.atMs >= nowMs - DEDUP_AGE_MS;
+  }
+
   /** Call this when the next entry is later than the one before by `ms`. */
   onPause(ms: number): void {
     if (ms <= PAUSE_MS) return;
-    for (const row of this.clients.values()) {
+    for (const [client, row] of this.clients) {
+      // Otherwise an idle log would refuse writes long after the loss.
+      if (client === LOST_REQUESTS.client) continue;
       row.atMs += ms - PAUSE_MS;
       if (row.atMs > this.latestMs) this.latestMs = row.atMs;
     }

@@ -1,4 +1,4 @@
-import type { Entry, EntryKind } from '../protocol/entry.js';
+import type { Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import type { Version } from '../common/ids.js';
 
 /** The operations on a log, as far as its primary uses them. */
@@ -10,7 +10,7 @@ export interface LogOperations {
   tick(): void;
   onCommitted(entry: Entry): void;
   /** Logs an entry that changes no record. */
-  note(kind: EntryKind, version?: Version): void;
+  note(kind: EntryKind, version?: Version, request?: typeof NO_REQUEST): void;
   /** True when ticks would have no effect. */
   readonly quiet: boolean;
   /** True while a tick that comes late would delay something: see `TickSchedule`. */

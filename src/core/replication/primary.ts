@@ -23,6 +23,8 @@ import {
   type TailRequest,
   reconfigure,
 } from '../protocol/messages.js';
+import { LOST_REQUESTS } from '../protocol/request-results.js';
+import { versionAfterLoss } from '../common/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
@@ -30,8 +32,6 @@ import { type LogRow, isUp, learnersOf } from '../view/view.js';
 const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
-/** More versions than a replica set assigns while another copy of its bucket lags behind. */
-export const VERSIONS_SKIPPED = 2 ** 32;
 /** If all replicas stop at the same time, the clock of the log loses at most this, ms. */
 const TIME_EVERY_MS = 5000;
 /** A gap reported within this time after a rewind belongs to a message sent before it. */
@@ -175,6 +175,11 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.epoch;
   }
 
+  /** See `LogRow`. */
+  get founded(): Epoch {
+    return this.row.founded;
+  }
+
   /** Current clock of the log, in whole ms. */
   get clockMs(): number {
     return this.state.clock.at(this.host.now);
@@ -219,17 +224,22 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /**
    * Logs the first entry of this ballot and returns its sequence. If the bucket begins anew, empty
    * or from an older copy (D6), the entry skips all versions that the lost log may have assigned.
-   * Otherwise a condition on one of them could be met by a later value.
+   * Otherwise a condition on one of them could be met by a later value. It also records that
+   * results of requests are lost.
    */
   private logBegin(): Sequence {
     const { state, row } = this;
     const isAnew = ballotEpoch(state.newestBallot) < row.founded;
-    const version = Math.max(state.version, this.host.view.parameters.versionFloor ?? 0);
-    this.logTime(isAnew ? version + VERSIONS_SKIPPED : version);
+    const { versionFloor = 0 } = this.host.view.parameters;
+    if (!isAnew) this.logTime(Math.max(state.version, versionFloor));
+    else if (!state.ended) {
+      const version = versionAfterLoss(state.version, versionFloor);
+      this.serving.note(EntryKind.Begin, version, LOST_REQUESTS);
+    }
     return state.last;
   }
 
-  /** Skips the versions that the cluster of a restored backup may have assigned (B1). */
+  /** Skips the versions that a lost log or the cluster of a backup may have assigned (D6, B1). */
   raiseVersion(): void {
     const { versionFloor = 0 } = this.host.view.parameters;
     if (this.state.version < versionFloor) this.logTime(versionFloor);

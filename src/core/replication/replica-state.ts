@@ -351,6 +351,7 @@ export class ReplicaState {
         break;
       case EntryKind.Begin:
         this.dedup.sweep(entry.atMs);
+        this.recordResult(entry, bucket, false, 0);
         break;
       case EntryKind.End:
       case EntryKind.Propose:

@@ -5,7 +5,6 @@ import type { ReplicaMeta } from '../protocol/messages.js';
 import { endOfPage, isDamageMark } from '../protocol/outbox.js';
 import { expiryOf } from '../records/stored-value.js';
 import { PAGE_RECORDS } from '../replication/donor.js';
-import { VERSIONS_SKIPPED } from '../replication/primary.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
@@ -34,7 +33,7 @@ export class UnfinishedCopy {
   ) {
     // The lost primary may have acknowledged any of the entries.
     state.commitAll(host.store);
-    this.version = Math.max(state.version, host.view.parameters.versionFloor ?? 0);
+    this.version = state.version;
     this.expiresInDefault = state.expiresInDefault;
     this.readFrom('');
   }
@@ -70,7 +69,8 @@ export class UnfinishedCopy {
 
   private finish(): void {
     const { host } = this;
-    for (const rows of this.spaces.values()) rows.finish(this.version, VERSIONS_SKIPPED);
+    const { versionFloor = 0 } = host.view.parameters;
+    for (const rows of this.spaces.values()) rows.finish(this.version, versionFloor);
     const token = host.expect(() => {
       if (!this.isWanted()) return;
       const meta = this.meta();

@@ -1,6 +1,10 @@
 import type { NextView } from './next-view.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
+import type { BucketId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
+import { floorAfterLoss } from '../common/version-floor.js';
+import { bucketOf } from '../view/key-location.js';
+import { keyIn, liveNamespaces } from '../view/namespace.js';
 import type { View, ViewParameters } from '../view/view.js';
 
 /** The settings that an operator may change while the cluster runs; what is absent stays. */
@@ -22,9 +26,14 @@ export type SettingsAnswer =
  * leader when the cluster is founded, and change only by a command after that.
  */
 export class ClusterSettings {
+  /** When this process last raised the floor of versions, monotonic ms. */
+  private raisedMs: number | null = null;
+
   constructor(
     private readonly draft: NextView,
     private readonly plan: () => void,
+    /** Returns the monotonic and the wall clock as of the last flush, ms. */
+    private readonly time: () => { readonly now: number; readonly wallMs: number },
   ) {}
 
   /** Changes the settings. `dryRun`: only returns the effects. */
@@ -44,11 +53,28 @@ export class ClusterSettings {
   }
 
   /** Raises the floor of versions. It never falls. */
-  raiseVersions(versionFloor: number): void {
+  raiseVersions(versionFloor: number, cause = 'a backup is restored'): void {
     const { parameters } = this.draft;
     if (versionFloor <= (parameters.versionFloor ?? 0)) return;
-    const reason = `a backup is restored: versions continue above ${versionFloor}`;
+    const reason = `${cause}: versions continue above ${versionFloor}`;
     this.draft.setParameters({ ...parameters, versionFloor }, reason);
+    this.raisedMs = this.time().now;
+  }
+
+  /** Raises the floor above all versions and revisions that the logs of these buckets lost (D6). */
+  skipLostVersions(buckets: ReadonlySet<BucketId>): void {
+    const { draft, raisedMs } = this;
+    const { now, wallMs } = this.time();
+    const sinceMs = raisedMs === null ? null : now - raisedMs;
+    const firstRevision = floorAfterLoss(draft.parameters.versionFloor ?? 0, sinceMs, wallMs);
+    this.raiseVersions(firstRevision, 'a loss is accepted');
+    const lost = liveNamespaces(draft).filter(({ number, history }) => {
+      return history !== undefined && buckets.has(bucketOf(keyIn(number, ''), draft));
+    });
+    if (lost.length === 0) return;
+    const namespaces = new Map(draft.namespaces);
+    for (const space of lost) namespaces.set(space.number, { ...space, firstRevision });
+    draft.setNamespaces(namespaces, '');
   }
 
   /** Records the instant of a good backup, in ms since 1970. */

@@ -1,5 +1,5 @@
 import type { NextView } from './next-view.js';
-import type { LogId, Ordinal } from '../common/ids.js';
+import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { type Heartbeat, type HeldCopy, isUnfinished } from '../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.js';
 import { groupOf } from '../view/log-layout.js';
@@ -31,6 +31,8 @@ export type Removal = Removed | OperatorRefusal;
 export interface RemovalContext {
   plan(): void;
   settleRows(): void;
+  /** See `ClusterSettings`. */
+  skipLostVersions(buckets: ReadonlySet<BucketId>): void;
   /** True when the server is up in the view, and sends heartbeats. */
   isLive(server: Ordinal): boolean;
   /** True when the server sends heartbeats, and cannot be reached. */
@@ -227,6 +229,8 @@ export class ServerRemoval {
       const replicas = row.replicas.filter((other) => other !== ordinal);
       draft.setRow(row, { ...row, replicas, sets: true }, '');
     }
+    const lost = new Set(orphans.flatMap(({ row }) => row.buckets));
+    if (lost.size > 0) leader.skipLostVersions(lost);
     leader.plan();
     for (const { row, survivors, isEnding } of orphans) {
       if (!isEnding) draft.begin(row.log);

@@ -128,6 +128,8 @@ export class ViewLeader {
   readonly namespaces: NamespaceCommands;
   readonly users: UserCommands;
   private wallOffsetMs = 0;
+  /** Time of the last flush, monotonic ms. */
+  private flushedMs = 0;
 
   constructor(
     private readonly settings: LeaderSettings,
@@ -162,12 +164,15 @@ export class ViewLeader {
     this.planner = planner;
     this.namespaces = new NamespaceCommands(this.draft, () => planner.foundPools(), planner.plan);
     this.users = new UserCommands(this.draft);
-    this.clusterSettings = new ClusterSettings(this.draft, planner.plan);
+    this.clusterSettings = new ClusterSettings(this.draft, planner.plan, () => {
+      return { now: this.flushedMs, wallMs: this.flushedMs + this.wallOffsetMs };
+    });
     this.shards = new ShardCommands(this.draft, planner.plan);
     this.operator = new OperatorCommands(this.draft, {
       plan: planner.plan,
       settleRows: () => this.settleRows(),
       isLive: this.isLive,
+      skipLostVersions: (buckets) => this.clusterSettings.skipLostVersions(buckets),
       isUnreachable: (server) => this.reachability.lost.has(server),
       hasJustResumed: () => this.detector.hasJustResumed,
       reports: this.reports,
@@ -367,6 +372,7 @@ export class ViewLeader {
   /** Ends a batch: what changed becomes one new epoch, when it is due. */
   flush(now: number, wallMs: number, outbox: LeaderOutbox): void {
     this.wallOffsetMs = wallMs - now;
+    this.flushedMs = now;
     for (const { ordinal, address } of [...this.deaths.due(now), ...this.reachability.due(now)]) {
       outbox.tryConnect(ordinal, address);
     }

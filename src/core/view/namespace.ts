@@ -34,7 +34,10 @@ export interface Namespace {
   readonly previous?: boolean;
   /** Its quota: from this size on it accepts only writes that free space. Absent: none. */
   readonly maxBytes?: number;
-  /** Revision of an empty ordered namespace: the `versionFloor` at its creation. Absent: 1. */
+  /**
+   * Revision from which an ordered namespace continues: the `versionFloor` at its creation, or at
+   * the last accepted loss of its log. Absent: 1.
+   */
   readonly firstRevision?: number;
 }
 

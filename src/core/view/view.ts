@@ -148,7 +148,7 @@ export interface ViewParameters {
   readonly slowAfterMs: number;
   /** `Namespace.maxBytes` of the namespace `default`, which views do not list. */
   readonly defaultMaxBytes?: number;
-  /** New versions, and the revisions of new namespaces, are higher. A restore raises it (B1). */
+  /** New versions, and the revisions of new namespaces, are higher (B1, D6). It never falls. */
   readonly versionFloor?: number;
   /** Instant of the last good backup, in ms since 1970. */
   readonly backupMs?: number;

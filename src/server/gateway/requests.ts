@@ -85,5 +85,5 @@ export function numberedBy(request: NumberedRequest): StoreConnection['router'] 
     isUsed = true;
     return clientSequence;
   };
-  return { numbering: { id: toBinary(client), next, resolvedBelow: 0 } };
+  return { numbering: { id: toBinary(client), next, resolvedBelow: 0, isOfCaller: true } };
 }

@@ -235,6 +235,7 @@ export class Workload {
       client: id,
       clientSequence: number,
       resolvedBelow: numbering.resolvedBelow,
+      firstEpoch: this.views.view?.epoch ?? 1,
       writes,
       timeoutMs: TIMEOUT_MS,
       reads,

@@ -447,6 +447,7 @@ export const FIELDS = {
     condition: [5, 'ConditionKind'],
     ifVersion: [6, 'uint64'],
     clientSequence: [7, 'uint64'],
+    firstEpoch: [19, 'uint64'],
     after: [80, 'uint64', 'repeated'],
     writes: [8, 'Write', 'repeated'],
     bucket: [9, 'uint32'],

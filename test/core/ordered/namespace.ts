@@ -1,6 +1,7 @@
 // Requests to an ordered namespace on a handful of servers.
 import { jest } from '@jest/globals';
 
+import { MAX_EPOCH } from '../../../src/core/common/ids.js';
 import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import {
   type Comparison,
@@ -63,6 +64,7 @@ export function asked(request: OrderedRequest, number = (numbers += 1)): Operati
     key: PREFIX,
     client: 'test-client-0001',
     clientSequence: isWrite ? number : 0,
+    firstEpoch: MAX_EPOCH,
     timeoutMs: 5000,
     context: { ...NO_CONTEXT, epoch: 2 },
     ordered: request,

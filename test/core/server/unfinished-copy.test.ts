@@ -101,6 +101,17 @@ describe.each([
     expect(cluster.node(2).store.buckets).toEqual(cluster.node(1).store.buckets);
   });
 
+  test('does not apply a retry of a write that its records have (D4)', () => {
+    const cluster = threeServers();
+    const add = Object.assign(cluster.add('n', 1), { firstEpoch: 1 });
+    expect(cluster.run(1, add)?.code).toBe(Code.Ok);
+    fallBehind(cluster, log, () => cluster.run(2, cluster.set('b', 'lost')));
+    adopt(cluster, lose(cluster, log));
+    cluster.pass(5000);
+    expect(cluster.run(1, add)?.code).toBe(log === LOG ? Code.Ok : Code.StaleEpoch);
+    expect(text(cluster.run(1, cluster.get('n')))).toBe('1');
+  });
+
   test.each([0, 1, 2, 3, 4])('survives a crash after %i steps, and later views', (steps) => {
     const cluster = behind(log);
     const row = { ...lose(cluster, log), target: [1] };

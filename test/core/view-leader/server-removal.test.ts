@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { HeldCopy } from '../../../src/core/protocol/messages.js';
-import { Mode } from '../../../src/core/view/namespace.js';
+import { Mode, USUAL_HISTORY } from '../../../src/core/view/namespace.js';
 import { survivorsOf } from '../../../src/core/view-leader/server-removal.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
@@ -70,6 +70,20 @@ describe('removing the server with the only in-sync copies (D6)', () => {
       // Writes wait for a second copy, as before (D2).
       expect(floor).toBe(2);
     }
+  });
+
+  test('raises the floor of versions, and the revisions of ordered namespaces', () => {
+    const three = founded(3);
+    three.leader.namespaces.create('ordered', Mode.Strong, 0, 0, USUAL_HISTORY);
+    const harness = alone(three);
+    harness.leader.clusterSettings.raiseVersions(2 ** 51);
+    harness.pass(1000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true });
+    harness.pass(50);
+    const { parameters, namespaces } = harness.view;
+    expect(parameters.versionFloor).toBeGreaterThan(2 ** 51 + 1_000_000);
+    const revisions = Array.from(namespaces.values(), ({ firstRevision }) => firstRevision);
+    expect(revisions).toEqual([parameters.versionFloor]);
   });
 
   test('begins empty only where no live server has a copy, and says so before', () => {

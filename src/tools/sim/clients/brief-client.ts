@@ -164,6 +164,7 @@ export class BriefClient {
       client: id,
       clientSequence: sequence,
       resolvedBelow: sequence,
+      firstEpoch: world.view.epoch,
       timeoutMs: attemptMs,
       context,
       ttlMs,

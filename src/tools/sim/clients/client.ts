@@ -105,6 +105,7 @@ export class Client {
       client: this.id,
       clientSequence: reads ? 0 : this.sequence,
       resolvedBelow: epoch === 0 ? 0 : settled,
+      firstEpoch: reads ? 0 : world.view.epoch,
       writes: wish.writes,
       bucket,
       limit: isScan(wish.kind) ? SCAN_LIMIT : 0,

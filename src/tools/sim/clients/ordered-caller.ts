@@ -287,6 +287,7 @@ export class OrderedCaller {
       client: id,
       clientSequence: isWrite ? sequence : 0,
       resolvedBelow: isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0,
+      firstEpoch: world.view.epoch,
       writes,
       timeoutMs,
       context: { ...NO_CONTEXT, epoch: world.view.epoch },

@@ -48,7 +48,9 @@ export abstract class Owner {
     const numbered = { client, clientSequence: number, resolvedBelow: number };
     const timeoutMs = world.settings.attemptMs;
     world.clock.after(random.between(0, 4) * world.settings.thinkMs, () => {
-      this.send(Operation.of({ ...step.value, ...numbered, timeoutMs }));
+      this.send(
+        Operation.of({ ...step.value, ...numbered, timeoutMs, firstEpoch: world.view.epoch }),
+      );
     });
   }
 

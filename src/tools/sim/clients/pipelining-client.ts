@@ -47,7 +47,12 @@ export class PipeliningClient {
     const resolvedBelow = this.sequence + 1;
     const writes = Array.from({ length: WRITES }, () => this.write(key));
     const calls = [...writes, { kind: OperationKind.Get, key }].map((fields, at) => {
-      const own = { client: ID, resolvedBelow, timeoutMs: world.settings.attemptMs };
+      const own = {
+        client: ID,
+        resolvedBelow,
+        firstEpoch: world.view.epoch,
+        timeoutMs: world.settings.attemptMs,
+      };
       return history.begin(FIRST_INDEX + at, Operation.of({ ...fields, ...own }), world.clock.now);
     });
     for (const call of calls) this.attempt(call, calls);

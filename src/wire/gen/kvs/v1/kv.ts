@@ -109,7 +109,10 @@ export enum ResultCode {
   RESULT_CODE_CONFLICT = 3,
   /** RESULT_CODE_NOT_PRIMARY - This server is not the primary of the bucket. */
   RESULT_CODE_NOT_PRIMARY = 4,
-  /** RESULT_CODE_STALE_EPOCH - The request is based on an older replica set. */
+  /**
+   * RESULT_CODE_STALE_EPOCH - The write may be from before an accepted data loss. This attempt changed nothing, but the
+   * results of earlier ones are lost. If there was none, send it again with `epoch` as `first_epoch`.
+   */
   RESULT_CODE_STALE_EPOCH = 5,
   /** RESULT_CODE_UNAVAILABLE - The request was not served in time. This attempt changed nothing. */
   RESULT_CODE_UNAVAILABLE = 6,
@@ -246,6 +249,12 @@ export interface Operation {
    * retry carries the same number and takes effect at most once. 0 for reads.
    */
   clientSequence: number;
+  /**
+   * Epoch of the sender's view when it numbered this write; all attempts carry the same. If a data
+   * loss was accepted since, the result is that of an earlier attempt, or STALE_EPOCH. 0: unknown,
+   * which has that effect for ten minutes after each accepted loss.
+   */
+  firstEpoch: number;
   /**
    * Numbers of earlier writes of this client to the same keys that must take effect first. If the
    * server does not have them, the result is UNAVAILABLE: send the operation again without `after`
@@ -1075,6 +1084,7 @@ function createBaseOperation(): Operation {
     condition: 0,
     ifVersion: 0,
     clientSequence: 0,
+    firstEpoch: 0,
     after: [],
     writes: [],
     bucket: 0,
@@ -1121,6 +1131,9 @@ export const Operation: MessageFns<Operation> = {
     }
     if (message.clientSequence !== 0) {
       writer.uint32(56).uint64(message.clientSequence);
+    }
+    if (message.firstEpoch !== 0) {
+      writer.uint32(152).uint64(message.firstEpoch);
     }
     if (message.after.length !== 0) {
       writer.uint32(642).fork();
@@ -1259,6 +1272,14 @@ export const Operation: MessageFns<Operation> = {
             }
 
             message.clientSequence = longToNumber(reader.uint64());
+            continue;
+          }
+          case 19: {
+            if (tag !== 152) {
+              break;
+            }
+
+            message.firstEpoch = longToNumber(reader.uint64());
             continue;
           }
           case 80: {
@@ -1463,6 +1484,7 @@ export const Operation: MessageFns<Operation> = {
     message.condition = object.condition ?? 0;
     message.ifVersion = object.ifVersion ?? 0;
     message.clientSequence = object.clientSequence ?? 0;
+    message.firstEpoch = object.firstEpoch ?? 0;
     message.after = object.after?.map((e) => e) || [];
     message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.bucket = object.bucket ?? 0;

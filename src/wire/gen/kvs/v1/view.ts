@@ -188,7 +188,10 @@ export interface ViewParameters {
   defaultMaxBytes?:
     | number
     | undefined;
-  /** New versions, and the revisions of new namespaces, are higher than this. A restore raises it. */
+  /**
+   * New versions, and the revisions of new namespaces, are higher than this. A restore and an
+   * accepted data loss raise it.
+   */
   versionFloor?:
     | number
     | undefined;
@@ -235,7 +238,10 @@ export interface Namespace {
   maxBytes?:
     | number
     | undefined;
-  /** Revision of an empty ordered namespace: `version_floor` at its creation. Absent: 1. */
+  /**
+   * Revision from which an ordered namespace continues: `version_floor` at its creation, or at the
+   * last accepted loss of its log. Absent: 1.
+   */
   firstRevision?: number | undefined;
 }
 
