@@ -1,7 +1,7 @@
 import type { BucketId, Key, Version } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { LeaseId, Revision } from '../common/ordered.js';
-import { versionAfterLoss } from '../common/version-floor.js';
+import { versionAfterLoss } from '../view/version-floor.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import { bare } from '../records/stored-value.js';

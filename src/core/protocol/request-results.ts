@@ -35,7 +35,7 @@ export const RESOLVED =
 export const BEFORE_LOSS =
   'a data loss was accepted after this write was first sent, and its result may be lost';
 
-/** The same for a write that does not state when it was numbered. */
+/** Detail of the refusal of a write that does not state when it was numbered. */
 export const SOON_AFTER_LOSS =
   `a data loss was accepted less than ${DEDUP_AGE_MS / 60_000} minutes ago, so a new write ` +
   'cannot be told from a retry whose result is lost; send new writes without an idempotency key';
