@@ -99,9 +99,8 @@ export class Restore {
     // Only an existing namespace can be refused, so those come before the other changes.
     const missing = targets.filter(({ name }) => namespaceNamed(view, name) === undefined);
     for (const target of targets) if (!missing.includes(target)) await this.open(target, view);
-    const isOther = view.clusterId !== contents.view.clusterId;
-    if (namespace === undefined && isOther) await this.raiseOthers(epoch);
-    const isNew = use === '' && isOther;
+    if (namespace === undefined) await this.raiseOthers(epoch);
+    const isNew = use === '' && view.clusterId !== contents.view.clusterId;
     if (namespace === undefined && (isNew || existing === 'replace'))
       await this.changeSettings(view);
     for (const target of missing) epoch = Math.max(epoch, await this.open(target, view));
@@ -167,8 +166,8 @@ export class Restore {
     }
     this.spaces.set(number, keys);
     if (history !== undefined) {
-      // Otherwise it would repeat fencing tokens of the lost cluster.
-      if (view.clusterId !== this.contents.view.clusterId) await keys.inside.restore(RAISE);
+      // Otherwise it would repeat fencing tokens of a cluster that an earlier restore has filled.
+      await keys.inside.restore(RAISE);
       this.callbacks.note(
         `namespace ${name} has revisions already, so it gets only present keys without a lease, ` +
           'as new writes; it has the history and the leases only if an earlier restore wrote them',

@@ -867,7 +867,9 @@ export class Serving {
     const { kind, ordered } = operation;
     const single = kind === OperationKind.Expire ? { value: EMPTY } : operation;
     const own = operation.writes === null ? [single] : changesOf(operation);
-    const writes = ordered === null ? own : putsOf(ordered);
+    // A lease takes a row, too.
+    const puts = ordered?.type === 'grant' ? [{ value: EMPTY }] : ordered && putsOf(ordered);
+    const writes = puts ?? own;
     const detail = this.primary.noRoomFor(writes);
     if (detail === '') return this.host.quotas.admits(request, operation);
     this.host.refuse(request, this.primary.state.id, Code.DiskFull, detail);

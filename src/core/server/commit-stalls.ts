@@ -13,6 +13,8 @@ const RETRY_MS = 60_000;
 
 interface Wait {
   readonly commitPoint: Sequence;
+  /** The log, and while it ends also its successors, under whose names writes are parked. */
+  places: readonly PlaceId[];
   /** True if entries are uncommitted. Otherwise only parked writes can wait. */
   readonly hasEntries: boolean;
   /** Time for which work has waited at this commit point, ms. */
@@ -38,13 +40,14 @@ export class CommitStalls {
 
   /** Call when a parked write is refused at its deadline. */
   onTimeout(at: PlaceId): void {
-    const wait = this.waits.get(at);
-    if (wait !== undefined) wait.timedOutMs = this.host.now;
+    for (const wait of this.waits.values()) {
+      if (wait.places.includes(at)) wait.timedOutMs = this.host.now;
+    }
   }
 
   /** Call several times in `MOST_STEP_MS`. */
   check(replicas: Replicas): void {
-    const { now, self } = this.host;
+    const { now, self, view } = this.host;
     const stepMs = Math.max(0, Math.min(MOST_STEP_MS, now - this.checkedMs));
     this.checkedMs = now;
     const before = this.waits;
@@ -60,9 +63,14 @@ export class CommitStalls {
       const known = before.get(row.log);
       const hasEntries = last > commitPoint;
       const isSame = known?.commitPoint === commitPoint && known.hasEntries === hasEntries;
-      const wait = isSame ? known : { commitPoint, hasEntries, ms: 0, timedOutMs: -Infinity };
+      const places = [row.log];
+      const wait = isSame ? known : { commitPoint, hasEntries, places, ms: 0, timedOutMs: -Infinity };
+      if (view.logs.get(row.log) !== row) {
+        const successors = row.buckets.flatMap((bucket) => view.rows[bucket]?.log ?? []);
+        wait.places = Array.from(new Set([...places, ...successors]));
+      }
       this.waits.set(row.log, wait);
-      const ageMs = hasEntries ? Infinity : this.parking.oldestWriteMs(row.log);
+      const ageMs = hasEntries ? Infinity : Math.max(...wait.places.map((at) => this.parking.oldestWriteMs(at)));
       if (isSame && ageMs > 0) wait.ms += stepMs;
       // Earlier writes do not count if they were answered in time, as with an unmet condition.
       if (now - wait.timedOutMs >= RETRY_MS) wait.ms = Math.min(wait.ms, ageMs);
