@@ -178,10 +178,10 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     case 'read':
       return { request: { $case: 'read', value: readToWire(ordered.range, ordered.options) } };
     case 'transact': {
-      const { under, isPaged: paged = false } = ordered;
+      const { under, isPaged: paged = false, isBare: bare = false } = ordered;
       const nested: wire.NestedTransaction[] = [];
       const lock = under && { ...under, key: fromBinary(under.key) };
-      const value = { ...branchesToWire(ordered, nested), under: lock, nested, paged };
+      const value = { ...branchesToWire(ordered, nested), under: lock, nested, paged, bare };
       return { request: { $case: 'transact', value } };
     }
     case 'changes': {
@@ -232,12 +232,13 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
     case 'read':
       return readFromWire(asked.value);
     case 'transact': {
-      const { under, nested, paged: isPaged } = asked.value;
+      const { under, nested, paged: isPaged, bare: isBare } = asked.value;
       return {
         type: 'transact',
         ...branchesFromWire(asked.value, [...nested]),
         ...(under && { under: { ...under, key: toBinary(under.key) } }),
         ...(isPaged && { isPaged }),
+        ...(isBare && { isBare }),
       };
     }
     case 'changes': {

@@ -353,7 +353,7 @@ test('a backup takes a lost state from its spare', async () => {
   const from = source();
   const whole = await partsOf(await save(from));
   // The snapshot comes before the primary writes the state again.
-  const held = jest.spyOn(SpaceRows.prototype, 'fromSpares').mockReturnValue([]);
+  const held = jest.spyOn(SpaceRows.prototype, 'replacements').mockReturnValue([]);
   for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + Row.state));
   from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + Row.state));
   from.pass(100);

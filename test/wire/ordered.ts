@@ -67,6 +67,7 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     type: fc.constant('transact' as const),
     conditions: fc.constant([]),
     success: some(step),
+    isBare: fc.constant(true),
     failure: fc.constant([]),
   }),
 );

@@ -70,7 +70,7 @@ export interface Answered extends Result {
 }
 
 /** A transaction without its empty parts. */
-type Parts = Partial<Pick<TransactRequest, 'conditions' | 'failure'>> & {
+type Parts = Partial<Pick<TransactRequest, 'conditions' | 'failure' | 'isBare'>> & {
   readonly success: readonly Step[];
 };
 
@@ -281,8 +281,15 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     PROCESS_RENEWALS.end(this.renewer);
   }
 
-  transact({ conditions = [], success, failure = [] }: Parts, options: Fenced): Promise<Answered> {
-    const request = { type: 'transact', conditions, success, failure } as const;
+  transact(parts: Parts, options: Fenced): Promise<Answered> {
+    const { conditions = [], success, failure = [], isBare } = parts;
+    const request = {
+      type: 'transact',
+      conditions,
+      success,
+      failure,
+      ...(isBare && { isBare }),
+    } as const;
     const { under } = options;
     if (under === undefined) return this.ask(request, options);
     // Only this primary can check a lock of its namespace in the same step as the write.
@@ -333,7 +340,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
       throw KvsError.ofCode(Code.TooLarge, why);
     }
     const parts = { conditions: writes.flatMap(conditionsOf), success: writes.map(stepOf) };
-    const result = await this.transact(parts, options);
+    const result = await this.transact({ ...parts, isBare: true }, options);
     if (result.ordered.succeeded) return result;
     const which = writes.length === 1 ? 'the key' : 'a key';
     throw KvsError.ofCode(Code.ConditionNotMet, `${which} has another version`);

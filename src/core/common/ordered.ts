@@ -189,6 +189,8 @@ export type OrderedRequest =
       readonly under?: HeldLock;
       /** Results that exceed the answer end early: see `restAt`. Otherwise they are refused. */
       readonly isPaged?: boolean;
+      /** Puts and deletes return previous versions without values, and replace lost keys (D7). */
+      readonly isBare?: boolean;
     })
   /**
    * Returns the transactions after a revision that changed keys of the range; waits for one. If

@@ -64,6 +64,10 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.state.commitPoint;
   }
 
+  get version(): Version {
+    return this.primary.state.version;
+  }
+
   get holdsLease(): boolean {
     return this.primary.holdsLease;
   }
@@ -118,7 +122,8 @@ export class OrderedAccess implements OrderedLog {
     revision: Revision,
   ): Entry {
     const { state } = this.primary;
-    const version = state.version + 1;
+    // So the log knows an unused revision if a namespace loses its own.
+    const version = Math.max(state.version + 1, revision);
     const asked = operation ?? NO_REQUEST;
     const [first] = rows;
     const isSingle = rows.length === 1 && isTransaction(first!);

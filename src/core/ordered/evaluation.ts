@@ -23,7 +23,7 @@ import {
 } from '../common/ordered.js';
 import { compared, numberOf, Page, Room, signOf } from './page.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
-import { deletionOf, including, NO_RANGES } from '../records/range-lists.js';
+import { covers, deletionOf, including, NO_RANGES } from '../records/range-lists.js';
 
 export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
 type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
@@ -162,8 +162,19 @@ export class Evaluation {
 
   /** True if the key is lost, and the step need not return it. The step then heals it (D7). */
   private replacesLost(step: KeyStep, key: Key): boolean {
-    const isBlind = 'countOnly' in step && step.countOnly;
-    return isBlind && this.base.isLost?.(key) === true && !this.changed.has(key);
+    const isBlind = this.isBare(step) || ('countOnly' in step && step.countOnly);
+    return isBlind && this.isLost(key) && !this.changed.has(key);
+  }
+
+  /** True if the result of a write has no values. */
+  private isBare({ type }: KeyStep): boolean {
+    if (type === 'put' || type === 'delete') return this.transaction.isBare === true;
+    return type === 'expire' || type === 'clear';
+  }
+
+  /** True if the base has lost the key, and no earlier step has deleted it with a large range. */
+  private isLost(key: Key): boolean {
+    return this.base.isLost?.(key) === true && !covers(this.deleted, key);
   }
 
   private put(step: StepOf<'put'>, before: KeyVersion | undefined): StepResult | null {
@@ -203,7 +214,8 @@ export class Evaluation {
     const versions: KeyVersion[] = [];
     let listed = this.listed;
     const visit = (version: KeyVersion): boolean => {
-      versions.push(version);
+      const isLost = this.isBare(step) && !changed.has(version.key) && this.isLost(version.key);
+      versions.push(isLost ? deletionOf(version.key, 0) : version);
       if (step.type === 'clear') return versions.length < LIMITS.clearedKeys;
       if (one === null && !changed.has(version.key))
         listed += Math.ceil(version.key.length / LISTED_BYTES);
@@ -211,14 +223,16 @@ export class Evaluation {
     };
     if (one !== null && this.replacesLost(step, one)) visit(deletionOf(one, 0));
     else yield* this.now.walk(step.range, visit);
-    if (step.type === 'delete' && listed > this.large.listedKeys) {
-      this.deletedKey ??= versions.find(({ key }) => !changed.has(key))!.key;
+    // A retry does not see the lost keys that the first attempt has passed.
+    const isLarge = listed > this.large.listedKeys || this.large.counts?.has(this.steps.length);
+    if (step.type === 'delete' && isLarge === true) {
+      this.deletedKey ??= versions.find(({ key }) => !changed.has(key))?.key ?? null;
       return yield* this.deleteLarge(step);
     }
     this.listed = listed;
     for (const { key } of versions) {
       // A key that the transaction itself has created was never there.
-      if (grown.delete(key) && this.base.isLost?.(key) !== true) changed.delete(key);
+      if (grown.delete(key)) changed.delete(key);
       else {
         grown.set(key, -1);
         changed.set(key, deletionOf(key, this.base.revision + 1));
@@ -229,10 +243,15 @@ export class Evaluation {
   }
 
   /** Deletes a range without listing its keys. */
-  private *deleteLarge({ range, countOnly }: StepOf<'delete'>): Reading<StepResult | null> {
+  private *deleteLarge(step: StepOf<'delete'>): Reading<StepResult | null> {
+    const { range, countOnly } = step;
     const { changed, grown, now, steps } = this;
     const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range));
-    const page = new Page(PLAIN_READ, this.room, this.base.whole);
+    const page = new Page(
+      this.isBare(step) ? WITHOUT_VALUES : PLAIN_READ,
+      this.room,
+      this.base.whole,
+    );
     if (countOnly !== true) {
       if (count > LIMITS.orderedKeys) return this.refuse(Code.TooLarge, RETURNS_TOO_MANY);
       yield* now.walk(range, (version) => page.take(version));
@@ -250,7 +269,9 @@ export class Evaluation {
     const modified = this.base.revision + 1;
     const { created = modified, writes = 0 } = before ?? {};
     this.changed.set(key, { key, value, created, modified, writes: writes + 1, lease });
-    if (before === undefined && !this.grown.delete(key)) this.grown.set(key, 1);
+    // Counts have a lost key already.
+    if (before === undefined && !this.grown.delete(key) && !this.isLost(key))
+      this.grown.set(key, 1);
     this.writers.push(this.steps.length);
   }
 
@@ -260,8 +281,11 @@ export class Evaluation {
     if (count === 0 || ('countOnly' in step && step.countOnly)) {
       return { versions: NO_VERSIONS, count };
     }
-    const isBare = step.type === 'expire' || step.type === 'clear';
-    const page = new Page(isBare ? WITHOUT_VALUES : PLAIN_READ, this.room, this.base.whole);
+    const page = new Page(
+      this.isBare(step) ? WITHOUT_VALUES : PLAIN_READ,
+      this.room,
+      this.base.whole,
+    );
     versions.every((version) => page.take(version));
     return page.resultWith(count);
   }

@@ -3,6 +3,7 @@ import type { Key } from '../common/ids.js';
 import type { KeyVersion, Revision, Space } from '../common/ordered.js';
 import { type ChangedRow, recordsIn } from '../records/history-block.js';
 import { DamagedBucket } from '../protocol/outbox.js';
+import { deletionOf } from '../records/range-lists.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import {
   APART,
@@ -47,13 +48,17 @@ export class FormerVersions {
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
    * if that is not in the history any more. `row`: a committed row of the key, without its stamp.
    * `isBare`: a large value is not read, and left empty. Throws DamagedBucket.
+   * A key whose lost row was replaced counts as absent before that. `isRetry`: not if the next
+   * transaction has deleted it, because the retry of that one must count it again (D4). It then
+   * has revision 0.
    */
   at(
     space: Space,
     key: Key,
     revision: Revision,
-    row = this.rows.rowOf(space, newestRow(key)),
+    row = this.rowAt(space, key, revision),
     isBare = false,
+    isRetry = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
     const { sweep } = this.rows.stateOf(space, true);
@@ -74,9 +79,25 @@ export class FormerVersions {
       const skip = version.skips.findLast((one) => one.revision > revision);
       const change = this.changesOf(space, skip ?? version).get(name);
       if (change === undefined) return undefined;
+      if (
+        isRetry &&
+        later === revision + 1 &&
+        version.created === 0 &&
+        change.former.length === 0
+      ) {
+        return { ...deletionOf(key, 0), value: APART };
+      }
       found = skip === undefined ? change.former : change.row.subarray(STAMP_BYTES);
     }
     return undefined;
+  }
+
+  /** Returns the committed row of a key. That of a deletion only matters before it. */
+  private rowAt(space: Space, key: Key, revision: Revision): Uint8Array | null {
+    const { rows } = this;
+    if (rows.hidesLost(space, key, true)) return null;
+    const isLater = revision >= rows.stateOf(space, true).deleted;
+    return isLater ? rows.committed(space, newestRow(key)) : rows.rowOf(space, newestRow(key));
   }
 
   /** Returns the version that a transaction replaced, or undefined. */

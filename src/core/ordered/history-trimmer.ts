@@ -68,11 +68,6 @@ export class HistoryTrimmer {
     const { now } = this.host;
     const { isDiskFull } = this.log;
     const { rows } = this.spaces;
-    const mended = rows.afterLostBlock(space);
-    if (mended !== null) {
-      const written = [{ key: Row.state, value: packState(mended) }];
-      this.spaces.logRows(null, space, written, answerAt(mended.revision));
-    }
     if (!isDiskFull) this.whenFull.clear();
     else if (!this.whenFull.has(space.prefix)) {
       const { historyBytes } = rows.stateOf(space, false);
@@ -139,7 +134,7 @@ export class HistoryTrimmer {
       const block = isWhole ? rows.peekCommitted(space, name) : null;
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
-      // Revisions were skipped after it if it was lost for a while: see `afterLostBlock`.
+      // Revisions were skipped after it if it was lost for a while: see `SpaceRows.afterLoss`.
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
@@ -220,7 +215,7 @@ export class HistoryTrimmer {
    * Adds the rows that are not needed without the block: those of deleted keys, and large values
    * that were replaced. Returns the size of the latter.
    */
-  private endOf(space: Space, block: Uint8Array, removed: EntryWrite[]): number {
+  endOf(space: Space, block: Uint8Array, removed: EntryWrite[]): number {
     const { Deletes, ReplacesLarge } = Effect;
     const { rows } = this.spaces;
     let bytes = 0;

@@ -4,7 +4,7 @@ import { isInRange, type KeyRange, type Revision, type Space } from '../common/o
 import type { EntryWrite } from '../protocol/entry.js';
 import { changesIn, Effect, isTransaction } from '../records/history-block.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { NamedRow, RangeReader } from './range-reader.js';
+import type { NamedRow, RangeReader, Vantage } from './range-reader.js';
 import {
   BEFORE_KEYS,
   isHidden,
@@ -39,11 +39,12 @@ interface Load {
   readonly changed: Set<Key>;
   /** The one from before the page was read. A later one drops all segments. */
   readonly sweep: Sweep | null;
-  readonly waiting: ((isWhole: boolean) => void)[];
+  /** They get the end of the page if it has a lost key, so that it has no segment. */
+  readonly waiting: ((isWhole: boolean, lostUntil: Key | null) => void)[];
 }
 
 /** What to count. */
-export interface Counting {
+export interface Counting extends Vantage {
   readonly range: KeyRange;
   /** A committed one. */
   readonly revision: Revision;
@@ -147,25 +148,32 @@ export class KeyCounts {
     const resume = (from: Key, count: number): void => {
       this.count(space, { ...counting, range: { start: from, end: range.end } }, done, count);
     };
+    const endsRange = (end: Key): boolean => end === '' || (range.end !== '' && end >= range.end);
+    const walkTo = (until: Key, onCounted?: (count: number) => void): void => {
+      const end = endsRange(until) ? range.end : until;
+      this.walk(space, { ...counting, range: { start, end } }, (count) => {
+        if (count !== null && this.host.now <= untilMs) onCounted?.(count);
+        if (count === null) done(null);
+        else if (endsRange(until)) done(total + count);
+        else resume(end, total + count);
+      });
+    };
     for (let at = segments.indexOf(start); ; at += 1) {
       const segment = segments.all[at];
       if (segment === undefined || segment.start > start) {
-        this.load(space, segments, start, (isWhole) =>
-          isWhole ? resume(start, total) : done(null),
-        );
+        this.load(space, segments, start, (isWhole, until) => {
+          if (!isWhole) done(null);
+          else if (until === null) resume(start, total);
+          else walkTo(until);
+        });
         return;
       }
-      const isLast = segment.end === '' || (range.end !== '' && segment.end >= range.end);
+      const isLast = endsRange(segment.end);
       const end = isLast ? range.end : segment.end;
       const isWhole = segment.start === start && segment.end === end;
       const kept = segment.changedAt <= revision ? segment.count : segment.former?.get(revision);
       if (!isWhole || kept === undefined) {
-        this.walk(space, { ...counting, range: { start, end } }, (count) => {
-          if (count !== null && isWhole && this.host.now <= untilMs) keep(segment, revision, count);
-          if (count === null) done(null);
-          else if (isLast) done(total + count);
-          else resume(end, total + count);
-        });
+        walkTo(end, isWhole ? (count) => keep(segment, revision, count) : undefined);
         return;
       }
       total += kept;
@@ -208,7 +216,14 @@ export class KeyCounts {
       count += 1;
       return this.host.now <= untilMs;
     };
-    this.reader.read(space, range, revision, visit, (isWhole) => done(isWhole ? count : null));
+    this.reader.read(
+      space,
+      range,
+      revision,
+      visit,
+      (isWhole) => done(isWhole ? count : null),
+      counting,
+    );
   }
 
   /** Adds the segment that begins with a key. Calls with the same key share one read. */
@@ -226,16 +241,22 @@ export class KeyCounts {
       segments.loads.delete(start);
       const next = segments.all[segments.indexOf(start)]?.start;
       const isNeeded = this.known.get(space.prefix) === segments && (next ?? `${start}\0`) > start;
+      let lostUntil: Key | null = null;
       if (found !== null && isNeeded) {
         const last = hasMore ? `${keyOfNewest(found.at(-1)!.name)}\0` : '';
         const end = next !== undefined && (last === '' || next < last) ? next : last;
-        segments.add(this.segmentOf(space, { start, end }, found, load));
+        const segment = this.reader.unlessDamaged(() => {
+          return this.segmentOf(space, { start, end }, found, load);
+        });
+        if (segment === null) lostUntil = end;
+        else segments.add(segment);
       }
-      for (const callback of load.waiting) callback(found !== null);
+      for (const callback of load.waiting) callback(found !== null, lostUntil);
     };
-    this.reader.page(space, start === '' ? BEFORE_KEYS : newestRow(start), onPage, SEGMENT_KEYS);
+    this.reader.names(space, start === '' ? BEFORE_KEYS : newestRow(start), onPage, SEGMENT_KEYS);
   }
 
+  /** Throws DamagedBucket if a key is lost, because the write that replaces it looks like a new key. */
   private segmentOf(
     space: Space,
     range: KeyRange,
@@ -251,8 +272,9 @@ export class KeyCounts {
       count += 1;
       changedAt = Math.max(changedAt, version.created);
     };
-    for (const { name, bytes } of page) {
+    for (const { name, bytes, damage } of page) {
       const key = keyOfNewest(name);
+      if (damage !== undefined && isInRange(key, range)) throw damage;
       if (!changed.has(key)) note(key, bytes);
     }
     for (const key of changed) note(key, this.rows.peekCommitted(space, newestRow(key)));

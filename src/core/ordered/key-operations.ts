@@ -63,7 +63,7 @@ export class KeyOperations {
     if (sweep !== null) spaces.sweep(space, [key]);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
-    const isLost = former === null && spaces.rows.isLost(space, name);
+    const isLost = former === null && spaces.rows.isLostKey(space, key);
     // Throws, because a condition needs the row.
     if (isLost && condition !== ConditionKind.None) spaces.rows.newest(space, name);
     const exists = former !== null && former.created > 0;
@@ -107,8 +107,9 @@ export class KeyOperations {
     { previous: revision, committed: hasChanged }: DedupResult,
   ): Result {
     // What the write replaced is unknown if the history does not go back that far.
+    const key = keyWithin(space.prefix, operation.key);
     const before = hasChanged
-      ? this.former.at(space, keyWithin(space.prefix, operation.key), revision - 1)
+      ? this.former.at(space, key, revision - 1, undefined, true)
       : undefined;
     const { modified: previous = 0 } = before ?? {};
     const isDeleted = operation.kind === OperationKind.Delete && hasChanged;

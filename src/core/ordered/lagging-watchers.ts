@@ -1,6 +1,7 @@
 import type { Change, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { Turns } from '../common/turns.js';
+import { DamagedBucket } from '../protocol/outbox.js';
 import { type ChangedRow, type Recorded, transactionsIn } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -16,6 +17,7 @@ import {
   keyOfNewest,
   Row,
   unpackVersion,
+  valueRow,
   watchableAfter,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -143,7 +145,10 @@ export class LaggingWatchers {
   private versionOf(space: Space, { name, row }: ChangedRow): KeyVersion | undefined {
     const [key, bytes] = [keyOfNewest(name), row.subarray(STAMP_BYTES)];
     const stored = unpackVersion(key, bytes);
-    const version = stored.value === APART ? this.former.versionIn(space, key, bytes) : stored;
+    // A lost value stays `APART`, and fails only the watchers of its key.
+    const isRead =
+      stored.value === APART && !this.spaces.rows.isLost(space, valueRow(key, stored.modified));
+    const version = isRead ? this.former.versionIn(space, key, bytes) : stored;
     return version && new KeptVersion(version);
   }
 
@@ -154,7 +159,7 @@ export class LaggingWatchers {
       if (!waiting.delete(watcher)) continue;
       try {
         if (this.isReadable(watcher, watcher.after)) {
-          this.onFound(watcher, changes, cohort.upTo);
+          this.deliver(watcher, changes, cohort.upTo);
         } else host.route(watcher.request, watcher.operation);
       } catch (error) {
         host.noteDamage(error);
@@ -167,6 +172,20 @@ export class LaggingWatchers {
     }
     this.read = null;
     this.begin();
+  }
+
+  /** Passes on the changes before the first one with a lost value. Throws if there is none. */
+  private deliver(watcher: Watcher, changes: readonly Change[], upTo: Revision): void {
+    const { space } = watcher;
+    for (const [at, { revision, versions }] of changes.entries()) {
+      const lost = versions.find(({ value }) => value === APART);
+      if (lost === undefined) continue;
+      const key = space.prefix + valueRow(lost.key, revision);
+      if (at === 0) throw new DamagedBucket(space.bucket, 'a watched value is lost', key);
+      this.onFound(watcher, changes.slice(0, at), revision - 1);
+      return;
+    }
+    this.onFound(watcher, changes, upTo);
   }
 
   /** False if the transactions after a revision were removed, or another primary may have more. */

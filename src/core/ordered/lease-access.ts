@@ -89,7 +89,8 @@ export class LeaseAccess {
 
   /** Returns null if the row of the lease does not decide it. */
   private verdictOfRow(user: string, space: Space, lease: LeaseId): boolean | null {
-    const row = this.spaces.rows.leaseOf(space, lease);
+    const row = this.spaces.rows.intactLeaseOf(space, lease);
+    if (row === undefined) return null;
     if (row === null) return true;
     if (row.keys === 0) return row.owner === user;
     if (this.mayDelete(user, space, [row.start])) return true;
@@ -107,7 +108,7 @@ export class LeaseAccess {
       return;
     }
     const { identity } = operation;
-    const isOwner = this.spaces.rows.leaseOf(space, lease)?.owner === identity;
+    const isOwner = this.spaces.rows.intactLeaseOf(space, lease)?.owner === identity;
     this.readKeys(space, lease, (keys) => {
       if (keys === null) {
         host.onDamaged(request, operation, this.log.id);

@@ -100,8 +100,8 @@ export class Leases {
   mayHoldHidden(space: Space, lease: LeaseId, isCommitted: boolean): boolean {
     const { rows } = this.spaces;
     const { sweep } = rows.stateOf(space, isCommitted);
-    if (sweep === null) return false;
     const name = leaseRow(lease);
+    if (sweep === null || rows.isLost(space, name)) return false;
     const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
     const { keys, start } = row === null ? ENDED_LEASE : unpackLease(row);
     return keys > 0 && meets(sweep.ranges, { start, end: justAfter(start) });
@@ -162,14 +162,12 @@ export class Leases {
     }
   }
 
-  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended. */
+  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if it is lost. */
   timeLeft(space: Space, lease: LeaseId): number {
     const timer = this.tableOf(space).timers.get(lease);
-    const leftMs =
-      timer === undefined
-        ? this.leftOf(this.spaces.rows.leaseOf(space, lease) ?? ENDED_LEASE)
-        : timer.endMs - this.host.now;
-    return Math.max(1, Math.round(leftMs));
+    if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
+    const row = this.spaces.rows.intactLeaseOf(space, lease);
+    return row === undefined ? 0 : Math.max(1, Math.round(this.leftOf(row ?? ENDED_LEASE)));
   }
 
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
@@ -278,7 +276,7 @@ export class Leases {
       const lease = unlogged.due(now);
       // A renewal that waits for its entry must find the lease without a checkpoint.
       if (lease === null || this.isClearing(table, lease)) break;
-      const row = this.intactRowOf(space, lease);
+      const row = this.spaces.rows.intactLeaseOf(space, lease) ?? null;
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
@@ -314,6 +312,8 @@ export class Leases {
     const { host, log } = this;
     const { lease, withKeys } = asked;
     if (this.access.allowed(request, operation, space, [lease]) === null) return;
+    // Throws if the lease is lost, which `report` must not do after a page.
+    this.spaces.rows.leaseOf(space, lease);
     if (!withKeys || this.mayHoldHidden(space, lease, true)) {
       this.report(request, operation, space, lease);
       return;
@@ -365,7 +365,7 @@ export class Leases {
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
-  /** Lists the leases after this one, without those that are being ended. */
+  /** Lists the leases after this one, without those that are being ended. Lost ones have no times. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { host, log } = this;
@@ -378,7 +378,17 @@ export class Leases {
         return;
       }
       // A lease may have changed since the page was read.
-      const leases = rows.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
+      const leases = this.reader.unlessDamaged(() => {
+        return rows.flatMap(({ name, damage }): LeaseStatus | LeaseStatus[] => {
+          const lease = leaseIn(name);
+          if (damage === undefined) return this.statusOf(space, lease) ?? [];
+          return this.spaces.rows.isLost(space, name) ? { lease, ttlMs: 0 } : [];
+        });
+      });
+      if (leases === null) {
+        host.onDamaged(request, operation, log.id);
+        return;
+      }
       if (leases.some(({ lease }) => this.mayHoldHidden(space, lease, true))) {
         this.spaces.awaitSweep(request, operation, space);
         return;
@@ -393,7 +403,7 @@ export class Leases {
       this.spaces.answer(request, space, answerAt(revision, { leases }), !isLast);
     };
     const end = justAfter(Row.lease);
-    this.reader.page(space, leaseRow(after), onPage, LIMITS.scanRecords, false, end);
+    this.reader.names(space, leaseRow(after), onPage, LIMITS.scanRecords, false, end);
   }
 
   /**
@@ -478,12 +488,6 @@ export class Leases {
     timers.start(lease, ttlMs, this.host.now - (ttlMs - leftMs), owner);
   }
 
-  /** Like `SpaceRows.leaseOf`, but null if the row is lost, so that other leases go on (D7). */
-  private intactRowOf(space: Space, lease: LeaseId): LeaseRow | null {
-    const { rows } = this.spaces;
-    return rows.isLost(space, leaseRow(lease)) ? null : rows.leaseOf(space, lease);
-  }
-
   private tableOf(space: Space): Table {
     const known = this.tables.get(space.prefix);
     if (known !== undefined) return known;
@@ -512,7 +516,7 @@ export class Leases {
         if (!name.startsWith(Row.lease)) return;
         const lease = leaseIn(name);
         // It may have ended since the page was read. A lost one stays until it is revoked.
-        const row = this.intactRowOf(space, lease);
+        const row = this.spaces.rows.intactLeaseOf(space, lease) ?? null;
         if (row === null || table.timers.has(lease)) continue;
         this.start(space, lease, row.ttlMs, this.leftOf(row));
         // At once, so that primaries that fail in quick succession do not prolong the lease.
@@ -567,7 +571,7 @@ export class Leases {
       return;
     }
     const { revision } = rows.stateOf(space, false);
-    const { keys: count = LIMITS.scanRecords } = this.intactRowOf(space, lease) ?? {};
+    const { keys: count = LIMITS.scanRecords } = rows.intactLeaseOf(space, lease) ?? {};
     this.readHeld(space, lease, count, '', [], (keys) => {
       if (this.tables.get(space.prefix) !== table) return;
       table.ending = null;
@@ -590,11 +594,12 @@ export class Leases {
     });
     // A write that replaces a lost key does not know its lease.
     const stale = keys.filter((key) => rows.formerOf(space, newestRow(key))?.lease !== lease);
-    const row = this.intactRowOf(space, lease) ?? ENDED_LEASE;
+    const row = rows.intactLeaseOf(space, lease) ?? ENDED_LEASE;
     const { revoker = null } = timers.get(lease) ?? {};
     // The keys or the permissions may have changed since the lease was revoked.
     if (revoker !== null && !this.access.mayDelete(revoker.identity, space, held)) {
-      this.start(space, lease, row.ttlMs, this.leftOf(row));
+      if (rows.isLost(space, leaseRow(lease))) timers.delete(lease);
+      else this.start(space, lease, row.ttlMs, this.leftOf(row));
       return;
     }
     // Otherwise the sweep would count hidden keys against the next lease with this id.

@@ -15,6 +15,7 @@ import {
   packState,
   Row,
   spareRow,
+  sweepRowsOf,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -54,11 +55,18 @@ export class MixedRows {
     if (isUserKey(record.key)) this.visitKey(name, row, record.version);
     else if (name === Row.state) this.stored = unpackState(row).revision;
     else if (name === Row.sweep || (name === SPARE_SWEEP && this.read(Row.sweep) === 'damaged')) {
-      this.modified = Math.max(this.modified, unpackSweep(row).revision);
-      this.write({ key: Row.sweep, value: record.value }, record.version);
+      const sweep = unpackSweep(row);
+      this.modified = Math.max(this.modified, sweep.revision);
+      for (const write of sweepRowsOf(sweep)) this.write(write, record.version);
     } else if (name.startsWith(Row.lease)) {
       put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '' }));
-    } else if (!name.startsWith(Row.value) || !this.isNewestValue(name)) put(null);
+    } else if (!this.stays(name)) put(null);
+  }
+
+  private stays(name: string): boolean {
+    if (name.startsWith(Row.value)) return this.isNewestValue(name);
+    if (name === Row.openSweep) return this.read(Row.sweep) !== null;
+    return name.startsWith(Row.newer);
   }
 
   /** Continues `skipped` revisions after all kept ones. `version`: the highest one of the log. */

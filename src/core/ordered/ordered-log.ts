@@ -1,5 +1,5 @@
 import type { Space, Revision } from '../common/ordered.js';
-import type { Key, LogId, Sequence } from '../common/ids.js';
+import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 
@@ -17,6 +17,8 @@ export interface OrderedLog {
   /** Clock of the log, ms. */
   readonly clockMs: number;
   readonly commitPoint: Sequence;
+  /** The newest logged version. No revision of a namespace of the log is higher. */
+  readonly version: Version;
   /** True while no other primary can have continued from here. */
   readonly holdsLease: boolean;
   /** True while entries may be logged that no client asked for. */

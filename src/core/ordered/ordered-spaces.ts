@@ -24,6 +24,7 @@ import { WindowMap } from '../common/window-map.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
+import { DamagedBucket } from '../protocol/outbox.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
@@ -33,6 +34,7 @@ import { KeyCounts } from './key-counts.js';
 import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
+import { Leftovers } from './leftovers.js';
 import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
@@ -44,11 +46,11 @@ import type { SpaceWriter } from './space-writer.js';
 import {
   type BareOf,
   type Former,
-  leaseRow,
   newestRow,
-  packSweep,
+  packState,
   Row,
   type Sweep,
+  sweepRowsOf,
   withSpares,
 } from './rows.js';
 import { Sweeps } from './sweeps.js';
@@ -88,6 +90,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly history: HistoryTrimmer;
   private readonly restores: Restores;
   private readonly sweeps: Sweeps;
+  private readonly leftovers: Leftovers;
 
   constructor(
     private readonly log: OrderedLog,
@@ -112,10 +115,14 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
-    this.sweeps = new Sweeps(this, log, host, this.reader, this.history);
-    this.counts = new KeyCounts(this.rows, this.reader, host, (space) => {
-      return this.restores.isUnderWay(space);
+    const isRestored = (space: Space): boolean => this.restores.isUnderWay(space);
+    this.leftovers = new Leftovers(this, log, this.reader, this.history);
+    this.sweeps = new Sweeps(this, log, host, this.reader, {
+      isRestored,
+      isDelayed: (space) => this.history.delaysSweep(space),
+      onEnded: (space) => this.leftovers.lookAgain(space),
     });
+    this.counts = new KeyCounts(this.rows, this.reader, host, isRestored);
     const { newest, former, counts } = this;
     const readings = new Readings(this, host, this.reader, { newest, former, counts });
     this.keys = new KeyOperations(this, log, host, this.former, this.leases);
@@ -130,8 +137,22 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   submit(request: number, operation: Operation, bucket: number): void {
-    const { kind, ordered } = operation;
     const space = spaceOf(operation, bucket);
+    try {
+      this.dispatch(request, operation, space);
+    } catch (error) {
+      // A state that this primary could not read yet may be replaced, which the request awaits.
+      if (!(error instanceof DamagedBucket) || this.rows.knownRevision(space.prefix) > 0)
+        throw error;
+      if (this.log.mayAct && !this.restores.isUnderWay(space)) this.replaceLostState(space);
+      const pending = this.rows.pendingAt(space, Row.state);
+      if (pending === 0) throw error;
+      this.log.awaits(pending, request, operation, 'again');
+    }
+  }
+
+  private dispatch(request: number, operation: Operation, space: Space): void {
+    const { kind, ordered } = operation;
     if (this.restores.isUnderWay(space) && !passesRestore(ordered)) {
       this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
       return;
@@ -268,7 +289,9 @@ export class OrderedSpaces implements SpaceWriter {
     for (const space of this.log.spaces) {
       this.host.guarded(() => {
         if (this.restores.isUnderWay(space)) return;
+        this.replaceLostState(space);
         this.host.guarded(() => this.leases.tick(space));
+        this.host.guarded(() => this.leftovers.tick(space));
         this.history.tick(space);
       });
       this.host.guarded(() => this.replaceLostRows(space));
@@ -276,8 +299,16 @@ export class OrderedSpaces implements SpaceWriter {
     this.sweeps.tick();
   }
 
+  private replaceLostState(space: Space): void {
+    const state = this.rows.afterLoss(space, this.log.version + 1);
+    if (state === null) return;
+    const written = [{ key: Row.state, value: packState(state) }];
+    this.logRows(null, space, written, answerAt(state.revision));
+    this.leftovers.lookAgain(space);
+  }
+
   private replaceLostRows(space: Space): void {
-    const written = this.rows.fromSpares(space);
+    const written = this.rows.replacements(space);
     if (written.length === 0) return;
     this.logRows(null, space, written, answerAt(this.rows.stateOf(space, false).revision));
   }
@@ -287,6 +318,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.leases.end();
     this.restores.end();
     this.sweeps.end();
+    this.leftovers.end();
     this.rows.clear();
     this.former.forget();
     this.newest.end();
@@ -299,7 +331,7 @@ export class OrderedSpaces implements SpaceWriter {
   isHeld({ key, ifVersion: created }: ConditionalWrite, bucket: number): boolean {
     const space = { bucket, prefix: key.slice(0, SPACE_BYTES) };
     if (this.restores.isUnderWay(space)) return false;
-    return this.rows.versionOf(space, key.slice(SPACE_BYTES), false)?.created === created;
+    return this.rows.bareVersionOf(space, key.slice(SPACE_BYTES), false)?.created === created;
   }
 
   /** Answers a retry of a logged request as the first attempt was answered (D4). */
@@ -410,7 +442,9 @@ export class OrderedSpaces implements SpaceWriter {
     assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
     const written = rowsOf(versions, before, this.log.clockMs, ranges);
-    written.push({ key: prefix + Row.sweep, value: packSweep({ revision, ranges, counts, user }) });
+    for (const { key, value } of sweepRowsOf({ revision, ranges, counts, user })) {
+      written.push({ key: prefix + key, value });
+    }
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision, versions, block, deleted: ranges };
     return this.logStored(operation, space, written, answerAt(revision, answer), change);
@@ -456,7 +490,7 @@ export class OrderedSpaces implements SpaceWriter {
         if (found === null && rows.isLost(space, name)) this.counts.forget(space.prefix);
         return found;
       },
-      leaseOf: (lease) => (rows.isLost(space, leaseRow(lease)) ? null : rows.leaseOf(space, lease)),
+      leaseOf: (lease) => rows.intactLeaseOf(space, lease),
     };
   }
 

@@ -1,8 +1,14 @@
+import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type KeyRange, type KeyVersion, type Revision, type Space } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
-import type { Completion, PageRequest } from '../protocol/outbox.js';
+import {
+  type Completion,
+  DamagedBucket,
+  isDamageMark,
+  type PageRequest,
+} from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
@@ -16,9 +22,11 @@ import {
   nameIn,
   newestRow,
   Row,
+  type SpaceState,
 } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
+const NO_BYTES = new Uint8Array(0);
 const PAGE_BYTES = 512 * 1024;
 /** Rows of the first page of a range. Each further one has four times as many, up to the limit. */
 const FIRST_ROWS = 32;
@@ -29,6 +37,16 @@ const MOST_ROWS = 256;
 export interface NamedRow {
   readonly name: string;
   readonly bytes: Uint8Array;
+  /** Set if the row is lost. It then has no bytes. */
+  readonly damage?: DamagedBucket;
+}
+
+/** What a walk knows about the keys whose rows are lost, or were (D7). */
+export interface Vantage {
+  /** A committed state. A lost row that no later transaction has written belongs to it. */
+  readonly since?: SpaceState;
+  /** See `FormerVersions.at`. */
+  readonly isRetry?: boolean;
 }
 
 /** `rows`: null if they are damaged. */
@@ -63,9 +81,12 @@ export class RangeReader {
   private continuing: string | null = null;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'outbox' | 'expect' | 'settings' | 'areLost'>,
+    private readonly host: Pick<
+      ServerContext,
+      'outbox' | 'expect' | 'settings' | 'areLost' | 'noteDamage'
+    >,
     private readonly bareOf: BareOf,
-    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
+    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf' | 'hidesLost'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
   ) {
     this.underWay = Shares.of('pages', host.settings.bounds);
@@ -85,17 +106,19 @@ export class RangeReader {
     isReverse = false,
     until = '',
   ): void {
-    const { prefix } = space;
-    const all = keysWith(prefix);
-    const rest = after === '' ? all : restOf(all, prefix + after, isReverse);
-    const start = isReverse && until !== '' ? prefix + until : rest.start;
-    const end = !isReverse && until !== '' ? prefix + until : rest.end;
-    this.scan(space, { start, end, isReverse, records: limit }, done);
+    this.scan(space, { ...rowsAfter(space, after, isReverse, until), records: limit }, done);
   }
 
-  /** Like `page`, for a reader that needs only names. So it also gets the rows that are lost. */
-  names(space: Space, after: string, done: OnPage, records: number = LIMITS.scanRecords): void {
-    const range = restOf(keysWith(space.prefix), space.prefix + after, false);
+  /** Like `page`, but it also gets the rows that are lost. */
+  names(
+    space: Space,
+    after: string,
+    done: OnPage,
+    records: number = LIMITS.scanRecords,
+    isReverse = false,
+    until = '',
+  ): void {
+    const range = rowsAfter(space, after, isReverse, until);
     this.scan(space, { ...range, records, passesDamage: true }, done);
   }
 
@@ -107,7 +130,10 @@ export class RangeReader {
         return;
       }
       const found = completion.records.map((record) => {
-        return { name: record.key.slice(prefix.length), bytes: this.bareOf(record) };
+        const name = record.key.slice(prefix.length);
+        if (!isDamageMark(record)) return { name, bytes: this.bareOf(record) };
+        const damage = new DamagedBucket(bucket, 'every copy of a row is damaged', record.key);
+        return { name, bytes: NO_BYTES, damage };
       });
       done(found, completion.more);
     };
@@ -149,6 +175,7 @@ export class RangeReader {
   /**
    * Visits the keys of the range in order, as transaction `revision` left them, until `visit`
    * returns false. Large values are left out as `APART`. `done` gets false if records are damaged.
+   * A lost key is visited as a `lostVersion`, if it is known to exist at that revision.
    */
   read(
     space: Space,
@@ -156,15 +183,22 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
-    isReverse = false,
+    { isReverse = false, since, isRetry }: Vantage & { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
     const { sweep } = this.rows.stateOf(space, true);
-    const visitRow = ({ name, bytes }: NamedRow): boolean => {
+    const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
-      const isInside = key >= start && (end === '' || key < end);
-      const version = isInside ? this.former.at(space, key, revision, bytes, true) : undefined;
-      return version === undefined || isHidden(sweep, version, revision) || visit(version);
+      if (key < start || (end !== '' && key >= end)) return true;
+      if (damage !== undefined) {
+        if (this.rows.hidesLost(space, key, true)) return true;
+        if (since?.revision !== revision || this.isChanged(space, name, since)) throw damage;
+        // Otherwise it is the row of a deletion.
+        return damage.key !== space.prefix + name || visit(lostVersion(key, damage));
+      }
+      const version = this.former.at(space, key, revision, bytes, true, isRetry);
+      if (version === undefined) return true;
+      return (version.modified > 0 && isHidden(sweep, version, revision)) || visit(version);
     };
     const isBeyond = ({ name }: NamedRow): boolean => {
       const key = keyOfNewest(name);
@@ -173,17 +207,30 @@ export class RangeReader {
     const until = newestRow(isReverse ? start : end);
     const next = (from: string, limit: number): void => {
       this.keys(space, revision, { from, until, limit, isReverse }, (page) => {
-        if (page === null) {
-          done(false);
-          return;
-        }
-        const isEnd = page.rows.some((row) => isBeyond(row) || !visitRow(row));
-        if (isEnd || page.last === null) done(true);
+        const ends = () => page!.rows.some((row) => isBeyond(row) || !visitRow(row));
+        const isEnd = page && this.unlessDamaged(ends);
+        if (page === null || isEnd === null) done(false);
+        else if (isEnd || page.last === null) done(true);
         else next(page.last, Math.min(4 * limit, MOST_ROWS));
       });
     };
     if (isReverse) next(end === '' ? '' : newestRow(end), FIRST_ROWS);
     else next(beforeNewest(start), FIRST_ROWS);
+  }
+
+  /** Returns null if the work meets damage. Nothing else would answer the request of a page. */
+  unlessDamaged<T>(work: () => T): T | null {
+    try {
+      return work();
+    } catch (error) {
+      this.host.noteDamage(error);
+      return null;
+    }
+  }
+
+  private isChanged(space: Space, name: string, since: SpaceState): boolean {
+    const { revision } = this.rows.stateOf(space, true);
+    return revision > since.revision && this.former.changedSince(space, since).has(name);
   }
 
   /** Reads the rows of keys, also of those that were deleted after `revision`, in order. */
@@ -200,7 +247,7 @@ export class RangeReader {
         if (found === null) done(null);
         else then({ deleted: found, last: hasMore ? nameIn(found.at(-1)!.name) : null });
       };
-      this.page(space, startOfDeleted(from, isReverse), onPage, limit, isReverse, end);
+      this.names(space, startOfDeleted(from, isReverse), onPage, limit, isReverse, end);
     };
     const readPresent = (first: DeletedPage | null): void => {
       const bound = first?.last ?? null;
@@ -217,19 +264,27 @@ export class RangeReader {
       // In reverse, other rows come after those of the keys, and one of them may be lost.
       const whole = isReverse && until === '' ? BEFORE_KEYS : until;
       const end = bound === null ? whole : bound + (isReverse ? '' : '\0');
-      this.page(space, from, onPage, limit, isReverse, end);
+      this.names(space, from, onPage, limit, isReverse, end);
     };
     const merge = (
       present: readonly NamedRow[],
       lastPresent: string | null,
       { deleted, last: lastDeleted }: DeletedPage,
     ): void => {
-      const rows = new Map(deleted.map(({ name, bytes }) => [nameIn(name), bytes]));
-      for (const { name, bytes } of present) rows.set(name, bytes);
+      const rows = new Map<string, NamedRow>();
+      for (const row of deleted) rows.set(nameIn(row.name), { ...row, name: nameIn(row.name) });
+      for (const row of present) rows.set(row.name, row);
       // A key that was changed between the two pages may be in neither.
-      for (const name of this.former.changedSince(space, before)) {
-        const bytes = this.rows.rowOf(space, name);
-        if (bytes !== null) rows.set(name, bytes);
+      const isWhole = this.unlessDamaged(() => {
+        for (const name of this.former.changedSince(space, before)) {
+          const bytes = this.rows.rowOf(space, name);
+          if (bytes !== null) rows.set(name, { name, bytes });
+        }
+        return true;
+      });
+      if (isWhole === null) {
+        done(null);
+        return;
       }
       const isAfter = isReverse ? isBefore : (one: string, other: string) => isBefore(other, one);
       const ends = [lastPresent, lastDeleted].filter((name) => name !== null);
@@ -239,7 +294,7 @@ export class RangeReader {
       );
       const isOfPage = (name: string): boolean =>
         (from === '' || isAfter(name, from)) && (last === null || !isAfter(name, last));
-      const merged = Array.from(rows, ([name, bytes]) => ({ name, bytes }))
+      const merged = Array.from(rows.values())
         .filter(({ name }) => isOfPage(name))
         .toSorted((one, other) => (isAfter(one.name, other.name) ? 1 : -1));
       done({ rows: merged, last });
@@ -249,6 +304,28 @@ export class RangeReader {
     if (before.deleted > revision) readDeleted(readPresent);
     else readPresent(null);
   }
+}
+
+/** Returns the stored keys of a page: see `RangeReader.page`. */
+function rowsAfter({ prefix }: Space, after: string, isReverse: boolean, until: string) {
+  const all = keysWith(prefix);
+  const rest = after === '' ? all : restOf(all, prefix + after, isReverse);
+  const start = isReverse && until !== '' ? prefix + until : rest.start;
+  const end = !isReverse && until !== '' ? prefix + until : rest.end;
+  return { start, end, isReverse };
+}
+
+/**
+ * Returns a version of which only the key can be read; all other fields throw. So counts and
+ * deletes pass a lost key, and no reader can take a made-up value for a real one (D7).
+ */
+function lostVersion(key: Key, damage: DamagedBucket): KeyVersion {
+  const get = (): never => {
+    throw damage;
+  };
+  const fields = ['value', 'created', 'modified', 'writes', 'lease'];
+  const lost = Object.fromEntries(fields.map((field) => [field, { get, enumerable: true }]));
+  return Object.defineProperties({ key }, lost) as KeyVersion;
 }
 
 function isBefore(one: string, other: string): boolean {

@@ -6,8 +6,8 @@ import { restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
-import type { RangeReader } from './range-reader.js';
-import { APART, newestRow, readableFrom, valueRow } from './rows.js';
+import type { RangeReader, Vantage } from './range-reader.js';
+import { APART, readableFrom, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -28,7 +28,7 @@ export type Outcome<T> =
   | { readonly type: 'compacted' | 'damaged' | 'late' | 'tooLarge' };
 
 /** Where and for how long a reading from the store runs. */
-export interface Run {
+export interface Run extends Vantage {
   readonly space: Space;
   /** A committed one. */
   readonly revision: Revision;
@@ -54,7 +54,7 @@ class MeteredBase implements Base {
   }
 
   isLost(key: Key): boolean {
-    return this.rows.isLost(this.space, newestRow(key));
+    return this.rows.isLostKey(this.space, key);
   }
 
   spend(bytes: number): void {
@@ -142,15 +142,16 @@ export class Readings {
 
   /** Runs a reading beside everything else. Single keys are read at once. Throws DamagedBucket. */
   inPages<T>(
-    run: Run,
+    asked: Run,
     begin: (base: Base) => Reading<T>,
     done: (outcome: Outcome<T>) => void,
   ): void {
-    const { space, revision: newest, untilMs } = run;
+    const { space, revision: newest, isRetry } = asked;
     const { rows } = this.spaces;
+    const run = { ...asked, since: rows.stateOf(space, true) };
     const { former, counts } = this.sources;
     const base = new MeteredBase(rows, space, newest, (key) => {
-      return former.at(space, key, newest, undefined, true);
+      return former.at(space, key, newest, undefined, true, isRetry);
     });
     const reading = begin(base);
     let oldest = newest;
@@ -161,9 +162,9 @@ export class Readings {
         done({ type: stop ?? 'compacted' });
         return;
       }
-      const next = reading.next(count!);
-      if (next.done === true) {
-        done({ type: 'read', value: next.value });
+      const next = this.reader.unlessDamaged(() => reading.next(count!));
+      if (next === null || next.done === true) {
+        done(next === null ? { type: 'damaged' } : { type: 'read', value: next.value });
         return;
       }
       const { range, visit, isReverse } = next.value;
@@ -171,7 +172,7 @@ export class Readings {
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
       if (revision > newest || !isKept) done({ type: 'unreadable', revision });
-      else if (visit === null) counts.count(space, { range, revision, untilMs }, resume);
+      else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
       else this.walk(run, base, { range, revision, isReverse, visit }, resume);
     };
     resume(0);
@@ -203,6 +204,6 @@ export class Readings {
       else done(isWhole ? 0 : null);
     };
     base.beginTurn();
-    this.reader.read(run.space, range, revision, visit, onRead, isReverse);
+    this.reader.read(run.space, range, revision, visit, onRead, { ...run, isReverse });
   }
 }

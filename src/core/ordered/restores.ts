@@ -13,10 +13,11 @@ import {
   type Space,
 } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { packed, Unpacker } from '../records/packing.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
+  backupRow,
+  EMPTY_ROW,
   ENDED_LEASE,
   isUnused,
   leaseRow,
@@ -26,6 +27,7 @@ import {
   packState,
   Row,
   skippedTo,
+  valueRow,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
@@ -48,8 +50,8 @@ const SWEEPING = Symbol('sweeping');
  * the floor of versions (B1).
  */
 export class Restores {
-  /** The backup that each namespace is being filled from; 0: none. Read from the store once. */
-  private readonly backups = new Map<Key, number>();
+  /** True for each namespace that is being filled. Read from the store once. */
+  private readonly underWay = new Map<Key, boolean>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -60,7 +62,12 @@ export class Restores {
   ) {}
 
   isUnderWay(space: Space): boolean {
-    return this.backupOf(space) > 0;
+    let isUnderWay = this.underWay.get(space.prefix);
+    if (isUnderWay === undefined) {
+      isUnderWay = this.spaces.rows.has(space, Row.restore);
+      this.underWay.set(space.prefix, isUnderWay);
+    }
+    return isUnderWay;
   }
 
   /**
@@ -90,7 +97,7 @@ export class Restores {
       return;
     }
     if (!isUnderWay) this.begin(space, part);
-    const isOurs = this.backupOf(space) === part.backup;
+    const isOurs = spaces.rows.has(space, backupRow(part.backup));
     const { compacted } = spaces.rows.stateOf(space, false);
     if (isOurs && compacted !== part.oldest) {
       const why = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
@@ -106,7 +113,7 @@ export class Restores {
   }
 
   end(): void {
-    this.backups.clear();
+    this.underWay.clear();
   }
 
   /** Lets a namespace continue from the floor of versions. */
@@ -120,25 +127,16 @@ export class Restores {
     log.awaits(entry.sequence, request, operation, 'written');
   }
 
-  private backupOf(space: Space): number {
-    let backup = this.backups.get(space.prefix);
-    if (backup === undefined) {
-      const row = this.spaces.rows.newest(space, Row.restore);
-      backup = row === null ? 0 : new Unpacker(row).number();
-      this.backups.set(space.prefix, backup);
-    }
-    return backup;
-  }
-
   private begin(space: Space, { backup, oldest }: RestorePart): void {
     const revision = Math.max(oldest, FIRST_REVISION);
     const state = { ...NO_STATE, revision, compacted: oldest, trimmed: revision };
     const written = [
-      { key: Row.restore, value: packed([backup]) },
+      { key: Row.restore, value: EMPTY_ROW },
+      { key: backupRow(backup), value: EMPTY_ROW },
       { key: Row.state, value: packState(state) },
     ];
     this.spaces.logRows(null, space, written, answerAt(revision));
-    this.backups.set(space.prefix, backup);
+    this.underWay.set(space.prefix, true);
     this.onBegun(space);
   }
 
@@ -151,7 +149,7 @@ export class Restores {
     const missing = keys.filter(({ key }) => rows.formerOf(space, newestRow(key)) === null);
     const why = this.overfullLease(space, missing);
     if (missing.length === 0 || why !== null) return why;
-    const written = oldestRowsOf(missing, state, (lease) => rows.leaseOf(space, lease));
+    const written = oldestRowsOf(missing, state, (lease) => rows.intactLeaseOf(space, lease));
     this.spaces.logRows(null, space, written, answerAt(oldest));
     return null;
   }
@@ -182,7 +180,9 @@ export class Restores {
   /** True if the keys are as the transaction with these versions left them. */
   private hasLeft(space: Space, versions: readonly KeyVersion[]): boolean {
     return versions.every(({ key, value, modified }) => {
-      const present = this.spaces.rows.peek(space, key, false);
+      const { rows } = this.spaces;
+      if (rows.isLostKey(space, key) || rows.isLost(space, valueRow(key, modified))) return false;
+      const present = rows.peek(space, key, false);
       if (present === undefined || value === null) return present === undefined && value === null;
       return present.modified === modified && present.value?.length === value.length;
     });
@@ -191,7 +191,9 @@ export class Restores {
   /** Logs the leases of a part, or the end of the restore, with the request. */
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
-    const written = part.leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
+    // A lost lease stays lost, because its row counts its keys.
+    const leases = part.leases.filter(({ lease }) => !rows.isLost(space, leaseRow(lease)));
+    const written = leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
       const endMs = leftMs === undefined ? 0 : this.log.clockMs + leftMs + 1;
       return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
@@ -199,10 +201,11 @@ export class Restores {
     let state = rows.stateOf(space, false);
     if (part.isLast) {
       state = skippedTo(state, this.host.view.parameters.versionFloor ?? 0);
-      written.push({ key: Row.restore, value: null }, { key: Row.state, value: packState(state) });
+      for (const key of [Row.restore, backupRow(part.backup)]) written.push({ key, value: null });
+      written.push({ key: Row.state, value: packState(state) });
     }
     const entry = this.spaces.logRows(operation, space, written, answerAt(state.revision));
-    if (part.isLast) this.backups.set(space.prefix, 0);
+    if (part.isLast) this.underWay.set(space.prefix, false);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
@@ -212,7 +215,7 @@ export class Restores {
     const held = new Map<LeaseId, number>();
     for (const { key, lease } of versions) {
       if (lease === 0 || rows.formerOf(space, newestRow(key))?.lease === lease) continue;
-      const before = held.get(lease) ?? rows.leaseOf(space, lease)?.heldBytes ?? 0;
+      const before = held.get(lease) ?? rows.intactLeaseOf(space, lease)?.heldBytes ?? 0;
       const bytes = before + loggedBytes([{ key, value: null }]);
       if (bytes > LIMITS.orderedBytes) return `the backup gives lease ${lease} too many keys`;
       held.set(lease, bytes);

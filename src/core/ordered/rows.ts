@@ -35,10 +35,13 @@ import { STAMP_BYTES } from '../records/stored-value.js';
  *   00 00 h REVISION     transactions from this one on: see `records/history-block.ts`
  *   00 00 p NUMBER       a part of the keys of deleted ranges: see there, too
  *   00 00 w              the latest range tombstone: see `Sweep`
+ *   00 00 o              the same, only while it hides rows
+ *   00 00 n REVISION KEY a key in its ranges that is newer than it: see `newerRow`
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
- *   00 00 r              the backup that is being restored: see `Restores`
+ *   00 00 r              exists while a backup is being restored: see `Restores`
+ *   00 00 b NUMBER       that backup
  *   00 00 S, W, R        the spares of s, w and r: see `SPARED_ROWS`
  */
 export const Row = {
@@ -46,11 +49,14 @@ export const Row = {
   block: BLOCK,
   part: PART,
   sweep: '\0\0w',
+  openSweep: '\0\0o',
+  newer: '\0\0n',
   deleted: DELETED,
   value: '\0\0v',
   lease: '\0\0l',
   held: '\0\0a',
   restore: '\0\0r',
+  backup: '\0\0b',
 } as const;
 
 /**
@@ -105,10 +111,19 @@ export function isHidden(
   return covers(sweep.ranges, key);
 }
 
-export function packSweep({ revision, ranges, counts, user }: Sweep): Uint8Array {
+function packSweep({ revision, ranges, counts, user }: Sweep): Uint8Array {
   packRanges(packer.stamp().number(revision), ranges).text(user).number(counts.size);
   for (const [index, count] of counts) packer.number(index).number(count);
   return packer.take();
+}
+
+/** Returns the writes, without the prefix, that store a range tombstone or its end. */
+export function sweepRowsOf(sweep: Sweep): EntryWrite[] {
+  const value = packSweep(sweep);
+  return [
+    { key: Row.sweep, value },
+    { key: Row.openSweep, value: sweep.ranges.length > 0 ? value : null },
+  ];
 }
 
 export function unpackSweep(bytes: Uint8Array): Sweep {
@@ -322,6 +337,19 @@ export function valueRow(key: Key, revision: Revision): string {
   return Row.value + ascending(revision) + key;
 }
 
+/**
+ * Name of the empty row that a key gets if it is created in the ranges of an open sweep. A lost row
+ * has no revision, so only this shows whether the sweep must delete it (D7).
+ */
+export function newerRow(key: Key, sweep: Revision): string {
+  return Row.newer + ascending(sweep) + key;
+}
+
+/** Name of the empty row of the backup that is being restored. A lost row keeps its name. */
+export function backupRow(backup: number): string {
+  return Row.backup + ascending(backup);
+}
+
 /** Returns the key and the revision of a large value. */
 export function versionIn(row: string): { readonly key: Key; readonly revision: Revision } {
   return { key: row.slice(KIND_BYTES + NUMBER_BYTES), revision: numberIn(row) };
@@ -519,6 +547,7 @@ function describeRow(stored: Key, show: (key: Key) => string): string {
   if (!isOrdered(stored)) return `key ${show(row)}`;
   if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
   if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
-  if (row === Row.sweep || row === spareRow(Row.sweep)) return 'the last large delete';
+  if (row.startsWith(Row.deleted)) return `the deletion of key ${show(keyOfNewest(nameIn(row)))}`;
+  if ([Row.sweep, spareRow(Row.sweep), Row.openSweep].includes(row)) return 'the last large delete';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

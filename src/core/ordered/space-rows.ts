@@ -1,5 +1,5 @@
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { Key, Sequence } from '../common/ids.js';
+import type { Key, Sequence, Version } from '../common/ids.js';
 import type { KeyVersion, LeaseId, Revision, Space } from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
 import {
@@ -11,7 +11,7 @@ import {
   visitRows,
 } from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
-import { packed } from '../records/packing.js';
+import { covers, NO_RANGES } from '../records/range-lists.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
@@ -19,12 +19,15 @@ import {
   type BareOf,
   blockRow,
   deletedRow,
+  EMPTY_ROW,
   type Former,
   isHidden,
   type LeaseRow,
   leaseRow,
+  newerRow,
   newestRow,
   NO_STATE,
+  packState,
   Row,
   skippedTo,
   type SpaceState,
@@ -32,6 +35,7 @@ import {
   spareRow,
   storedKey,
   type Sweep,
+  sweepRowsOf,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -75,12 +79,13 @@ export class SpaceRows {
   ) {}
 
   /** Notes a logged entry. `writes`: those to this namespace, as they are stored. */
-  onLogged({ sequence }: Entry, space: Space, writes: readonly EntryWrite[]): void {
+  onLogged(entry: Entry, space: Space, writes: readonly EntryWrite[]): void {
+    const { sequence } = entry;
     const commitPoint = this.commitPoint();
     const note = (key: Key, value: Uint8Array | null): void => {
       this.uncommitted.set(key, { value, sequence }, commitPoint);
     };
-    let state = this.afterLostBlock(space) ?? this.stateOf(space, false);
+    let state = this.afterLoss(space, entry.previous) ?? this.stateOf(space, false);
     for (const write of writes) {
       if (isTransaction(write)) visitRows(write, note);
       else note(write.key, write.value);
@@ -144,12 +149,39 @@ export class SpaceRows {
     return this.isLostRecord(storedKey(space.prefix, name)) && this.pendingAt(space, name) === 0;
   }
 
+  /** True if the row of the key is lost, and no range tombstone has deleted the key. */
+  isLostKey(space: Space, key: Key): boolean {
+    return this.isLost(space, newestRow(key)) && !this.hidesLost(space, key, false);
+  }
+
+  /** True if the row of the key is lost, and the open range tombstone has deleted the key. */
+  hidesLost(space: Space, key: Key, isCommitted: boolean): boolean {
+    const name = newestRow(key);
+    if (!this.isLostRecord(storedKey(space.prefix, name))) return false;
+    if (!isCommitted && this.pendingAt(space, name) > 0) return false;
+    const { sweep } = this.stateOf(space, isCommitted);
+    if (sweep === null || !covers(sweep.ranges, key)) return false;
+    return !this.has(space, newerRow(key, sweep.revision));
+  }
+
+  /** True if the newest logged state has the row, intact or lost. */
+  has(space: Space, name: string): boolean {
+    return this.isLost(space, name) || this.newest(space, name) !== null;
+  }
+
   /**
-   * Returns null, unless the newest revision is unknown because its block is lost. The namespace
-   * then continues in this state, after all revisions that the block can have had, without history.
+   * Returns null, unless the newest revision is unknown because its block is lost, or the state and
+   * its spare. The namespace then continues in this state, after all revisions that it can have
+   * had, without history. `unused`: a version that the log has not assigned, which is higher than
+   * every revision and every number of a part.
    */
-  afterLostBlock(space: Space): SpaceState | null {
+  afterLoss(space: Space, unused: Version): SpaceState | null {
     if (this.committedStates.has(space.prefix) || this.pendingIn(space) > 0) return null;
+    if (this.isPairLost(space, Row.state)) {
+      const numbers = { revision: unused, compacted: unused, trimmed: unused, deleted: unused };
+      const sweep = openSweep(this.committed(space, Row.sweep));
+      return { ...NO_STATE, ...numbers, parts: unused, trimmedParts: unused, sweep };
+    }
     const row = this.committed(space, Row.state);
     const stored = row === null ? NO_STATE : unpackState(row);
     if (stored.block === 0 || !this.isLost(space, blockRow(stored.block))) return null;
@@ -158,18 +190,35 @@ export class SpaceRows {
     return { ...stored, revision, compacted: revision, deleted: revision, block: 0, sweep };
   }
 
-  /** Returns the writes that replace lost rows by their spares, and lost spares by their rows. */
-  fromSpares(space: Space): EntryWrite[] {
-    return SPARED_ROWS.flatMap((name) => {
-      if (this.isLost(space, name) === this.isLost(space, spareRow(name))) return [];
-      const row = this.committed(space, name);
-      return row === null ? [] : { key: name, value: packed([], row) };
-    });
+  /** Returns the writes that replace the lost ones of `SPARED_ROWS` and of their copies. */
+  replacements(space: Space): EntryWrite[] {
+    const isHurt = (name: string): boolean =>
+      this.isLost(space, name) || this.isLost(space, spareRow(name));
+    const written: EntryWrite[] = [];
+    if (isHurt(Row.restore)) written.push({ key: Row.restore, value: EMPTY_ROW });
+    if (isHurt(Row.state)) {
+      written.push({ key: Row.state, value: packState(this.stateOf(space, false)) });
+    }
+    if (isHurt(Row.sweep) || this.isLost(space, Row.openSweep)) {
+      const { sweep, revision } = this.stateOf(space, false);
+      const row = sweep === null ? this.newest(space, Row.sweep) : null;
+      const ended = { revision, ranges: NO_RANGES, counts: new Map(), user: '' };
+      written.push(...sweepRowsOf(sweep ?? (row === null ? ended : unpackSweep(row))));
+    }
+    return written;
   }
 
-  committed({ bucket, prefix }: Space, name: string): Uint8Array | null {
+  private isPairLost({ prefix }: Space, name: string): boolean {
+    return this.isLostRecord(prefix + name) && this.isLostRecord(prefix + spareRow(name));
+  }
+
+  committed(space: Space, name: string): Uint8Array | null {
+    const { bucket, prefix } = space;
     const key = prefix + name;
     const isSpared = this.isLostRecord(key) && SPARED_ROWS.includes(name);
+    if (isSpared && name === Row.sweep && this.isPairLost(space, name)) {
+      return this.committed(space, Row.openSweep);
+    }
     const spare = isSpared ? this.store().get(bucket, prefix + spareRow(name)) : undefined;
     const record = spare ?? this.store().get(bucket, key);
     return record === undefined ? null : this.bareOf(record);
@@ -204,12 +253,14 @@ export class SpaceRows {
 
   /** Returns the key's newest version, or undefined if it does not exist. */
   versionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
+    if (this.hidesLost(space, key, isCommitted)) return undefined;
     const rowOf = (name: string): Uint8Array | null => this.read(space, name, isCommitted);
     return this.unlessHidden(space, versionFrom(key, rowOf(newestRow(key)), rowOf), isCommitted);
   }
 
   /** Like `versionOf`, but a large value is left out as `APART`. */
   bareVersionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
+    if (this.hidesLost(space, key, isCommitted)) return undefined;
     const row = this.read(space, newestRow(key), isCommitted);
     return this.unlessHidden(
       space,
@@ -282,6 +333,11 @@ export class SpaceRows {
   leaseOf(space: Space, lease: LeaseId): LeaseRow | null {
     const bytes = this.newest(space, leaseRow(lease));
     return bytes === null ? null : unpackLease(bytes);
+  }
+
+  /** Like `leaseOf`, but undefined if the row is lost, so that other keys and leases go on (D7). */
+  intactLeaseOf(space: Space, lease: LeaseId): LeaseRow | null | undefined {
+    return this.isLost(space, leaseRow(lease)) ? undefined : this.leaseOf(space, lease);
   }
 
   private read(space: Space, name: string, isCommitted: boolean): Uint8Array | null {

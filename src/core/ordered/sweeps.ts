@@ -1,10 +1,10 @@
 import type { Key, Sequence } from '../common/ids.js';
 import { answerAt, isInRange, type Revision, type Space } from '../common/ordered.js';
+import { deletionOf } from '../records/range-lists.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, newestRow, packSweep, Row } from './rows.js';
+import { beforeNewest, keyOfNewest, newestRow, Row, type Sweep, sweepRowsOf } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** How far this primary has come with the sweep of a namespace. */
@@ -20,6 +20,14 @@ interface Progress {
   sequence: Sequence;
 }
 
+interface SweepCallbacks {
+  /** True while a backup is being restored into the namespace. */
+  isRestored(space: Space): boolean;
+  /** See `HistoryTrimmer.delaysSweep`. */
+  isDelayed(space: Space): boolean;
+  onEnded(space: Space): void;
+}
+
 /**
  * Moves the keys that a range tombstone hides into the history: see `Sweep`. One page or one entry
  * of a namespace is under way at a time, so other requests get their turns. A new primary begins at
@@ -33,7 +41,7 @@ export class Sweeps {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly reader: RangeReader,
-    private readonly history: HistoryTrimmer,
+    private readonly callbacks: SweepCallbacks,
   ) {}
 
   tick(): void {
@@ -69,20 +77,20 @@ export class Sweeps {
     if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
     const range = sweep.ranges[progress.range];
     if (range === undefined) {
-      const ended = [{ key: Row.sweep, value: packSweep({ ...sweep, ranges: [] }) }];
-      spaces.logRows(null, space, ended, answerAt(newest));
+      spaces.logRows(null, space, sweepRowsOf({ ...sweep, ranges: [] }), answerAt(newest));
+      this.callbacks.onEnded(space);
       return;
     }
-    if (this.history.delaysSweep(space)) return;
+    if (this.callbacks.isDelayed(space)) return;
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       progress.isReading = false;
       // Otherwise the next tick reads the page again.
       if (rows === null || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
       const own = keys.filter((key) => isInRange(key, range));
-      // A lost key may be older or newer than the delete, so the sweep waits until it is healed.
-      if (own.some((key) => spaces.rows.isLost(space, newestRow(key)))) return;
+      const lost = own.filter((key) => spaces.rows.hidesLost(space, key, false));
       progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
+      if (lost.length > 0) progress.sequence = this.deleteLost(space, sweep, lost);
       const isEnd = !hasMore || (range.end !== '' && keys.at(-1)! >= range.end);
       progress.after = isEnd ? null : rows.at(-1)!.name;
       if (isEnd) progress.range += 1;
@@ -91,6 +99,32 @@ export class Sweeps {
     progress.isReading = true;
     const after = progress.after ?? beforeNewest(range.start);
     this.reader.names(space, after, onPage, host.settings.deletedAtOnce);
+  }
+
+  /**
+   * Deletes hidden keys whose rows are lost. That is a transaction, because watchers cannot find
+   * such keys at the revision before the sweep. A restore has no watchers, and no revision to spare.
+   */
+  private deleteLost(space: Space, { user }: Sweep, lost: readonly Key[]): Sequence {
+    const { spaces } = this;
+    const { revision: newest } = spaces.rows.stateOf(space, false);
+    if (this.callbacks.isRestored(space)) {
+      const removed = lost.map((key) => ({ key: newestRow(key), value: null }));
+      return spaces.logRows(null, space, removed, answerAt(newest)).sequence;
+    }
+    const revision = newest + 1;
+    const deletions = lost.map((key) => deletionOf(key, revision));
+    const { sequence } = spaces.write(null, space, deletions);
+    const keys = lost.map((key) => space.prefix + key);
+    this.host.outbox.deleted({
+      cause: 'DeleteRange',
+      user,
+      keys,
+      revision,
+      lease: 0,
+      isSwept: true,
+    });
+    return sequence;
   }
 
   /** False if the role has ended, the namespace was deleted, or the log takes no entries. */

@@ -16,6 +16,7 @@ import {
   heldRow,
   type LeaseRow,
   leaseRow,
+  newerRow,
   newestRow,
   packLease,
   packState,
@@ -25,7 +26,7 @@ import {
   storedKey,
   valueRow,
 } from './rows.js';
-import { bytesOfRanges, deletionOf, NO_RANGES } from '../records/range-lists.js';
+import { bytesOfRanges, covers, deletionOf, NO_RANGES } from '../records/range-lists.js';
 
 /** The state before a transaction. */
 export interface Before {
@@ -34,7 +35,8 @@ export interface Before {
   readonly state: SpaceState;
   /** Returns what the newest row of a key has, or null. */
   readonly formerOf: (name: string) => Former | null;
-  readonly leaseOf: (lease: LeaseId) => LeaseRow | null;
+  /** Returns undefined if the row is lost. It then stays lost. */
+  readonly leaseOf: (lease: LeaseId) => LeaseRow | null | undefined;
 }
 
 /** A key that gets another lease; 0: none. */
@@ -79,6 +81,13 @@ export function rowsOf(
     historyBytes += value.length;
     const next = packState({ ...state, revision, historyBytes, block, blockBytes });
     rows.push({ key: prefix + Row.state, value: next });
+  }
+  const sweep = deleted.length > 0 ? { revision, ranges: deleted } : state.sweep;
+  if (sweep !== null) {
+    for (const { key, created } of versions) {
+      if (created !== revision || !covers(sweep.ranges, key)) continue;
+      rows.push({ key: prefix + newerRow(key, sweep.revision), value: EMPTY_ROW });
+    }
   }
   const key = storedKey(prefix, newestRow(versions[0]!.key));
   return [{ key, value }, ...rows];
@@ -202,8 +211,9 @@ export function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf
   const note = (lease: LeaseId, key: Key, isHeld: boolean): void => {
     if (lease === 0) return;
     rows.push({ key: heldRow(lease, key), value: isHeld ? EMPTY_ROW : null });
-    const row = held.get(lease) ?? leaseOf(lease) ?? (isHeld ? ENDED_LEASE : null);
-    if (row === null) return;
+    const found = held.get(lease) ?? leaseOf(lease);
+    if (found === undefined || (found === null && !isHeld)) return;
+    const row = found ?? ENDED_LEASE;
     const sign = isHeld ? 1 : -1;
     held.set(lease, {
       ...row,

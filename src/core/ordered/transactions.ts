@@ -138,6 +138,7 @@ export class OrderedTransactions {
       revision: base,
       untilMs: host.now + operation.timeoutMs,
       isBounded: false,
+      isRetry: hasChanged,
     };
     // Counting millions of keys in the history would outlast each attempt.
     const row = hasChanged ? this.spaces.rows.committed(space, Row.sweep) : null;
@@ -167,7 +168,7 @@ export class OrderedTransactions {
     for (const step of steps) {
       const lease = step.type === 'add' ? (changed.get(step.key)?.lease ?? 0) : 0;
       if (lease === 0) continue;
-      const { ttlMs = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
+      const { ttlMs = 0 } = this.spaces.rows.intactLeaseOf(space, lease) ?? {};
       leases.push({ lease, ttlMs, remainingMs: this.leases.timeLeft(space, lease) });
     }
     return { succeeded, results, leases };
@@ -179,7 +180,7 @@ export class OrderedTransactions {
    */
   private isLost(request: number, operation: Operation, space: Space, lock: HeldLock): boolean {
     const { host, log, spaces } = this;
-    if (spaces.rows.peek(space, lock.key, false)?.created === lock.created) return false;
+    if (spaces.rows.bareVersionOf(space, lock.key, false)?.created === lock.created) return false;
     const { rows } = spaces;
     const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
     if (pending > 0) log.awaits(pending, request, operation, 'again');

@@ -112,7 +112,8 @@ export class ServedStore {
     );
     this.revision = Math.max(this.revision, ordered?.revision ?? 0);
     // Ending the watches of a busy cluster would add the load of their clients' new lists.
-    return (code === Code.Ok || code === Code.Overloaded) && this.takesWrites;
+    const isServed = code === Code.Ok || code === Code.Overloaded || code === Code.Damaged;
+    return isServed && this.takesWrites;
   }
 
   /** A primary notices the closed connections of its secondaries before the view reports them. */

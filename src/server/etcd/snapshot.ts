@@ -86,7 +86,14 @@ async function* keysAt(ask: Ask, revision: Revision): AsyncGenerator<KeyVersion>
 async function* leasesOf(ask: Ask): AsyncGenerator<LeaseStatus> {
   for (let after: LeaseId = 0; ;) {
     const { ordered, more } = await ask({ type: 'leases', after }, OPERATION);
-    yield* ordered.leases;
+    for (const status of ordered.leases) {
+      if (status.ttlMs > 0) yield status;
+      else {
+        // The lease is lost. This fails with its name, unless it was repaired or revoked since.
+        const asked = { type: 'timeToLive', lease: status.lease, withKeys: false } as const;
+        yield* (await ask(asked, OPERATION)).ordered.leases.filter(({ ttlMs }) => ttlMs > 0);
+      }
+    }
     if (!more) return;
     after = ordered.leases.at(-1)!.lease;
   }

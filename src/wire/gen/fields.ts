@@ -131,6 +131,7 @@ export const FIELDS = {
     under: [4, 'HeldLock'],
     nested: [5, 'NestedTransaction', 'repeated'],
     paged: [6, 'bool'],
+    bare: [7, 'bool'],
   },
   OrderedWatch: {
     range: [1, 'KeyRange'],

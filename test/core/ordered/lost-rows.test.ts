@@ -1,9 +1,11 @@
 // A row of which every copy is damaged stops nothing but its own key or lease (D7).
 import { expect, test } from '@jest/globals';
 
+import { stepOf } from '../../../src/client/ordered/ordered-store.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { only, type OrderedRequest, RAISE, type Step } from '../../../src/core/common/ordered.js';
 import {
+  backupRow,
   blockRow,
   heldRow,
   leaseRow,
@@ -19,11 +21,13 @@ import {
   asked,
   holdSweeps,
   keysOf,
+  loseRows,
   ordered,
   PREFIX,
   put,
   read,
   transaction,
+  withSmallPages,
 } from './namespace.js';
 
 const LARGE = 'x'.repeat(2000);
@@ -34,21 +38,13 @@ function ask(cluster: Cluster, request: OrderedRequest, at = 2) {
   return cluster.results.get(number);
 }
 
-/** Runs the requests, damages the rows everywhere, and lets server 2 take over without caches. */
 function afterLoss(requests: OrderedRequest[], rows: string[], historyMs = 1e12): Cluster {
   const cluster = ordered({ ms: historyMs, bytes: 1e12 });
   for (const request of requests) {
     cluster.run(1, asked(request));
     cluster.settle();
   }
-  cluster.pass(300);
-  for (const { store } of cluster.nodes.values()) {
-    for (const row of rows) store.damaged.add(PREFIX + row);
-  }
-  const { namespaces } = cluster.node(1).machine.view;
-  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
-  cluster.pass(1500);
-  return cluster;
+  return loseRows(cluster, rows);
 }
 
 function rowsOf(cluster: Cluster, kind: string): string[] {
@@ -67,6 +63,18 @@ test.each<[Step, string[]]>([
   expect(ask(cluster, transaction([step]))?.code).toBe(Code.Ok);
   expect(keysOf(ask(cluster, read()))).toEqual(keys);
 });
+
+test.each(['a', valueRow('a', 2)])(
+  'the library writes with a ttl or in a setr without %j',
+  (row) => {
+    for (const write of [{ value: Uint8Array.of(1), ttlMs: 1e6 }, { value: null }]) {
+      const cluster = afterLoss([transaction([put('a', LARGE)])], [row]);
+      const request = { ...transaction([stepOf({ key: 'a', ...write })]), isBare: true };
+      expect(ask(cluster, request)?.code).toBe(Code.Ok);
+      expect(ask(cluster, read())?.ordered?.results[0]?.count).toBe(write.value === null ? 0 : 1);
+    }
+  },
+);
 
 test.each(['a', valueRow('a', 2), heldRow(7, 'a')])('a lease ends without row %j', (row) => {
   const grant = { type: 'grant', lease: 7, ttlMs: 3000 } as const;
@@ -163,6 +171,113 @@ test('without its row, a restore stays closed to clients, and can be finished', 
   expect(ask(cluster, part)?.ordered?.succeeded).toBe(true);
   expect(ask(cluster, read())?.code).toBe(Code.Ok);
   expect(rowsOf(cluster, spareRow(Row.restore))).toEqual([]);
+});
+
+test.each(
+  [[Row.restore, spareRow(Row.restore)], [backupRow(1)], [leaseRow(7)], ['a']].map((rows) => ({
+    rows,
+  })),
+)('a restore is finished without $rows, but not by another backup', ({ rows }) => {
+  const key = { key: 'a', value: Uint8Array.of(1), created: 2, modified: 2, writes: 1, lease: 7 };
+  const leases = [{ lease: 7, ttlMs: 1e9, owner: '', endsWithKeys: false }];
+  const first = {
+    type: 'restore',
+    backup: 1,
+    oldest: 5,
+    keys: [key],
+    changes: [],
+    leases,
+    isLast: false,
+  } as const;
+  const cluster = afterLoss([first], rows);
+  expect(ask(cluster, read())?.detail).toMatch('being restored');
+  expect(ask(cluster, { ...first, backup: 2 })?.detail).toMatch('another backup');
+  const keys = [key, { ...key, key: 'b' }];
+  expect(ask(cluster, { ...first, keys })?.code).toBe(Code.Ok);
+  expect(ask(cluster, { ...first, keys: [], leases: [], isLast: true })?.code).toBe(Code.Ok);
+  expect(keysOf(ask(cluster, read()))).toEqual(['a', 'b']);
+  expect(ask(cluster, { type: 'revoke', lease: 7 })?.code).toBe(Code.Ok);
+  expect(keysOf(ask(cluster, read()))).toEqual([]);
+  expect(damageOf(cluster)).toEqual([]);
+});
+
+const STATES = [Row.state, spareRow(Row.state)];
+
+test('without its state and the spare, a namespace repeats no revision, also no skipped one', () => {
+  const restore = { type: 'restore', ...RAISE, backup: 1, oldest: 1e12 } as const;
+  const cluster = afterLoss([restore, ...THREE_BLOCKS], STATES);
+  expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(1e12 + 7);
+  expect(keysOf(ask(cluster, read()))).toEqual(['a', 'b', 'c', 'd', 'small']);
+  expect(ask(cluster, read(ALL, 1e12 + 6))?.code).toBe(Code.Compacted);
+  expect(rowsOf(cluster, Row.block)).toHaveLength(1);
+  expect(damageOf(cluster)).toEqual([]);
+});
+
+test('the request that finds the state and its spare lost waits for a new one', () => {
+  const cluster = afterLoss(THREE_BLOCKS, []);
+  for (const { store } of cluster.nodes.values()) {
+    for (const row of STATES) store.damaged.add(PREFIX + row);
+  }
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(4, rowOf(4, [3, 1, 2]), [1, 2, 3]), namespaces });
+  expect(ask(cluster, transaction([put('d', '')]), 3)?.code).toBe(Code.Ok);
+});
+
+test('a primary that has the state in memory writes both rows again, and keeps the history', () => {
+  const cluster = afterLoss(THREE_BLOCKS, []);
+  for (const row of STATES) {
+    for (const { store } of cluster.nodes.values()) store.damaged.add(PREFIX + row);
+    cluster.node(2).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + row));
+  }
+  cluster.pass(1000);
+  expect(damageOf(cluster)).toEqual([]);
+  expect(keysOf(ask(cluster, read(ALL, 2)))).toEqual(['a']);
+});
+
+const FIVE = transaction(Array.from('abcde', (key) => put(key, '')));
+const DELETE_ALL = transaction([{ type: 'delete', range: ALL, countOnly: true }]);
+
+test('the rows of a large delete that has ended are not needed', () => {
+  const before = withSmallPages([FIVE, DELETE_ALL, transaction([put('a', '')])]);
+  const cluster = loseRows(before, [Row.sweep, spareRow(Row.sweep)]);
+  expect(keysOf(ask(cluster, read()))).toEqual(['a']);
+  expect(damageOf(cluster)).toEqual([]);
+});
+
+test('a sweep leaves a lost key that is newer than it, for a replica that returns with it', () => {
+  const release = holdSweeps();
+  const before = withSmallPages([FIVE, DELETE_ALL, transaction([put('b', '')])]);
+  const cluster = loseRows(before, ['b', 'c']);
+  release();
+  cluster.pass(2000);
+  expect(ask(cluster, read())?.detail).toMatch('key "b"');
+  cluster.node(3).store.damaged.clear();
+  cluster.pass(6000);
+  expect(keysOf(ask(cluster, read()))).toEqual(['b']);
+});
+
+test('a watcher gets the deletion of a lost key in a large delete', () => {
+  const cluster = loseRows(withSmallPages([FIVE]), ['c']);
+  expect(ask(cluster, DELETE_ALL)?.ordered?.results).toMatchObject([{ count: 5 }]);
+  const watch = { type: 'changes', range: ALL, after: 3, waitMs: 0, previous: false } as const;
+  const versions = [{ key: 'c', value: null }];
+  expect(ask(cluster, watch)?.ordered?.changes).toMatchObject([{ versions }]);
+});
+
+test.each<Step>([
+  { type: 'clear', range: ALL },
+  { type: 'delete', range: ALL, countOnly: true },
+  { type: 'delete', range: { start: 'a', end: 'd' }, countOnly: true },
+  { type: 'delete', range: only('b'), countOnly: true },
+])('the retry of a delete counts its lost key again: %j', (step) => {
+  const cluster = loseRows(withSmallPages([FIVE]), ['b']);
+  const [first, again] = [1, 2].map(() => {
+    const number = cluster.submit(2, asked(transaction([step]), 1e6));
+    cluster.pass(1000);
+    const { count, versions } = cluster.results.get(number)!.ordered!.results[0]!;
+    return [count, versions.map(({ key }) => key)];
+  });
+  expect(again).toEqual(first);
 });
 
 test('a lost spare is written again once it is found', () => {

@@ -27,6 +27,7 @@ import {
 import { changesNamespace } from '../../../src/core/view/validate-operation.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import { type Cluster, threeServers } from '../cluster.js';
+import { rowOf as logRowOf, viewOf } from '../views.js';
 
 const PACKER = new Packer();
 
@@ -110,6 +111,28 @@ export function settled(cluster: Cluster, operation: Operation): Result | undefi
   // A transaction is logged after its ranges were read.
   cluster.settle();
   return cluster.results.get(request);
+}
+
+/** Runs the requests in a namespace in which a delete of more than three keys is a large one. */
+export function withSmallPages(requests: readonly OrderedRequest[]): Cluster {
+  const cluster = ordered();
+  for (const { machine } of cluster.nodes.values()) {
+    Object.assign(machine.settings, { deletedAtOnce: 3 });
+  }
+  for (const request of requests) settled(cluster, asked(request));
+  return cluster;
+}
+
+/** Damages the rows everywhere, and lets server 2 take over without caches. */
+export function loseRows(cluster: Cluster, rows: readonly string[]): Cluster {
+  cluster.pass(300);
+  for (const { store } of cluster.nodes.values()) {
+    for (const row of rows) store.damaged.add(PREFIX + row);
+  }
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(3, logRowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
+  cluster.pass(1500);
+  return cluster;
 }
 
 /** Stops all sweeps until the returned function is called. */

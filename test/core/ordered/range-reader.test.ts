@@ -34,7 +34,13 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   };
   const at = (_space: unknown, key: string, _revision: number, row: Uint8Array) =>
     unpackVersion(key, row);
-  const host = { outbox, expect: expected, settings: DEFAULT_SERVER_SETTINGS, areLost: () => true };
+  const host = {
+    outbox,
+    expect: expected,
+    settings: DEFAULT_SERVER_SETTINGS,
+    areLost: () => true,
+    noteDamage: () => 'lost' as const,
+  };
   const rows = { stateOf: () => ({ deleted: 0, sweep: null }) };
   return {
     reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),

@@ -189,6 +189,11 @@ export interface OrderedTransaction {
   nested: NestedTransaction[];
   /** Results that exceed the answer end early: see `rest_at`. Otherwise the transaction is refused. */
   paged: boolean;
+  /**
+   * Puts and deletes return the previous versions without values. So they replace a damaged key
+   * instead of failing with DAMAGED: a put treats it as new, and a delete returns revision 0.
+   */
+  bare: boolean;
 }
 
 /**
@@ -1623,7 +1628,7 @@ export const NestedTransaction: MessageFns<NestedTransaction> = {
 };
 
 function createBaseOrderedTransaction(): OrderedTransaction {
-  return { conditions: [], success: [], failure: [], under: undefined, nested: [], paged: false };
+  return { conditions: [], success: [], failure: [], under: undefined, nested: [], paged: false, bare: false };
 }
 
 export const OrderedTransaction: MessageFns<OrderedTransaction> = {
@@ -1645,6 +1650,9 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     }
     if (message.paged !== false) {
       writer.uint32(48).bool(message.paged);
+    }
+    if (message.bare !== false) {
+      writer.uint32(56).bool(message.bare);
     }
     return writer;
   },
@@ -1710,6 +1718,14 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
             message.paged = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.bare = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1735,6 +1751,7 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
       : undefined;
     message.nested = object.nested?.map((e) => NestedTransaction.fromPartial(e)) || [];
     message.paged = object.paged ?? false;
+    message.bare = object.bare ?? false;
     return message;
   },
 };

@@ -1,0 +1,230 @@
+// Each row of an ordered namespace is lost in turn. Every request gets the answer that it gets
+// without the loss, unless it needs that row (D7).
+import { expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import {
+  only,
+  type OrderedRequest,
+  PLAIN_READ,
+  type Step,
+} from '../../../src/core/common/ordered.js';
+import {
+  blockRow,
+  deletedRow,
+  leaseRow,
+  Row,
+  SPARED_ROWS,
+  spareRow,
+  valueRow,
+} from '../../../src/core/ordered/rows.js';
+import type { Cluster } from '../cluster.js';
+import {
+  ALL,
+  asked,
+  holdSweeps,
+  loseRows,
+  PREFIX,
+  put,
+  read,
+  transaction,
+  withSmallPages,
+} from './namespace.js';
+
+const LARGE = 'x'.repeat(2000);
+const EXPIRY_MS = 20_000;
+
+const under = (start: string) => ({ start, end: `${start}~` });
+const removal = (start: string) =>
+  transaction([{ type: 'delete', range: under(start), countOnly: true }]);
+const fill = (start: string, count: number, lease = 0) =>
+  transaction(Array.from({ length: count }, (_, at) => put(start + at, '', lease)));
+const counting = (range = ALL): OrderedRequest => ({
+  type: 'read',
+  range,
+  options: { ...PLAIN_READ, countOnly: true },
+});
+const watch = (key: string): OrderedRequest => ({
+  type: 'changes',
+  range: only(key),
+  after: 1,
+  waitMs: 0,
+  previous: false,
+});
+const blind = (key: string): Step => ({ ...put(key, 'new'), countOnly: true }) as Step;
+
+/** The revisions 2 to 13. The sweep of `s` is open, and `s1` is newer than it. */
+const HISTORY: OrderedRequest[] = [
+  { type: 'grant', lease: 7, ttlMs: 1e9 },
+  { type: 'grant', lease: 8, ttlMs: EXPIRY_MS },
+  transaction([put('big', LARGE), put('a', '')]),
+  transaction([put('big', LARGE), put('gone', '')]),
+  transaction([{ type: 'delete', range: only('gone') }]),
+  fill('l', 2, 7),
+  fill('e', 2, 8),
+  fill('r', 2),
+  fill('c', 2),
+  fill('s', 5),
+  fill('t', 5),
+  transaction([put('z', LARGE)]),
+  removal('s'),
+  transaction([put('s1', 'newer')]),
+];
+const BLOCKS = [2, 3, 11].map(blockRow);
+/** Without these the revision is skipped, and the history given up. */
+const REVISION = [blockRow(11), Row.state];
+
+interface Case {
+  readonly name: string;
+  /** A key to get, or a request. */
+  readonly asks: string | OrderedRequest | ((revision: number) => OrderedRequest);
+  /** The rows without which it may fail. */
+  readonly needs?: readonly string[];
+  /** Time that passes before it. */
+  readonly afterMs?: number;
+}
+
+const DURING_SWEEP: Case[] = [
+  { name: 'get', asks: 'a', needs: ['a'] },
+  { name: 'get of a leased key', asks: 'l0', needs: ['l0'] },
+  { name: 'get of a hidden key', asks: 's2' },
+  { name: 'read of a deleted key', asks: read(only('gone')) },
+  { name: 'range', asks: read(under('r')), needs: ['r0', 'r1'] },
+  { name: 'range up to a limit', asks: read(ALL, 0, 1), needs: ['a'] },
+  { name: 'range of a large value', asks: read(under('b')), needs: ['big', valueRow('big', 3)] },
+  { name: 'range of hidden keys', asks: read(under('s')), needs: ['s1'] },
+  { name: 'count', asks: counting() },
+  { name: 'count of a part', asks: counting(under('d')) },
+  { name: 'count from a key on', asks: counting({ start: 'r0', end: '' }) },
+  {
+    name: 'former revision',
+    asks: read(under('g'), 3),
+    needs: [deletedRow('gone'), ...BLOCKS, ...REVISION],
+  },
+  { name: 'watch', asks: watch('a'), needs: [...BLOCKS, ...REVISION] },
+  {
+    name: 'watch of a large value',
+    asks: watch('big'),
+    needs: [valueRow('big', 2), ...BLOCKS, ...REVISION],
+  },
+  {
+    name: 'time to live',
+    asks: { type: 'timeToLive', lease: 7, withKeys: true },
+    needs: [leaseRow(7)],
+  },
+  { name: 'renew', asks: { type: 'renew', leases: [7] }, needs: [leaseRow(7)] },
+  { name: 'leases', asks: { type: 'leases', after: 0 } },
+  { name: 'grant', asks: { type: 'grant', lease: 9, ttlMs: 1e9 } },
+  { name: 'add', asks: transaction([{ type: 'add', key: 'l1', amount: 1 }]), needs: ['l1'] },
+  {
+    name: 'put and count',
+    asks: transaction([
+      blind('a'),
+      { type: 'read', range: ALL, options: { ...PLAIN_READ, countOnly: true } },
+    ]),
+  },
+  { name: 'put of a hidden key', asks: transaction([put('s3', '')]) },
+  { name: 'range delete', asks: removal('r') },
+  { name: 'clear', asks: transaction([{ type: 'clear', range: under('c') }]) },
+  { name: 'deleted ranges', asks: read({ start: 'c', end: 'd' }) },
+];
+
+const AFTER_SWEEP: Case[] = [
+  { name: 'later large delete', asks: removal('t') },
+  { name: 'its keys', asks: read(under('t')) },
+  { name: 'swept keys', asks: read(under('s')), needs: ['s1'] },
+  { name: 'revoke', asks: { type: 'revoke', lease: 7 } },
+  { name: 'revoked keys', asks: read(under('l')) },
+  { name: 'leases after an expiry', asks: { type: 'leases', after: 8 }, afterMs: EXPIRY_MS },
+  {
+    name: 'delete of all',
+    asks: transaction([{ type: 'delete', range: { start: 'f', end: '' }, countOnly: true }]),
+  },
+  { name: 'compact', asks: (revision) => ({ type: 'compact', revision }) },
+  { name: 'rest', asks: read({ start: 'c', end: '' }), afterMs: 3000 },
+];
+
+function outcomeOf(cluster: Cluster, { asks, afterMs = 0 }: Case): Result | undefined {
+  cluster.pass(afterMs);
+  const revision = () => outcomeOf(cluster, { name: '', asks: counting() })!.version;
+  const request = typeof asks === 'function' ? asks(revision()) : asks;
+  const operation =
+    typeof request === 'string'
+      ? Operation.of({
+          ...asked(read()),
+          kind: OperationKind.Get,
+          key: PREFIX + request,
+          ordered: null,
+        })
+      : asked(request);
+  const number = cluster.submit(2, operation);
+  cluster.settle();
+  for (let ms = 0; ms < 5000 && !cluster.results.has(number); ms += 100) cluster.pass(100);
+  return cluster.results.get(number);
+}
+
+/** Returns what does not depend on revisions and times. */
+function shown(result: Result | undefined): unknown {
+  const { code, value, ordered: answer } = result ?? {};
+  const { results = [], leases = [], changes = [] } = answer ?? {};
+  return {
+    code,
+    value,
+    keys: results.map(({ versions }) => versions.map(({ key }) => key)),
+    count: results.at(-1)?.count,
+    leases: leases.map(({ lease, held }) => [lease, held]),
+    change: changes[0]?.revision,
+  };
+}
+
+function namesIn(cluster: Cluster): string[] {
+  const keys = Array.from(cluster.node(2).store.buckets.get(0)!.keys());
+  return keys.map((key) => key.slice(PREFIX.length)).toSorted();
+}
+
+function run(lost: readonly string[]) {
+  const release = holdSweeps();
+  try {
+    const cluster = loseRows(withSmallPages(HISTORY), lost);
+    const rows = namesIn(cluster);
+    const results = DURING_SWEEP.map((one) => outcomeOf(cluster, one));
+    release();
+    for (const one of AFTER_SWEEP) results.push(outcomeOf(cluster, one));
+    return { rows, results, left: namesIn(cluster) };
+  } finally {
+    release();
+  }
+}
+
+const whole = run([]);
+const PAIRS = SPARED_ROWS.slice(0, 2).map((name) => [name, spareRow(name)]);
+const LOSSES = [...whole.rows.map((name) => [name]), ...PAIRS, PAIRS.flat()];
+
+test('without a loss, every request succeeds, and the namespace has every kind of row', () => {
+  expect(whole.results.map((result) => result?.code)).toEqual(whole.results.map(() => Code.Ok));
+  const kinds = Object.values(Row).filter(
+    (kind) => !whole.rows.some((name) => name.startsWith(kind)),
+  );
+  expect(kinds).toEqual([Row.restore, Row.backup]);
+  expect(whole.left.filter((name) => name.startsWith(Row.newer))).toEqual([]);
+});
+
+test.each(LOSSES.map((lost) => ({ lost })))('only what needs $lost fails', ({ lost }) => {
+  const { results, left } = run(lost);
+  for (const [at, { name, needs = [] }] of [...DURING_SWEEP, ...AFTER_SWEEP].entries()) {
+    const result = results[at];
+    const isRefused = result?.code === Code.Damaged || result?.code === Code.Compacted;
+    if (isRefused && needs.some((row) => lost.includes(row))) {
+      expect(result.detail).toMatch(/of namespace ordered is damaged|was removed/);
+    } else if (name === 'rest' && lost.includes(leaseRow(8))) {
+      // A lost lease keeps its keys.
+      expect(shown(result)).toMatchObject({ keys: [['e0', 'e1']] });
+    } else expect([name, shown(result)]).toEqual([name, shown(whole.results[at])]);
+  }
+  // The history is removed, also after its state was lost. One block stays for watchers.
+  const history = [Row.block, Row.part, Row.newer, Row.openSweep];
+  expect(left.filter((name) => history.some((kind) => name.startsWith(kind))).length).toBeLessThan(
+    2,
+  );
+});
