@@ -95,7 +95,7 @@ export class FormerVersions {
   /** Returns the committed row of a key. That of a deletion only matters before it. */
   private rowAt(space: Space, key: Key, revision: Revision): Uint8Array | null {
     const { rows } = this;
-    if (rows.hidesLost(space, key, true)) return null;
+    if (rows.hidesLost(space, key, true, revision)) return null;
     const isLater = revision >= rows.stateOf(space, true).deleted;
     return isLater ? rows.committed(space, newestRow(key)) : rows.rowOf(space, newestRow(key));
   }

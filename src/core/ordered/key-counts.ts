@@ -256,7 +256,7 @@ export class KeyCounts {
     this.reader.names(space, start === '' ? BEFORE_KEYS : newestRow(start), onPage, SEGMENT_KEYS);
   }
 
-  /** Throws DamagedBucket if a key is lost, because the write that replaces it looks like a new key. */
+  /** Throws DamagedBucket if a key is lost, because replacing it would count as creating it. */
   private segmentOf(
     space: Space,
     range: KeyRange,

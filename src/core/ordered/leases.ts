@@ -162,7 +162,7 @@ export class Leases {
     }
   }
 
-  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if it is lost. */
+  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if lost. */
   timeLeft(space: Space, lease: LeaseId): number {
     const timer = this.tableOf(space).timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
@@ -365,7 +365,7 @@ export class Leases {
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
-  /** Lists the leases after this one, without those that are being ended. Lost ones have no times. */
+  /** Lists the leases after this one, without those that are being ended. Lost ones have ttl 0. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { host, log } = this;

@@ -191,7 +191,8 @@ export class RangeReader {
       const key = keyOfNewest(name);
       if (key < start || (end !== '' && key >= end)) return true;
       if (damage !== undefined) {
-        if (this.rows.hidesLost(space, key, true)) return true;
+        // The retry of a large delete has its count, and need not see its keys.
+        if (this.rows.hidesLost(space, key, true, isRetry ? revision + 1 : revision)) return true;
         if (since?.revision !== revision || this.isChanged(space, name, since)) throw damage;
         // Otherwise it is the row of a deletion.
         return damage.key !== space.prefix + name || visit(lostVersion(key, damage));

@@ -154,13 +154,13 @@ export class SpaceRows {
     return this.isLost(space, newestRow(key)) && !this.hidesLost(space, key, false);
   }
 
-  /** True if the row of the key is lost, and the open range tombstone has deleted the key. */
-  hidesLost(space: Space, key: Key, isCommitted: boolean): boolean {
+  /** True if the row of the key is lost, and the open range tombstone deleted it by a revision. */
+  hidesLost(space: Space, key: Key, isCommitted: boolean, revision = Infinity): boolean {
     const name = newestRow(key);
     if (!this.isLostRecord(storedKey(space.prefix, name))) return false;
     if (!isCommitted && this.pendingAt(space, name) > 0) return false;
     const { sweep } = this.stateOf(space, isCommitted);
-    if (sweep === null || !covers(sweep.ranges, key)) return false;
+    if (sweep === null || revision < sweep.revision || !covers(sweep.ranges, key)) return false;
     return !this.has(space, newerRow(key, sweep.revision));
   }
 

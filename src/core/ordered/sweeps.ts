@@ -103,7 +103,7 @@ export class Sweeps {
 
   /**
    * Deletes hidden keys whose rows are lost. That is a transaction, because watchers cannot find
-   * such keys at the revision before the sweep. A restore has no watchers, and no revision to spare.
+   * such keys at the revision before the sweep. A restore must not add revisions.
    */
   private deleteLost(space: Space, { user }: Sweep, lost: readonly Key[]): Sequence {
     const { spaces } = this;

@@ -203,7 +203,7 @@ test.each(
 
 const STATES = [Row.state, spareRow(Row.state)];
 
-test('without its state and the spare, a namespace repeats no revision, also no skipped one', () => {
+test('without its state and the spare, a namespace repeats no revision of a restore', () => {
   const restore = { type: 'restore', ...RAISE, backup: 1, oldest: 1e12 } as const;
   const cluster = afterLoss([restore, ...THREE_BLOCKS], STATES);
   expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(1e12 + 7);
@@ -248,7 +248,9 @@ test('a sweep leaves a lost key that is newer than it, for a replica that return
   const release = holdSweeps();
   const before = withSmallPages([FIVE, DELETE_ALL, transaction([put('b', '')])]);
   const cluster = loseRows(before, ['b', 'c']);
+  const early = [2, 3].map((revision) => ask(cluster, read(only('c'), revision))?.code);
   release();
+  expect(early).toEqual([Code.Damaged, Code.Ok]);
   cluster.pass(2000);
   expect(ask(cluster, read())?.detail).toMatch('key "b"');
   cluster.node(3).store.damaged.clear();
