@@ -88,6 +88,8 @@ test('a full disk takes deletes, and no values', () => {
   cluster.run(1, asked(transaction([put('a', '1')])));
   cluster.node(1).machine.room.note(1, true);
   expect(cluster.run(1, asked(transaction([put('b', '1')])))?.code).toBe(Code.DiskFull);
+  const grant = asked({ type: 'grant', lease: 7, ttlMs: 5000 });
+  expect(cluster.run(1, grant)?.code).toBe(Code.DiskFull);
   const deleted = answerOf(cluster, 1, asked(transaction([{ type: 'delete', range: ALL }])));
   expect(deleted?.code).toBe(Code.Ok);
 });

@@ -5,7 +5,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { Operation } from '../../../src/core/common/operation.js';
 import type { CommitStall } from '../../../src/core/protocol/commit-stall.js';
 import { Cluster, threeServers } from '../cluster.js';
-import { rowOf, viewOf, withBuckets } from '../views.js';
+import { following, rowOf, viewOf, withBuckets } from '../views.js';
 
 const ALL = [1, 2, 3];
 
@@ -68,6 +68,22 @@ describe('a stall is reported', () => {
       cluster.pass(3000);
     }
     expect(reports(cluster).at(-1)).toMatchObject({ buckets: [0], awaited: [3] });
+  });
+
+  test('while a log that is being split waits for its comparison after a start', () => {
+    const cluster = new Cluster(ALL);
+    const whole = [withBuckets(rowOf(1, ALL), [0, 1])];
+    cluster.adopt(viewOf(1, whole, ALL));
+    cluster.pass(1000);
+    cluster.lost = () => true;
+    cluster.restart(1, 2);
+    const halves = [0, 1].map((bucket) => ({ ...withBuckets(rowOf(2, ALL), [bucket]), log: 7 + bucket }));
+    cluster.adopt(viewOf(2, following(whole, halves), ALL));
+    for (let write = 0; write < 4; write += 1) {
+      cluster.submit(1, cluster.set('b', 'v'));
+      cluster.pass(4000);
+    }
+    expect(cluster.node(1).machine.stalls.present).toMatchObject({ buckets: [0, 1] });
   });
 
   test('by a primary whose own disk is stuck, although it sends no heartbeats', () => {
