@@ -42,8 +42,8 @@ test('an ordered namespace that is in use repeats no fencing token', async () =>
     expect(revision).toBeGreaterThan(before + 1000);
     before = revision;
   }
-  // That cluster has lost no revision.
-  await restoreIntoOwnCluster({ existing: 'keep' });
+  // Applications may return to the cluster of the backup.
+  expect(await restoreIntoOwnCluster({ existing: 'keep' })).toBeGreaterThan(before);
 });
 
 test('ordered namespaces that the backup lacks repeat no fencing token', async () => {

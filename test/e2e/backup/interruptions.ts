@@ -175,8 +175,10 @@ export async function renew(): Promise<void> {
   kvs = await open({ dataDir: mkdtempSync(join(directory, 'new-')) });
 }
 
-export async function restoreIntoOwnCluster(options: RestoreOptions): Promise<void> {
+/** Resolves to the revision of `jobs` there. */
+export async function restoreIntoOwnCluster(options: RestoreOptions): Promise<number> {
   await new Restore(lost, await verify(backup), options, CALLBACKS).run(backup);
+  return lost.namespace('jobs', { kind: 'ordered' }).revision();
 }
 
 export type Case = readonly [into: 'an empty' | 'a used', options: RestoreOptions];
