@@ -1,14 +1,15 @@
-// A watch of the gateway on a fake server: back-pressure, memory, and its end.
+// The gateway on a fake server: back-pressure, memory and the end of a watch, and retries.
 import { EventEmitter } from 'node:events';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../src/core/common/codes.js';
-import { type Operation, Result } from '../../src/core/common/operation.js';
+import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
 import { answerAt } from '../../src/core/common/ordered.js';
 import { DEFAULT_NAMESPACE, USUAL_HISTORY } from '../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../src/core/view/view.js';
+import { GatewayCall } from '../../src/server/gateway/gateway-call.js';
 import { Gateway } from '../../src/server/gateway/gateway.js';
 import { serveWatch, type WatchCall } from '../../src/server/gateway/watch-method.js';
 import type { Inbound } from '../../src/server/inbound.js';
@@ -77,4 +78,28 @@ test('without memory a watch keeps no changes, or is refused', async () => {
   const refused = begin(new Memory(1000));
   await refused.ended;
   expect(refused.errors[0]?.details).toContain('no memory left');
+});
+
+test.each([
+  ['a write that the gateway has numbered is sent again', 4, [], 'OK'],
+  ['one that may have had an effect is unknown', 4, [Code.OutcomeUnknown], 'OUTCOME_UNKNOWN'],
+  ['one with an idempotency key is unknown', 0, [], 'OUTCOME_UNKNOWN'],
+])('after an accepted loss, %s (D4)', async (_title, firstEpoch, before, outcome) => {
+  const codes: Code[] = [...before];
+  const submit = ([operation]: Operation[], _: unknown, answers: Answers): void => {
+    const code = codes.shift() ?? (operation!.firstEpoch < 5 ? Code.StaleEpoch : Code.Ok);
+    answers.answer(0, Result.of({ code, epoch: 5 }));
+  };
+  const inbound = { view: NO_VIEW, clusterId: 'c', submit, counts: new RequestCounts(() => null) };
+  const gateway = new Gateway(inbound as unknown as Inbound, null);
+  const memory = new Memory().share(() => undefined);
+  const call = { sender: TRUSTED, memory, quota: null, cancelled: false };
+  const numbered = { client: gateway.numbering.id, clientSequence: gateway.numbering.next() };
+  const write = { kind: OperationKind.Delete, key: 'k', timeoutMs: 60_000, firstEpoch };
+  const sent = new GatewayCall(gateway, call, Infinity).send(
+    Operation.of({ ...write, ...numbered }),
+    undefined,
+    () => 'OK',
+  );
+  expect(await sent.catch(({ code }: { code: string }) => code)).toBe(outcome);
 });

@@ -134,7 +134,14 @@ export class GatewayCall implements StoreConnection {
   private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
     let result = first;
     let isUncertain = false;
-    while (this.mayRetry(result, deadlineMs)) {
+    for (;;) {
+      const isBeforeLoss = result.code === Code.StaleEpoch;
+      // A caller that numbers its own writes may have sent this one before, in another call.
+      isUncertain ||= isBeforeLoss && operation.firstEpoch === 0;
+      if (isBeforeLoss && !isUncertain && result.epoch > operation.firstEpoch) {
+        const draft: Draft<Operation> = operation;
+        draft.firstEpoch = result.epoch;
+      } else if (!this.mayRetry(result, deadlineMs)) break;
       isUncertain ||= !CODES[result.code].noEffect;
       await sleep(RETRY_MS);
       result = await this.attempt(operation, deadlineMs);
