@@ -89,7 +89,8 @@ export class HistoryReader {
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
     const names = [Row.state, Row.sweep, Row.restore];
-    const [row, sweep, restore] = await Promise.all(names.map((name) => this.sparedRow(name)));
+    const [row, last, restore] = await Promise.all(names.map((name) => this.sparedRow(name)));
+    const sweep = last ?? (await this.rowsNamed([Row.openSweep])).get(Row.openSweep);
     this.sweep = sweep === undefined ? null : unpackSweep(sweep);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;

@@ -173,7 +173,8 @@ export class KeyCounts {
       const isWhole = segment.start === start && segment.end === end;
       const kept = segment.changedAt <= revision ? segment.count : segment.former?.get(revision);
       if (!isWhole || kept === undefined) {
-        walkTo(end, isWhole ? (count) => keep(segment, revision, count) : undefined);
+        const isKept = isWhole && counting.isRetry !== true;
+        walkTo(end, isKept ? (count) => keep(segment, revision, count) : undefined);
         return;
       }
       total += kept;

@@ -171,9 +171,11 @@ export class Readings {
       const revision = next.value.revision || newest;
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
+      // Only the revision before the transaction can have a lost key that it has replaced.
+      const step = revision === newest ? run : { ...run, isRetry: false };
       if (revision > newest || !isKept) done({ type: 'unreadable', revision });
-      else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
-      else this.walk(run, base, { range, revision, isReverse, visit }, resume);
+      else if (visit === null) counts.count(space, { ...step, range, revision }, resume);
+      else this.walk(step, base, { range, revision, isReverse, visit }, resume);
     };
     resume(0);
   }

@@ -161,7 +161,9 @@ export class SpaceRows {
     if (!isCommitted && this.pendingAt(space, name) > 0) return false;
     const { sweep } = this.stateOf(space, isCommitted);
     if (sweep === null || revision < sweep.revision || !covers(sweep.ranges, key)) return false;
-    return !this.has(space, newerRow(key, sweep.revision));
+    const marker = newerRow(key, sweep.revision);
+    if (!isCommitted) return !this.has(space, marker);
+    return !this.isLostRecord(space.prefix + marker) && this.committed(space, marker) === null;
   }
 
   /** True if the newest logged state has the row, intact or lost. */
