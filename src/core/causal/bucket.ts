@@ -7,11 +7,11 @@ import {
   fromStored,
   isLater,
   isLost,
-  lostRecord,
   replaces,
   type Stamp,
   toStored,
 } from '../protocol/causal-record.js';
+import { intactOf, lostRecord, mergedWithLoss } from './lost-record.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
@@ -70,8 +70,10 @@ export class CausalBucket {
   isHurt = false;
   /** Changed since the last checkpoint. */
   dirty = false;
-  /** Set when a write replaced a damaged record, which may have been a later one. */
+  /** Set when a write met a damaged record. */
   damage: DamagedBucket | null = null;
+  /** No record in the store has a later clock. */
+  private clock = 0;
   private own: Own[] = [];
   /** Own writes that are not durable yet. They are neither visible nor in the store. */
   private readonly unsafe = new Map<number, CausalRecord>();
@@ -145,6 +147,12 @@ export class CausalBucket {
     }
   }
 
+  /** Returns the lost record for a key whose record is damaged. */
+  lost(key: Key, store: StateStore): CausalRecord {
+    const fingerprint = store.fingerprint(causalHalf(this.id), key);
+    return lostRecord(key, this.self, { known: this.stored(), clock: this.clock, fingerprint });
+  }
+
   /** True when the key still holds that write. */
   holds({ key, writer, number }: Gone, store: StateStore): boolean {
     // A replay must not end at a record that is damaged.
@@ -197,7 +205,8 @@ export class CausalBucket {
     this.marked = joined(this.marked, change.marked);
     for (const record of records) this.merge(record, store, fresh);
     for (const stamp of gone) {
-      if (this.holds(stamp, store)) store.remove(causalHalf(this.id), stamp.key);
+      if (isLost(stamp)) this.endLoss(stamp.key, store);
+      else if (this.holds(stamp, store)) store.remove(causalHalf(this.id), stamp.key);
       // Also if it is no longer held, because a replay finds the store as it was later.
       this.horizon = Math.max(this.horizon, stamp.clock);
     }
@@ -213,12 +222,14 @@ export class CausalBucket {
   }
 
   /** Restores the state of a checkpoint. Earlier own writes are not in `own`. */
-  load({ known, marked, former, unsafe, horizon, whole }: CausalMeta, store: StateStore): void {
+  load(meta: CausalMeta, store: StateStore): void {
+    const { known, marked, former, unsafe, horizon, whole, clock } = meta;
+    this.clock = clock;
     this.horizon = horizon;
     this.whole = whole;
     this.marked = new Map(marked);
-    for (const record of unsafe) this.write(record, store);
     for (const [server, number] of known) this.known.set(server, number);
+    for (const record of unsafe) this.write(record, store);
     for (const server of former) this.former.add(server);
   }
 
@@ -279,7 +290,7 @@ export class CausalBucket {
     const isRemoved = !isLost(record) && this.hasRemoved(record);
     if (isRemoved && this.held(record.key, store) === null) return;
     if (!fresh) {
-      this.write(record, store);
+      this.write(isLost(record) ? { ...record, value: null } : record, store);
       return;
     }
     assert(record.writer === this.self, 'only own writes wait for the disk');
@@ -290,19 +301,35 @@ export class CausalBucket {
   }
 
   private write(record: CausalRecord, store: StateStore): void {
+    const half = causalHalf(this.id);
     const held = this.held(record.key, store);
-    if (held === null || replaces(record, held)) store.put(causalHalf(this.id), toStored(record));
+    if (held !== null && (isLost(held) || isLost(record))) {
+      const fingerprintOf = (one: CausalRecord): number => store.fingerprintOf(half, toStored(one));
+      const whole = this.held(record.key, store, false)!;
+      store.put(half, toStored(mergedWithLoss(whole, record, fingerprintOf)));
+    } else if (held === null || replaces(record, held)) store.put(half, toStored(record));
+    this.clock = Math.max(this.clock, latestOf(record));
   }
 
-  /** Returns what the key holds, perhaps without its value: a lost record if that is damaged. */
-  private held(key: Key, store: StateStore): CausalRecord | null {
+  /** Replaces a lost record by the write that it hides, or removes it. */
+  private endLoss(key: Key, store: StateStore): void {
+    const held = this.held(key, store, false);
+    if (held === null || !isLost(held)) return;
+    const intact = intactOf(held);
+    if (intact === null) store.remove(causalHalf(this.id), key);
+    else store.put(causalHalf(this.id), toStored(intact));
+  }
+
+  /** Returns what the key holds: a lost record if that is damaged. `isHead`: without its value. */
+  private held(key: Key, store: StateStore, isHead = true): CausalRecord | null {
     try {
-      const stored = store.peek(causalHalf(this.id), key, true);
+      const half = causalHalf(this.id);
+      const stored = isHead ? store.peek(half, key, true) : store.get(half, key);
       return stored === undefined ? null : fromStored(stored);
     } catch (error) {
       if (!(error instanceof DamagedBucket)) throw error;
       this.damage = error;
-      return lostRecord(key, this.self);
+      return this.lost(key, store);
     }
   }
 
@@ -333,8 +360,13 @@ export function metaOf(causal: CausalMeta): ReplicaMeta {
 /** Returns the latest clock after the change. */
 export function latest(clock: number, change: CausalChange): number {
   let now = Math.max(clock, change.horizon);
-  for (const record of change.records) if (record.clock > now) now = record.clock;
+  for (const record of change.records) now = Math.max(now, latestOf(record));
   return now;
+}
+
+/** Returns the clock of a record, or the latest one that a lost record may stand for. */
+function latestOf(record: CausalRecord): number {
+  return isLost(record) ? record.expires : record.clock;
 }
 
 /** Limits of one message. The last record may exceed them. */

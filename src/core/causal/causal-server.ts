@@ -154,7 +154,8 @@ export class CausalServer {
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
     });
-    this.mending = new Mending(host, this.buckets, this.sync);
+    // A lost record may have hidden a tombstone.
+    this.mending = new Mending(host, this.buckets, this.sync, (id) => this.graves.search(id));
     this.antiEntropy = new AntiEntropy(
       host,
       this.buckets,

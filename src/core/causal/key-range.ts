@@ -1,6 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { KeyStamp } from '../protocol/causal-messages.js';
-import { bytesOf, type CausalRecord, fromStored } from '../protocol/causal-record.js';
+import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
+import { partsOf } from './lost-record.js';
 import { murmur3 } from '../common/hash.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { SharedWalks } from './shared-walks.js';
@@ -93,7 +94,8 @@ export function recordsOf(
     done += 1;
     const record = bucket.get(key, store);
     if (record === null) continue;
-    records.push(record);
+    if (isLost(record)) records.push(...partsOf(record));
+    else records.push(record);
     bytes += bytesOf(record);
   }
   return { records, keys: done };

@@ -4,14 +4,13 @@ import {
   causalHalf,
   fromStored,
   isLost,
-  lostRecord,
   strongHalf,
   toStored,
 } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';
-import type { CausalBucket } from './bucket.js';
+import { CausalBucket } from './bucket.js';
 import type { RecordComparison } from './record-comparison.js';
 import { holdersOf } from './gossip.js';
 
@@ -41,6 +40,7 @@ export class Mending {
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
+    private readonly onMended: (bucket: BucketId) => void,
   ) {}
 
   onDamage({ bucket: half, key, message }: DamagedBucket): Outlook {
@@ -58,8 +58,8 @@ export class Mending {
     const wasLost = typeof held === 'object' && isLost(fromStored(held));
     // The store may have an intact record only in memory.
     if (held === 'damaged') {
-      const lost = lostRecord(key, host.self, host.store.fingerprint(half, key));
-      host.store.put(half, toStored(lost));
+      const bucket = this.buckets.get(id) ?? new CausalBucket(id, host.self);
+      host.store.put(half, toStored(bucket.lost(key, host.store)));
     } else if (held !== undefined && !wasLost) host.store.put(half, held);
     const isInVain = wasLost && keys.get(key) === true;
     // Reads of a lost key must neither stop comparisons nor hide the vector, which learners need.
@@ -119,6 +119,7 @@ export class Mending {
       if (!this.isMended(id)) continue;
       this.alarmed.delete(half);
       this.compared.delete(id);
+      this.onMended(id);
       const where = { bucket: half, server: this.host.self, sequence: 0 };
       const detail = 'the damaged records are replaced';
       this.host.outbox.alarm({ kind: 'repaired', ...where, detail });

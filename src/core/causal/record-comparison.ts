@@ -21,13 +21,12 @@ import {
   stampBytes,
 } from './key-range.js';
 import {
-  causalHalf,
   type CausalRecord,
   isLater,
   isLost,
   isSameWrite,
-  toStored,
 } from '../protocol/causal-record.js';
+import { hasSeenLoss, intactOf } from './lost-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
 import type { Probes } from './probes.js';
@@ -59,6 +58,8 @@ interface Round {
   readonly epoch: Epoch;
   /** Version vector of the store when the first records were read. */
   readonly known: Vector;
+  /** False if the bucket was hurt at that time. The other server then gets no vector. */
+  readonly showsKnown: boolean;
   /** First answer of the other server, with its version vector at that time. */
   theirs: CausalStamps | null;
   /** Highest horizon that the other server has sent. */
@@ -86,6 +87,8 @@ interface Work {
   readonly given: Key[];
   /** Writes that the other server holds, and that we have seen and removed. */
   readonly gone: KeyStamp[];
+  /** Wanted keys that are lost here. */
+  readonly lost: Set<Key>;
   /** Number of items done in each list, including the part under way. */
   wantedTo: number;
   givenTo: number;
@@ -181,6 +184,7 @@ export class RecordComparison {
       with: from,
       round: this.lastRound,
       known: bucket.stored(),
+      showsKnown: !bucket.isHurt,
       theirs: null,
       horizon: 0,
       after: RESERVED,
@@ -235,6 +239,8 @@ export class RecordComparison {
       const own = digestsOf(range.stamps, Math.max(1, message.leaves.length));
       const isWhole = range.end === end;
       const differs = own.map((digest, leaf) => !isWhole || digest !== message.leaves[leaf]);
+      // The stamps of lost records do not show what these stand for, or hide.
+      for (const { key } of range.stamps.filter(isLost)) differs[leafOf(key, own.length)] = true;
       const leaves = differs.flatMap((isDifferent, leaf) => (isDifferent ? [leaf] : []));
       const stamps = range.stamps.filter(({ key }) => differs[leafOf(key, own.length)]);
       const { id } = bucket;
@@ -266,19 +272,29 @@ export class RecordComparison {
     const leaves = new Set(message.leaves);
     const theirs = new Set(message.stamps.map(({ key }) => key));
     const gone: Gone[] = [];
+    const records: CausalRecord[] = [];
     for (const { key } of range.stamps) {
       if (end !== '' && key > end) break;
       if (!leaves.has(leafOf(key, leavesFor(range))) || theirs.has(key)) continue;
       const held = bucket.get(key, this.host.store);
       if (held === null) continue;
-      // A server that lacks writes which this one has seen is no proof that the key was deleted.
-      const isProof = !isLost(held) || covers(message.known, round.known);
+      if (isLost(held)) {
+        // Only a server that had the damaged write proves that the key was deleted.
+        if (!hasSeenLoss(message.known, held)) {
+          work.given.push(key);
+          continue;
+        }
+        gone.push(held);
+      }
+      const intact = intactOf(held);
+      if (intact === null) continue;
+      if (intact !== held) records.push(intact);
       // They saw this write or a later one, and then removed a tombstone that all had seen.
-      const isKnown = held.number <= (message.known.get(held.writer) ?? 0);
-      if (isProof && isKnown && held.clock <= message.horizon) gone.push(held);
+      const isKnown = intact.number <= (message.known.get(intact.writer) ?? 0);
+      if (isKnown && intact.clock <= message.horizon) gone.push(intact);
       else work.given.push(key);
     }
-    if (gone.length > 0) this.callbacks.change(bucket, { gone, horizon });
+    if (gone.length > 0) this.callbacks.change(bucket, { records, gone, horizon });
     round.work = work;
     const isEqual = work.wanted.length + work.given.length + work.gone.length === 0;
     // The last part is always sent, because it carries our version vector.
@@ -288,7 +304,7 @@ export class RecordComparison {
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
     const { known, horizon, wanted, round, part, gone } = message;
-    const records = this.withoutOutdated(message.records, from, bucket);
+    const records = message.records.filter((record) => this.isNews(record, bucket));
     const { host } = this;
     if (records.length > 0 || gone.length > 0 || known !== null) {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
@@ -312,11 +328,11 @@ export class RecordComparison {
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
     const isWhole = covers(theirs.known, round.known);
-    const records = isWhole ? message.records : this.withoutOutdated(message.records, from, bucket);
+    const change = this.changeBy(message, theirs.known, work, bucket);
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
     if (!isDone || work.end !== '') {
-      if (records.length > 0) this.callbacks.change(bucket, { records });
+      if (change.records.length > 0) this.callbacks.change(bucket, change);
       round.part += 1;
       if (isDone) this.goOn(round, bucket.id, work.end);
       else this.pullSoon(round, bucket);
@@ -335,25 +351,40 @@ export class RecordComparison {
     const all = new Set([...bucket.former, ...named]);
     const former = isHolder ? [...all].filter(isFormer) : null;
     const { horizon } = round;
-    this.callbacks.change(bucket, { records, known: theirs.known, horizon, former });
+    this.callbacks.change(bucket, { ...change, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
     this.callbacks.onSynced(bucket, from, isWhole, theirs.known.size === 0);
   }
 
-  /** A server that has left the bucket may have an earlier write of a key that is lost here. */
-  private withoutOutdated(
-    records: readonly CausalRecord[],
-    from: Ordinal,
+  /** False for a lost record of another server, if this one has applied all that it stands for. */
+  private isNews(record: CausalRecord, bucket: CausalBucket): boolean {
+    if (!isLost(record) || !hasSeenLoss(bucket.known, record)) return true;
+    return bucket.isHurt && bucket.get(record.key, this.host.store) === null;
+  }
+
+  /** Returns the records to merge, and the losses that they end. `known`: the sender's vector. */
+  private changeBy(
+    { records: sent }: CausalRecords,
+    known: Vector,
+    { lost }: Work,
     bucket: CausalBucket,
-  ): readonly CausalRecord[] {
-    const { view, store } = this.host;
-    const row = view.rows[bucket.id];
-    if (row === undefined || holdersOf(row).has(from)) return records;
-    return records.filter((record) => {
-      const held = bucket.knows(record) ? bucket.get(record.key, store) : null;
-      if (held === null || !isLost(held)) return true;
-      return store.fingerprintOf(causalHalf(bucket.id), toStored(record)) === held.ended;
-    });
+  ): Pick<CausalChange, 'records' | 'gone'> {
+    // A loss comes only with a vector. A server that shows none is still asking other holders.
+    const records = sent.filter(
+      (record) => !isLost(record) || (known.size > 0 && this.isNews(record, bucket)),
+    );
+    const gone: Gone[] = [];
+    if (lost.size === 0) return { records, gone };
+    const lostThere = new Set(sent.filter(isLost).map(({ key }) => key));
+    for (const { key } of sent) {
+      const held = lost.has(key) && !lostThere.has(key) ? bucket.get(key, this.host.store) : null;
+      if (held === null || !isLost(held) || !hasSeenLoss(known, held)) continue;
+      gone.push(held);
+      // A replay may find a row that does not hide this write.
+      const hidden = intactOf(held);
+      if (hidden !== null) records.push(hidden);
+    }
+    return { records, gone };
   }
 
   /** Returns the differences among the records of the other server. */
@@ -363,6 +394,7 @@ export class RecordComparison {
       wanted: [],
       given: [],
       gone: [],
+      lost: new Set(),
       wantedTo: 0,
       givenTo: 0,
       goneTo: 0,
@@ -370,13 +402,16 @@ export class RecordComparison {
     for (const stamp of stamps) {
       const { key, writer, number } = stamp;
       const held = bucket.get(key, this.host.store);
-      // Its server lost the record, and looks for it itself.
-      if (held === null && isLost(stamp) && bucket.whole) continue;
       if (held === null) {
         if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
         else work.wanted.push(key);
+      } else if (isLost(stamp) || isLost(held)) {
+        // The order is unknown, so both ends merge both.
+        work.wanted.push(key);
+        work.given.push(key);
+        if (isLost(held)) work.lost.add(key);
       } else if (isSameWrite(stamp, held)) {
-        if (isLost(held) || (writer === held.writer && number === held.number)) continue;
+        if (writer === held.writer && number === held.number) continue;
         // Two copies of one write. Both ends keep the same one when they have both.
         work.wanted.push(key);
         work.given.push(key);
@@ -426,7 +461,7 @@ export class RecordComparison {
     work.givenTo += taken;
     const dropped = portionOf(gone, goneTo, chunkBytes, ({ key }) => stampBytes(key));
     work.goneTo += dropped.length;
-    const shown = bucket.isHurt ? NOTHING_SEEN : round.known;
+    const shown = round.showsKnown ? round.known : NOTHING_SEEN;
     const known = end === '' && isShown(work) ? shown : null;
     const keys = portionOf(wanted, wantedTo, chunkBytes, stampBytes);
     round.attempts = 0;
@@ -439,7 +474,7 @@ export class RecordComparison {
       round: number,
       part,
       wanted: keys,
-      records,
+      records: round.showsKnown ? records : records.filter((record) => !isLost(record)),
       known,
       horizon,
       gone: dropped,

@@ -12,7 +12,7 @@ export type Gone = Pick<CausalRecord, 'key' | 'clock' | 'writer' | 'number'>;
 export interface CausalChange {
   /** Records to merge, each by its stamp. */
   readonly records: readonly CausalRecord[];
-  /** Records to remove, if the key still holds them. */
+  /** Records to remove, if the key still holds them. A lost one leaves the write that it hides. */
   readonly gone: readonly Gone[];
   /** Merged into `CausalBucket.known`, except for the entry `SKIPPED`. */
   readonly known: Vector;

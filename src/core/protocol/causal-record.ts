@@ -44,7 +44,7 @@ type LiveRecord = CausalRecord & { readonly value: Uint8Array };
 
 /** True when the record has a value that can be read at `time`. */
 export function isLive(record: CausalRecord | null, time: number): record is LiveRecord {
-  if (record === null || record.value === null) return false;
+  if (record === null || record.value === null || isLost(record)) return false;
   return record.expires === 0 || time < record.expires;
 }
 
@@ -77,15 +77,7 @@ export function soundClock(clock: number): number {
   return clock < LAST_CLOCK ? clock : 0;
 }
 
-/**
- * Stands for a damaged record until another replica sends that. Every write replaces it. Its field
- * `ended` has the `StateStore.fingerprint` of the damaged one.
- */
-export function lostRecord(key: Key, writer: Ordinal, fingerprint = 0): CausalRecord {
-  const order = { clock: 0, origin: 0, writer, number: 0 };
-  return { key, value: null, ...order, past: new Map(), epoch: 0, expires: 0, ended: fingerprint };
-}
-
+/** True for a record that stands for a damaged one: see `lostRecord`. */
 export function isLost({ number }: Pick<Stamp, 'number'>): boolean {
   return number === 0;
 }

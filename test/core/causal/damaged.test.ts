@@ -307,3 +307,134 @@ test('a bucket of which rows have vanished is counted again after its repair', (
   carts.cluster.pass(3000);
   expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalHalf(0)], { recounts: true });
 });
+
+/** All servers have the value 'old', and then server 3 is away. */
+function withOutdatedHolder(): Carts {
+  const carts = new Carts([1, 2, 3]);
+  new Session(carts, 'one').set(1, 'k', 'old');
+  carts.cluster.pass(1000);
+  carts.cut(3);
+  return carts;
+}
+
+function loseOn(carts: Carts, servers: readonly number[]): void {
+  for (const server of servers) {
+    carts.cluster.node(server).store.damaged.add(KEY);
+    new Session(carts, 'r').ask(server, 'k');
+  }
+  carts.cluster.pass(10_000);
+}
+
+/** Returns the value or the code that each server answers with, once it has asked the others. */
+function outcomes(carts: Carts): unknown[] {
+  for (let round = 0; round < 2; round += 1) {
+    carts.cluster.pass(20_000);
+    for (const server of carts.servers) new Session(carts, 'r').ask(server, 'k');
+  }
+  return carts.servers.map((server) => {
+    const code = new Session(carts, 'r').ask(server, 'k')?.code;
+    return code === Code.Ok ? new Session(carts, 'r').get(server, 'k') : code;
+  });
+}
+
+const ALL_DAMAGED = [Code.Damaged, Code.Damaged, Code.Damaged];
+
+test.each([
+  ['that the others had replaced', false, false],
+  ['that the others had replaced, after their restart', false, true],
+  ['that the others never saw', true, false],
+  ['that the others never saw, after their restart', true, true],
+])('a holder that returns brings back no earlier write %s (D5, D7)', (_, isOwn, restarts) => {
+  const carts = withOutdatedHolder();
+  const { cluster } = carts;
+  if (isOwn) new Session(carts, 'alone').set(3, 'k', 'earlier');
+  cluster.pass(1000);
+  new Session(carts, 'two').set(1, 'k', 'new');
+  cluster.pass(1000);
+  for (const server of restarts ? [1, 2] : []) cluster.restart(server, 2);
+  cluster.register();
+  cluster.pass(3000);
+  loseOn(carts, [1, 2]);
+  carts.heal();
+  expect(outcomes(carts)).toEqual(ALL_DAMAGED);
+  let comparisons = 0;
+  cluster.pass(5000);
+  cluster.lost = ({ message }) => message.type === 'causalDigest' && ++comparisons < 0;
+  cluster.pass(5000);
+  expect(comparisons).toBe(0);
+  new Session(carts, 'three').set(3, 'k', 'healed');
+  expect(outcomes(carts)).toEqual(['healed', 'healed', 'healed']);
+});
+
+test('an earlier write does not replace a damaged record that no read has met', () => {
+  const carts = withOutdatedHolder();
+  new Session(carts, 'alone').set(3, 'k', 'earlier');
+  carts.cluster.pass(1000);
+  new Session(carts, 'two').set(1, 'k', 'new');
+  carts.cluster.pass(1000);
+  for (const server of [1, 2]) carts.cluster.node(server).store.damaged.add(KEY);
+  carts.heal();
+  expect(outcomes(carts)).toEqual(ALL_DAMAGED);
+});
+
+test('a write of a holder that was away heals a key, if it is later than the loss', () => {
+  const carts = withOutdatedHolder();
+  new Session(carts, 'two').set(1, 'k', 'new');
+  carts.cluster.pass(1000);
+  loseOn(carts, [1, 2]);
+  new Session(carts, 'alone').set(3, 'k', 'later');
+  carts.heal();
+  expect(outcomes(carts)).toEqual(['later', 'later', 'later']);
+});
+
+test('a holder that was away repairs a record that has not changed since', () => {
+  const carts = withOutdatedHolder();
+  new Session(carts, 'two').set(1, 'other', 'v');
+  carts.cluster.pass(1000);
+  loseOn(carts, [1, 2]);
+  carts.heal();
+  expect(outcomes(carts)).toEqual(['old', 'old', 'old']);
+});
+
+test.each([
+  ['is left', false],
+  ['is destroyed', true],
+])('a write that a lost record hides counts after the repair; checksum %s', (_, isDestroyed) => {
+  const carts = withOutdatedHolder();
+  const { cluster } = carts;
+  new Session(carts, 'alone').set(3, 'k', 'hidden');
+  cluster.pass(1000);
+  // Server 1 cannot tell whether its damaged record was as late as this write.
+  new Session(carts, 'two').set(1, 'other', 'v');
+  cluster.pass(1000);
+  if (isDestroyed) jest.spyOn(cluster.node(1).store, 'fingerprint').mockReturnValueOnce(0);
+  carts.cut(2);
+  loseOn(carts, [1]);
+  carts.reconnect(3);
+  cluster.pass(10_000);
+  carts.heal();
+  expect(outcomes(carts)).toEqual(['hidden', 'hidden', 'hidden']);
+});
+
+test('a holder with all writes repairs a record whose checksum is destroyed, durably', () => {
+  const carts = withOutdatedHolder();
+  const { cluster } = carts;
+  new Session(carts, 'two').set(1, 'k', 'new');
+  cluster.pass(1000);
+  const { store } = cluster.node(1);
+  jest.spyOn(store, 'fingerprint').mockReturnValue(0);
+  store.damaged.add(KEY);
+  const logged = cluster.node(1).log.length;
+  const bucket = recover(cluster.node(1).log, new MapStore(), { self: 1 }).causal.buckets.get(0)!;
+  loseOn(carts, [1]);
+  expect(new Session(carts, 'r').get(1, 'k')).toBe('new');
+  // The disk has the damaged record of the checkpoint, and the log has the repair.
+  const disk = new MapStore();
+  disk.damaged.add(KEY);
+  const metas = new Map([[causalHalf(0), metaOf(bucket.meta(0, 2 ** 51))]]);
+  const { view } = cluster.node(1).machine;
+  recover(cluster.node(1).log.slice(logged), disk, { self: 1, metas, view });
+  expect(disk.get(causalHalf(0), KEY)).toEqual(store.get(causalHalf(0), KEY));
+  carts.heal();
+  expect(outcomes(carts)).toEqual(['new', 'new', 'new']);
+});

@@ -1,0 +1,76 @@
+import type { Key, Ordinal } from '../common/ids.js';
+import { covers, joined, lastOf, serverOf, type Vector } from '../common/version-vector.js';
+import {
+  type CausalRecord,
+  fromStored,
+  isLost,
+  replaces,
+  toStored,
+} from '../protocol/causal-record.js';
+
+/** What is known about a damaged record. */
+interface Loss {
+  /** Version vector of its holder. No write to the key in this vector was later. */
+  readonly known: Vector;
+  /** Its clock was not later than this one. */
+  readonly clock: number;
+  /** See `StateStore.fingerprint`. */
+  readonly fingerprint: number;
+}
+
+/**
+ * Returns the record that stands for a damaged one (D5, D7). Its fields `past`, `expires` and
+ * `ended` have the `Loss`. An intact write takes its place only with a proof that it is not
+ * earlier: the fingerprint, a later clock, or a holder for which `hasSeenLoss` is true. Until then
+ * the latest intact write is hidden in its value, because that write may be the later one.
+ */
+export function lostRecord(key: Key, writer: Ordinal, loss: Loss): CausalRecord {
+  const order = { clock: 0, origin: 0, writer, number: 0 };
+  const { known: past, clock: expires, fingerprint: ended } = loss;
+  return { key, value: null, ...order, past, epoch: 0, expires, ended };
+}
+
+/** Returns the record itself, or the write that a lost record hides. */
+export function intactOf(record: CausalRecord): CausalRecord | null {
+  const { key, value } = record;
+  if (!isLost(record)) return record;
+  return value === null ? null : fromStored({ key, value, version: 0 });
+}
+
+/** Returns what is sent for a record. A hidden write travels as a record of its own. */
+export function partsOf(record: CausalRecord): CausalRecord[] {
+  const intact = intactOf(record);
+  if (intact === null || intact === record) return [record];
+  return [intact, { ...record, value: null }];
+}
+
+/** True if a holder with this vector has applied all writes that the lost record may stand for. */
+export function hasSeenLoss(known: Vector, { past }: CausalRecord): boolean {
+  return Array.from(past).every(([entry, number]) => {
+    const server = serverOf(entry);
+    return number <= (entry === server ? (known.get(server) ?? 0) : lastOf(known, server));
+  });
+}
+
+/** Returns what a key holds after `record` has arrived. At least one of the two is lost. */
+export function mergedWithLoss(
+  held: CausalRecord,
+  record: CausalRecord,
+  fingerprintOf: (record: CausalRecord) => number,
+): CausalRecord {
+  const lost = [held, record].filter(isLost).reduce(bothLosses);
+  const intact = [intactOf(held), isLost(record) ? null : record].filter((one) => one !== null);
+  if (intact.length === 0) return lost;
+  const latest = intact.reduce((left, right) => (replaces(right, left) ? right : left));
+  const isFound = lost.ended !== 0 && intact.some((one) => fingerprintOf(one) === lost.ended);
+  if (isFound || latest.clock > lost.expires) return latest;
+  return { ...lost, value: toStored(latest).value };
+}
+
+/** A fingerprint stays only if its record is the later one of the two that are damaged. */
+function bothLosses(left: CausalRecord, right: CausalRecord): CausalRecord {
+  const isLeft = left.ended === right.ended || covers(left.past, right.past);
+  const ended = isLeft ? left.ended : covers(right.past, left.past) ? right.ended : 0;
+  const expires = Math.max(left.expires, right.expires);
+  return { ...left, past: joined(left.past, right.past), expires, ended };
+}
