@@ -174,6 +174,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   causalMark: { toWire: causal.markToWire, fromWire: causal.markFromWire },
   causalBehind: plain('causalBehind'),
   causalDigest: { toWire: causal.digestToWire, fromWire: causal.digestFromWire },
+  causalReading: plain('causalReading'),
   causalStamps: { toWire: causal.stampsToWire, fromWire: causal.stampsFromWire },
   causalPull: { toWire: causal.pullToWire, fromWire: causal.pullFromWire },
   causalRecords: { toWire: causal.recordsToWire, fromWire: causal.recordsFromWire },

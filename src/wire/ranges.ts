@@ -650,6 +650,7 @@ const PEERS = {
   UnderWay: { bucket: BUCKET, number: NUMBER },
   CausalBehind: { bucket: BUCKET },
   CausalDigest: { ...ROUND, ...RANGE, leaves: many(LEAVES, NUMBER) },
+  CausalReading: ROUND,
   KeyStamp: STAMP,
   CausalStamps: {
     ...ROUND,

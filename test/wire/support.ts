@@ -318,6 +318,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
   }),
   causalBehind: of('causalBehind', { bucket: small }),
   causalDigest: of('causalDigest', { ...range, leaves: some(whole) }),
+  causalReading: of('causalReading', round),
   causalStamps: of('causalStamps', {
     ...range,
     known: vector,

@@ -252,6 +252,9 @@ export class CausalServer {
       case 'causalDigest':
         this.sync.onDigest(from, message, bucket);
         break;
+      case 'causalReading':
+        this.sync.onReading(from, message);
+        break;
       case 'causalStamps':
         this.sync.onStamps(from, message, bucket);
         break;

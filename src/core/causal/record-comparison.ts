@@ -5,6 +5,7 @@ import type {
   CausalDigest,
   CausalMessage,
   CausalPull,
+  CausalReading,
   CausalRecords,
   CausalStamps,
   KeyStamp,
@@ -40,7 +41,8 @@ import { isGivenUp } from '../view/view.js';
 const PART_BYTES = 512 * 1024;
 /**
  * Attempts to send a message before the comparison is given up. The pause doubles after each one,
- * because an answer needs flushes on both servers, and a new comparison ignores a late answer.
+ * because an answer needs flushes on both servers, and a new comparison ignores a late answer. The
+ * last attempt is repeated while the other server reports that it reads, which has no time limit.
  */
 const ATTEMPTS = 5;
 /** Comparisons that begin between two ticks, so that thousands do not stall the server. */
@@ -122,6 +124,8 @@ export class RecordComparison {
   private readonly unstarted = new Map<BucketId, Round>();
   /** Buckets that other servers compare with this one, and the time of their last digest. */
   private readonly answeredMs = new Map<BucketId, number>();
+  /** The digest that is being answered, at most one for each server and bucket. */
+  private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
   private readonly walks: SharedWalks;
   private lastRound: number;
@@ -221,9 +225,10 @@ export class RecordComparison {
     for (const [bucket, round] of this.rounds) {
       const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
       if (round.asked === null || now - round.sentMs < pauseMs) continue;
-      if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
-      else if (this.probes.hasPassed(round.with, round.sentMs)) this.ask(round, round.asked);
-      else if (now - round.sentMs >= patienceMs) this.stopWith(round.with);
+      if (!this.probes.hasPassed(round.with, round.sentMs)) {
+        if (now - round.sentMs >= patienceMs) this.stopWith(round.with);
+      } else if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
+      else this.ask(round, round.asked);
     }
   }
 
@@ -234,7 +239,16 @@ export class RecordComparison {
     const former = Array.from(bucket.former);
     const { host } = this;
     this.answeredMs.set(bucket.id, host.now);
+    const name = `${from}/${bucket.id}`;
+    const present = this.reading.get(name);
+    if (present?.round === round && present.after === after) {
+      host.outbox.sendAfter(from, { type: 'causalReading', bucket: bucket.id, round });
+      return;
+    }
+    this.reading.set(name, message);
     readRange(this.walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
+      if (this.reading.get(name) !== message) return;
+      this.reading.delete(name);
       if (range === null) return;
       const own = digestsOf(range.stamps, Math.max(1, message.leaves.length));
       const isWhole = range.end === end;
@@ -257,6 +271,11 @@ export class RecordComparison {
         stamps,
       });
     });
+  }
+
+  onReading(from: Ordinal, message: CausalReading): void {
+    const round = this.roundOf(from, message);
+    if (round !== null) round.attempts = Math.min(round.attempts, ATTEMPTS - 1);
   }
 
   onStamps(from: Ordinal, message: CausalStamps, bucket: CausalBucket): void {

@@ -96,6 +96,13 @@ export interface CausalDigest {
   readonly leaves: readonly number[];
 }
 
+/** Answers a repeated digest while the sender still reads its records of that range. */
+export interface CausalReading {
+  readonly type: 'causalReading';
+  readonly bucket: BucketId;
+  readonly round: number;
+}
+
 /** The stamp of a key. */
 export interface KeyStamp extends Stamp {
   readonly key: Key;
@@ -147,7 +154,7 @@ export interface CausalRecords {
 export type CausalMessage = BucketMessage | CausalMark | CausalProbe;
 
 export type BucketMessage =
-  CausalPush | CausalAck | CausalBehind | CausalDigest | CausalStamps | CausalPull | CausalRecords;
+  CausalPush | CausalAck | CausalBehind | CausalDigest | CausalReading | CausalStamps | CausalPull | CausalRecords;
 
 const KINDS: ReadonlySet<string> = new Set<CausalMessage['type']>([
   'causalPush',
@@ -156,6 +163,7 @@ const KINDS: ReadonlySet<string> = new Set<CausalMessage['type']>([
   'causalProbe',
   'causalBehind',
   'causalDigest',
+  'causalReading',
   'causalStamps',
   'causalPull',
   'causalRecords',

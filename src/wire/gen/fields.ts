@@ -1219,6 +1219,7 @@ export const FIELDS = {
     causalPull: [23, 'CausalPull'],
     causalRecords: [24, 'CausalRecords'],
     causalProbe: [25, 'CausalProbe'],
+    causalReading: [29, 'CausalReading'],
     tailRequest: [30, 'TailRequest'],
     tail: [31, 'Tail'],
     pulse: [32, 'Pulse'],
@@ -1550,6 +1551,10 @@ export const FIELDS = {
     writer: [3, 'uint32'],
     number: [4, 'uint64'],
     origin: [60, 'uint32'],
+  },
+  CausalReading: {
+    bucket: [1, 'uint32'],
+    round: [2, 'uint64'],
   },
   CausalStamps: {
     bucket: [1, 'uint32'],

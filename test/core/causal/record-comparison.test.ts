@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
+import { causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
@@ -140,4 +141,31 @@ describe('the comparison of a causal bucket', () => {
     carts.heal();
     expect(anna.get(2, 'key')).toBe('value');
   });
+});
+
+test('a comparison ends however long the other server reads, and that reads once (M1)', () => {
+  const carts = new Carts([1, 2]);
+  const { cluster } = carts;
+  writeUnsent(carts, ['k']);
+  const node = cluster.node(1);
+  const scan = node.scan.bind(node);
+  const reads: (() => void)[] = [];
+  node.scan = (...request) => void reads.push(() => scan(...request));
+  carts.reconnect(2);
+  cluster.register();
+  const rounds = new Set<number>();
+  let answers = 0;
+  cluster.lost = ({ from, message }) => {
+    if (from === 2 && message.type === 'causalDigest') rounds.add(message.round);
+    if (from === 1 && message.type === 'causalStamps') answers += 1;
+    return false;
+  };
+  // Each read takes half a minute.
+  for (let read = 0; read < 3; read += 1) {
+    cluster.pass(30_000);
+    for (const finish of reads.splice(0)) finish();
+    cluster.settle();
+  }
+  expect(cluster.node(2).store.counts(causalHalf(0)).records).toBe(1);
+  expect([rounds.size, answers]).toEqual([1, 1]);
 });

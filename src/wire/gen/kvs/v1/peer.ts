@@ -103,6 +103,7 @@ export interface PeerMessage {
     | { $case: "causalPull"; value: CausalPull }
     | { $case: "causalRecords"; value: CausalRecords }
     | { $case: "causalProbe"; value: CausalProbe }
+    | { $case: "causalReading"; value: CausalReading }
     | { $case: "tailRequest"; value: TailRequest }
     | { $case: "tail"; value: Tail }
     | { $case: "pulse"; value: Pulse }
@@ -612,6 +613,12 @@ export interface KeyStamp {
   origin: number;
 }
 
+/** Answers a repeated CausalDigest while the sender still reads its records of that range. */
+export interface CausalReading {
+  bucket: number;
+  round: number;
+}
+
 /** Anti-entropy, step 2: the sender's stamps in the leaves that differ, and its version vector. */
 export interface CausalStamps {
   bucket: number;
@@ -995,6 +1002,9 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "causalProbe":
         CausalProbe.encode(message.message.value, writer.uint32(202).fork()).join();
         break;
+      case "causalReading":
+        CausalReading.encode(message.message.value, writer.uint32(234).fork()).join();
+        break;
       case "tailRequest":
         TailRequest.encode(message.message.value, writer.uint32(242).fork()).join();
         break;
@@ -1243,6 +1253,14 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             }
 
             message.message = { $case: "causalProbe", value: CausalProbe.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 29: {
+            if (tag !== 234) {
+              break;
+            }
+
+            message.message = { $case: "causalReading", value: CausalReading.decode(reader, reader.uint32()) };
             continue;
           }
           case 30: {
@@ -1498,6 +1516,12 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "causalProbe": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "causalProbe", value: CausalProbe.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "causalReading": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "causalReading", value: CausalReading.fromPartial(object.message.value) };
         }
         break;
       }
@@ -6481,6 +6505,73 @@ export const KeyStamp: MessageFns<KeyStamp> = {
     message.writer = object.writer ?? 0;
     message.number = object.number ?? 0;
     message.origin = object.origin ?? 0;
+    return message;
+  },
+};
+
+function createBaseCausalReading(): CausalReading {
+  return { bucket: 0, round: 0 };
+}
+
+export const CausalReading: MessageFns<CausalReading> = {
+  encode(message: CausalReading, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.bucket !== 0) {
+      writer.uint32(8).uint32(message.bucket);
+    }
+    if (message.round !== 0) {
+      writer.uint32(16).uint64(message.round);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CausalReading {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCausalReading();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.bucket = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.round = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CausalReading>): CausalReading {
+    return CausalReading.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CausalReading>): CausalReading {
+    const message = createBaseCausalReading();
+    message.bucket = object.bucket ?? 0;
+    message.round = object.round ?? 0;
     return message;
   },
 };
