@@ -1,12 +1,6 @@
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
-import {
-  causalHalf,
-  fromStored,
-  isLost,
-  strongHalf,
-  toStored,
-} from '../protocol/causal-record.js';
+import { causalHalf, fromStored, isLost, strongHalf, toStored } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';

@@ -21,12 +21,7 @@ import {
   recordsOf,
   stampBytes,
 } from './key-range.js';
-import {
-  type CausalRecord,
-  isLater,
-  isLost,
-  isSameWrite,
-} from '../protocol/causal-record.js';
+import { type CausalRecord, isLater, isLost, isSameWrite } from '../protocol/causal-record.js';
 import { hasSeenLoss, intactOf } from './lost-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
@@ -127,7 +122,9 @@ export class RecordComparison {
   /** The digest that is being answered, at most one for each server and bucket. */
   private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
-  private readonly walks: SharedWalks;
+  /** Stamps are in the heads of values. Only hurt buckets are read whole, to find more damage. */
+  private readonly heads: SharedWalks;
+  private readonly wholes: SharedWalks;
   private lastRound: number;
 
   constructor(
@@ -141,7 +138,8 @@ export class RecordComparison {
   ) {
     // Answers to the previous process of this server must not fit a round of this one.
     this.lastRound = starts.own;
-    this.walks = new SharedWalks(host);
+    this.heads = new SharedWalks(host, true);
+    this.wholes = new SharedWalks(host);
   }
 
   /** Call at the end of a batch of inputs, so that its reads share a pass. */
@@ -152,7 +150,8 @@ export class RecordComparison {
       this.unstarted.delete(bucket);
       this.compareNext(round, bucket);
     }
-    this.walks.flush();
+    this.heads.flush();
+    this.wholes.flush();
     if (this.waiting.size === 0) return;
     const parts = new Map<Ordinal, number>();
     for (const { asked, with: server } of this.rounds.values()) {
@@ -246,7 +245,8 @@ export class RecordComparison {
       return;
     }
     this.reading.set(name, message);
-    readRange(this.walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
+    const walks = bucket.isHurt ? this.wholes : this.heads;
+    readRange(walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
       if (this.reading.get(name) !== message) return;
       this.reading.delete(name);
       if (range === null) return;
@@ -467,8 +467,9 @@ export class RecordComparison {
         leaves,
       });
     };
+    const walks = round.showsKnown ? this.heads : this.wholes;
     if (round.rest !== null) compare(round.rest);
-    else readRange(this.walks, bucket, after, '', this.rangeBytes(after), compare);
+    else readRange(walks, bucket, after, '', this.rangeBytes(after), compare);
   }
 
   private pull(round: Round, work: Work, bucket: CausalBucket): void {

@@ -154,7 +154,14 @@ export interface CausalRecords {
 export type CausalMessage = BucketMessage | CausalMark | CausalProbe;
 
 export type BucketMessage =
-  CausalPush | CausalAck | CausalBehind | CausalDigest | CausalReading | CausalStamps | CausalPull | CausalRecords;
+  | CausalPush
+  | CausalAck
+  | CausalBehind
+  | CausalDigest
+  | CausalReading
+  | CausalStamps
+  | CausalPull
+  | CausalRecords;
 
 const KINDS: ReadonlySet<string> = new Set<CausalMessage['type']>([
   'causalPush',

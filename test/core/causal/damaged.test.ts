@@ -1,5 +1,6 @@
 // Damaged and lost records of causal namespaces (D5, D7).
 import { expect, jest, test } from '@jest/globals';
+import fc from 'fast-check';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { DamagedBucket, type Outbox } from '../../../src/core/protocol/outbox.js';
@@ -326,9 +327,9 @@ function loseOn(carts: Carts, servers: readonly number[]): void {
 }
 
 /** Returns the value or the code that each server answers with, once it has asked the others. */
-function outcomes(carts: Carts): unknown[] {
+function outcomes(carts: Carts, waitMs = 20_000): unknown[] {
   for (let round = 0; round < 2; round += 1) {
-    carts.cluster.pass(20_000);
+    carts.cluster.pass(waitMs);
     for (const server of carts.servers) new Session(carts, 'r').ask(server, 'k');
   }
   return carts.servers.map((server) => {
@@ -437,4 +438,44 @@ test('a holder with all writes repairs a record whose checksum is destroyed, dur
   expect(disk.get(causalHalf(0), KEY)).toEqual(store.get(causalHalf(0), KEY));
   carts.heal();
   expect(outcomes(carts)).toEqual(['new', 'new', 'new']);
+});
+
+test('after any cuts, writes and damage, all holders have the last write or all fail', () => {
+  const step = fc.record({
+    kind: fc.constantFrom('set', 'set', 'delete', 'other', 'cut', 'join', 'rot', 'rot', 'wait'),
+    server: fc.constantFrom(1, 2, 3),
+    isRead: fc.boolean(),
+    keepsChecksum: fc.boolean(),
+  });
+  const property = fc.property(fc.array(step, { minLength: 6, maxLength: 14 }), (steps) => {
+    const carts = new Carts([1, 2, 3]);
+    const { cluster } = carts;
+    let last: string | null = null;
+    const hurt = new Set<number>();
+    for (const [at, { kind, server, isRead, keepsChecksum }] of steps.entries()) {
+      const session = new Session(carts, 'one');
+      const { store } = cluster.node(server);
+      if (kind === 'cut') carts.cut(server);
+      else if (kind === 'join') carts.reconnect(server);
+      else if (kind === 'other') session.set(server, 'other', 'v');
+      else if (kind === 'set' || kind === 'delete') {
+        // A write that meets the damage would wait.
+        new Session(carts, 'r').ask(server, 'k');
+        last = kind === 'set' ? `${at}` : null;
+        expect(session.send(server, session.write('k', last))?.code).toBe(Code.Ok);
+      } else if (kind === 'rot' && store.buckets.get(causalHalf(0))?.has(KEY) === true) {
+        hurt.add(server);
+        store.damaged.add(KEY);
+        if (!keepsChecksum) jest.spyOn(store, 'fingerprint').mockReturnValueOnce(0);
+        if (isRead) session.ask(server, 'k');
+      }
+      cluster.pass(kind === 'wait' ? 4000 : 100);
+    }
+    carts.heal();
+    const found = outcomes(carts, 8000);
+    expect(found).toEqual(
+      hurt.size > 0 && found[0] === Code.Damaged ? ALL_DAMAGED : [last, last, last],
+    );
+  });
+  fc.assert(property, { numRuns: 30 });
 });

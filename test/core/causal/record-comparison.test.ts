@@ -143,14 +143,17 @@ describe('the comparison of a causal bucket', () => {
   });
 });
 
-test('a comparison ends however long the other server reads, and that reads once (M1)', () => {
+test('a comparison ends however long the other server reads, which reads heads once (M1)', () => {
   const carts = new Carts([1, 2]);
   const { cluster } = carts;
   writeUnsent(carts, ['k']);
   const node = cluster.node(1);
   const scan = node.scan.bind(node);
   const reads: (() => void)[] = [];
-  node.scan = (...request) => void reads.push(() => scan(...request));
+  node.scan = (token, request) => {
+    expect(request).toMatchObject({ isHead: true });
+    reads.push(() => scan(token, request));
+  };
   carts.reconnect(2);
   cluster.register();
   const rounds = new Set<number>();
