@@ -1,6 +1,6 @@
 // Damaged and lost records of causal namespaces (D5, D7).
 import { expect, jest, test } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { DamagedBucket, type Outbox } from '../../../src/core/protocol/outbox.js';
