@@ -1,11 +1,11 @@
 // Damaged and lost records of causal namespaces (D5, D7).
 import { expect, jest, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { DamagedBucket, type Outbox } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { MemberState, tableOf } from '../../../src/core/view/view.js';
+import * as fc from '../../support/properties.js';
 import { MapStore, recover } from '../cluster.js';
 import { rowOf } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
