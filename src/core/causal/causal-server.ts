@@ -154,7 +154,8 @@ export class CausalServer {
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
     });
-    this.mending = new Mending(host, this.buckets, this.sync);
+    // A lost record may have hidden a tombstone.
+    this.mending = new Mending(host, this.buckets, this.sync, (id) => this.graves.search(id));
     this.antiEntropy = new AntiEntropy(
       host,
       this.buckets,
@@ -250,6 +251,9 @@ export class CausalServer {
         break;
       case 'causalDigest':
         this.sync.onDigest(from, message, bucket);
+        break;
+      case 'causalReading':
+        this.sync.onReading(from, message);
         break;
       case 'causalStamps':
         this.sync.onStamps(from, message, bucket);

@@ -5,6 +5,7 @@ import type {
   CausalDigest,
   CausalMessage,
   CausalPull,
+  CausalReading,
   CausalRecords,
   CausalStamps,
   KeyStamp,
@@ -20,14 +21,8 @@ import {
   recordsOf,
   stampBytes,
 } from './key-range.js';
-import {
-  causalHalf,
-  type CausalRecord,
-  isLater,
-  isLost,
-  isSameWrite,
-  toStored,
-} from '../protocol/causal-record.js';
+import { type CausalRecord, isLater, isLost, isSameWrite } from '../protocol/causal-record.js';
+import { hasSeenLoss, intactOf } from './lost-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
 import type { Probes } from './probes.js';
@@ -41,7 +36,8 @@ import { isGivenUp } from '../view/view.js';
 const PART_BYTES = 512 * 1024;
 /**
  * Attempts to send a message before the comparison is given up. The pause doubles after each one,
- * because an answer needs flushes on both servers, and a new comparison ignores a late answer.
+ * because an answer needs flushes on both servers, and a new comparison ignores a late answer. The
+ * last attempt is repeated while the other server reports that it reads, which has no time limit.
  */
 const ATTEMPTS = 5;
 /** Comparisons that begin between two ticks, so that thousands do not stall the server. */
@@ -59,6 +55,8 @@ interface Round {
   readonly epoch: Epoch;
   /** Version vector of the store when the first records were read. */
   readonly known: Vector;
+  /** False if the bucket was hurt at that time. The other server then gets no vector. */
+  readonly showsKnown: boolean;
   /** First answer of the other server, with its version vector at that time. */
   theirs: CausalStamps | null;
   /** Highest horizon that the other server has sent. */
@@ -86,6 +84,8 @@ interface Work {
   readonly given: Key[];
   /** Writes that the other server holds, and that we have seen and removed. */
   readonly gone: KeyStamp[];
+  /** Wanted keys that are lost here. */
+  readonly lost: Set<Key>;
   /** Number of items done in each list, including the part under way. */
   wantedTo: number;
   givenTo: number;
@@ -119,8 +119,12 @@ export class RecordComparison {
   private readonly unstarted = new Map<BucketId, Round>();
   /** Buckets that other servers compare with this one, and the time of their last digest. */
   private readonly answeredMs = new Map<BucketId, number>();
+  /** The digest that is being answered, at most one for each server and bucket. */
+  private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
-  private readonly walks: SharedWalks;
+  /** Stamps are in the heads of values. Only hurt buckets are read whole, to find more damage. */
+  private readonly heads: SharedWalks;
+  private readonly wholes: SharedWalks;
   private lastRound: number;
 
   constructor(
@@ -134,7 +138,8 @@ export class RecordComparison {
   ) {
     // Answers to the previous process of this server must not fit a round of this one.
     this.lastRound = starts.own;
-    this.walks = new SharedWalks(host);
+    this.heads = new SharedWalks(host, true);
+    this.wholes = new SharedWalks(host);
   }
 
   /** Call at the end of a batch of inputs, so that its reads share a pass. */
@@ -145,7 +150,8 @@ export class RecordComparison {
       this.unstarted.delete(bucket);
       this.compareNext(round, bucket);
     }
-    this.walks.flush();
+    this.heads.flush();
+    this.wholes.flush();
     if (this.waiting.size === 0) return;
     const parts = new Map<Ordinal, number>();
     for (const { asked, with: server } of this.rounds.values()) {
@@ -181,6 +187,7 @@ export class RecordComparison {
       with: from,
       round: this.lastRound,
       known: bucket.stored(),
+      showsKnown: !bucket.isHurt,
       theirs: null,
       horizon: 0,
       after: RESERVED,
@@ -217,9 +224,10 @@ export class RecordComparison {
     for (const [bucket, round] of this.rounds) {
       const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
       if (round.asked === null || now - round.sentMs < pauseMs) continue;
-      if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
-      else if (this.probes.hasPassed(round.with, round.sentMs)) this.ask(round, round.asked);
-      else if (now - round.sentMs >= patienceMs) this.stopWith(round.with);
+      if (!this.probes.hasPassed(round.with, round.sentMs)) {
+        if (now - round.sentMs >= patienceMs) this.stopWith(round.with);
+      } else if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
+      else this.ask(round, round.asked);
     }
   }
 
@@ -230,11 +238,23 @@ export class RecordComparison {
     const former = Array.from(bucket.former);
     const { host } = this;
     this.answeredMs.set(bucket.id, host.now);
-    readRange(this.walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
+    const name = `${from}/${bucket.id}`;
+    const present = this.reading.get(name);
+    if (present?.round === round && present.after === after) {
+      host.outbox.sendAfter(from, { type: 'causalReading', bucket: bucket.id, round });
+      return;
+    }
+    this.reading.set(name, message);
+    const walks = bucket.isHurt ? this.wholes : this.heads;
+    readRange(walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
+      if (this.reading.get(name) !== message) return;
+      this.reading.delete(name);
       if (range === null) return;
       const own = digestsOf(range.stamps, Math.max(1, message.leaves.length));
       const isWhole = range.end === end;
       const differs = own.map((digest, leaf) => !isWhole || digest !== message.leaves[leaf]);
+      // The stamps of lost records do not show what these stand for, or hide.
+      for (const { key } of range.stamps.filter(isLost)) differs[leafOf(key, own.length)] = true;
       const leaves = differs.flatMap((isDifferent, leaf) => (isDifferent ? [leaf] : []));
       const stamps = range.stamps.filter(({ key }) => differs[leafOf(key, own.length)]);
       const { id } = bucket;
@@ -253,6 +273,11 @@ export class RecordComparison {
     });
   }
 
+  onReading(from: Ordinal, message: CausalReading): void {
+    const round = this.roundOf(from, message);
+    if (round !== null) round.attempts = Math.min(round.attempts, ATTEMPTS - 1);
+  }
+
   onStamps(from: Ordinal, message: CausalStamps, bucket: CausalBucket): void {
     const round = this.roundOf(from, message);
     const range = round?.range ?? null;
@@ -266,19 +291,29 @@ export class RecordComparison {
     const leaves = new Set(message.leaves);
     const theirs = new Set(message.stamps.map(({ key }) => key));
     const gone: Gone[] = [];
+    const records: CausalRecord[] = [];
     for (const { key } of range.stamps) {
       if (end !== '' && key > end) break;
       if (!leaves.has(leafOf(key, leavesFor(range))) || theirs.has(key)) continue;
       const held = bucket.get(key, this.host.store);
       if (held === null) continue;
-      // A server that lacks writes which this one has seen is no proof that the key was deleted.
-      const isProof = !isLost(held) || covers(message.known, round.known);
+      if (isLost(held)) {
+        // Only a server that had the damaged write proves that the key was deleted.
+        if (!hasSeenLoss(message.known, held)) {
+          work.given.push(key);
+          continue;
+        }
+        gone.push(held);
+      }
+      const intact = intactOf(held);
+      if (intact === null) continue;
+      if (intact !== held) records.push(intact);
       // They saw this write or a later one, and then removed a tombstone that all had seen.
-      const isKnown = held.number <= (message.known.get(held.writer) ?? 0);
-      if (isProof && isKnown && held.clock <= message.horizon) gone.push(held);
+      const isKnown = intact.number <= (message.known.get(intact.writer) ?? 0);
+      if (isKnown && intact.clock <= message.horizon) gone.push(intact);
       else work.given.push(key);
     }
-    if (gone.length > 0) this.callbacks.change(bucket, { gone, horizon });
+    if (gone.length > 0) this.callbacks.change(bucket, { records, gone, horizon });
     round.work = work;
     const isEqual = work.wanted.length + work.given.length + work.gone.length === 0;
     // The last part is always sent, because it carries our version vector.
@@ -288,7 +323,7 @@ export class RecordComparison {
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
     const { known, horizon, wanted, round, part, gone } = message;
-    const records = this.withoutOutdated(message.records, from, bucket);
+    const records = message.records.filter((record) => this.isNews(record, bucket));
     const { host } = this;
     if (records.length > 0 || gone.length > 0 || known !== null) {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
@@ -312,11 +347,11 @@ export class RecordComparison {
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
     const isWhole = covers(theirs.known, round.known);
-    const records = isWhole ? message.records : this.withoutOutdated(message.records, from, bucket);
+    const change = this.changeBy(message, theirs.known, work, bucket);
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
     if (!isDone || work.end !== '') {
-      if (records.length > 0) this.callbacks.change(bucket, { records });
+      if (change.records.length > 0) this.callbacks.change(bucket, change);
       round.part += 1;
       if (isDone) this.goOn(round, bucket.id, work.end);
       else this.pullSoon(round, bucket);
@@ -335,25 +370,40 @@ export class RecordComparison {
     const all = new Set([...bucket.former, ...named]);
     const former = isHolder ? [...all].filter(isFormer) : null;
     const { horizon } = round;
-    this.callbacks.change(bucket, { records, known: theirs.known, horizon, former });
+    this.callbacks.change(bucket, { ...change, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
     this.callbacks.onSynced(bucket, from, isWhole, theirs.known.size === 0);
   }
 
-  /** A server that has left the bucket may have an earlier write of a key that is lost here. */
-  private withoutOutdated(
-    records: readonly CausalRecord[],
-    from: Ordinal,
+  /** False for a lost record of another server, if this one has applied all that it stands for. */
+  private isNews(record: CausalRecord, bucket: CausalBucket): boolean {
+    if (!isLost(record) || !hasSeenLoss(bucket.known, record)) return true;
+    return bucket.isHurt && bucket.get(record.key, this.host.store) === null;
+  }
+
+  /** Returns the records to merge, and the losses that they end. `known`: the sender's vector. */
+  private changeBy(
+    { records: sent }: CausalRecords,
+    known: Vector,
+    { lost }: Work,
     bucket: CausalBucket,
-  ): readonly CausalRecord[] {
-    const { view, store } = this.host;
-    const row = view.rows[bucket.id];
-    if (row === undefined || holdersOf(row).has(from)) return records;
-    return records.filter((record) => {
-      const held = bucket.knows(record) ? bucket.get(record.key, store) : null;
-      if (held === null || !isLost(held)) return true;
-      return store.fingerprintOf(causalHalf(bucket.id), toStored(record)) === held.ended;
-    });
+  ): Pick<CausalChange, 'records' | 'gone'> {
+    // A loss comes only with a vector. A server that shows none is still asking other holders.
+    const records = sent.filter(
+      (record) => !isLost(record) || (known.size > 0 && this.isNews(record, bucket)),
+    );
+    const gone: Gone[] = [];
+    if (lost.size === 0) return { records, gone };
+    const lostThere = new Set(sent.filter(isLost).map(({ key }) => key));
+    for (const { key } of sent) {
+      const held = lost.has(key) && !lostThere.has(key) ? bucket.get(key, this.host.store) : null;
+      if (held === null || !isLost(held) || !hasSeenLoss(known, held)) continue;
+      gone.push(held);
+      // A replay may find a row that does not hide this write.
+      const hidden = intactOf(held);
+      if (hidden !== null) records.push(hidden);
+    }
+    return { records, gone };
   }
 
   /** Returns the differences among the records of the other server. */
@@ -363,6 +413,7 @@ export class RecordComparison {
       wanted: [],
       given: [],
       gone: [],
+      lost: new Set(),
       wantedTo: 0,
       givenTo: 0,
       goneTo: 0,
@@ -370,13 +421,16 @@ export class RecordComparison {
     for (const stamp of stamps) {
       const { key, writer, number } = stamp;
       const held = bucket.get(key, this.host.store);
-      // Its server lost the record, and looks for it itself.
-      if (held === null && isLost(stamp) && bucket.whole) continue;
       if (held === null) {
         if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
         else work.wanted.push(key);
+      } else if (isLost(stamp) || isLost(held)) {
+        // The order is unknown, so both ends merge both.
+        work.wanted.push(key);
+        work.given.push(key);
+        if (isLost(held)) work.lost.add(key);
       } else if (isSameWrite(stamp, held)) {
-        if (isLost(held) || (writer === held.writer && number === held.number)) continue;
+        if (writer === held.writer && number === held.number) continue;
         // Two copies of one write. Both ends keep the same one when they have both.
         work.wanted.push(key);
         work.given.push(key);
@@ -413,8 +467,9 @@ export class RecordComparison {
         leaves,
       });
     };
+    const walks = round.showsKnown ? this.heads : this.wholes;
     if (round.rest !== null) compare(round.rest);
-    else readRange(this.walks, bucket, after, '', this.rangeBytes(after), compare);
+    else readRange(walks, bucket, after, '', this.rangeBytes(after), compare);
   }
 
   private pull(round: Round, work: Work, bucket: CausalBucket): void {
@@ -426,7 +481,7 @@ export class RecordComparison {
     work.givenTo += taken;
     const dropped = portionOf(gone, goneTo, chunkBytes, ({ key }) => stampBytes(key));
     work.goneTo += dropped.length;
-    const shown = bucket.isHurt ? NOTHING_SEEN : round.known;
+    const shown = round.showsKnown ? round.known : NOTHING_SEEN;
     const known = end === '' && isShown(work) ? shown : null;
     const keys = portionOf(wanted, wantedTo, chunkBytes, stampBytes);
     round.attempts = 0;
@@ -439,7 +494,7 @@ export class RecordComparison {
       round: number,
       part,
       wanted: keys,
-      records,
+      records: round.showsKnown ? records : records.filter((record) => !isLost(record)),
       known,
       horizon,
       gone: dropped,

@@ -1221,6 +1221,7 @@ export const FIELDS = {
     causalPull: [23, 'CausalPull'],
     causalRecords: [24, 'CausalRecords'],
     causalProbe: [25, 'CausalProbe'],
+    causalReading: [29, 'CausalReading'],
     tailRequest: [30, 'TailRequest'],
     tail: [31, 'Tail'],
     pulse: [32, 'Pulse'],
@@ -1553,6 +1554,10 @@ export const FIELDS = {
     writer: [3, 'uint32'],
     number: [4, 'uint64'],
     origin: [60, 'uint32'],
+  },
+  CausalReading: {
+    bucket: [1, 'uint32'],
+    round: [2, 'uint64'],
   },
   CausalStamps: {
     bucket: [1, 'uint32'],
