@@ -39,9 +39,11 @@ import {
   DamagedBucket,
   endOfPage,
   isDamageMark,
+  MOST_DAMAGED,
   type ScanPage,
 } from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
+import { isStoredAsLost } from '../../src/core/protocol/causal-record.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
 import { countsIn, fingerprintOf, pageOf } from '../../src/tools/sim/store.js';
@@ -278,16 +280,26 @@ export class Node implements Outbox {
   }
 
   /** A step reads one record. */
-  digest(token: number, buckets: readonly BucketId[], { step }: DigestOptions = {}): void {
+  digest(
+    token: number,
+    buckets: readonly BucketId[],
+    { step, isAwaited }: DigestOptions = {},
+  ): void {
     const range = { start: step?.start ?? '', end: '', records: step ? 1 : Infinity };
     const request = { ...range, bytes: Infinity, passesDamage: true };
-    const pages = buckets.map((bucket) => this.store.scan({ ...request, buckets: [bucket] }));
+    const pages = buckets.map((bucket): ScanPage => {
+      const page = this.store.scan({ ...request, buckets: [bucket] });
+      const lost = page.records
+        .filter((one) => isAwaited === true && !isDamageMark(one) && isStoredAsLost(bucket, one))
+        .map(({ key }) => new DamagedBucket(bucket, `${key} is lost`, key));
+      return lost.length === 0 ? page : { ...page, damage: [...(page.damage ?? []), ...lost] };
+    });
     const [next] = pages.flatMap((page) => (page.more ? endOfPage(page, range) : [])).toSorted();
     const digests = pages.map(({ records, damage }) => {
       const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
       return damage === undefined ? `${texts.join(';')}.` : '';
     });
-    const damage = pages.flatMap((page) => page.damage ?? []);
+    const damage = pages.flatMap((page) => page.damage ?? []).slice(0, MOST_DAMAGED);
     this.completes(() => ({ type: 'digested', token, digests, damage, ...(next && { next }) }));
   }
 

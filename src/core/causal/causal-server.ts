@@ -18,7 +18,7 @@ import type {
   CausalMessage,
   CausalPush,
 } from '../protocol/causal-messages.js';
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalHalf, isLost } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import { Mending } from './mending.js';
 import { CausalOperations } from './operations.js';
@@ -519,6 +519,9 @@ export class CausalServer {
     this.clock.see(latest(0, whole));
     this.proofs.onChange(whole);
     const { ownLast } = bucket;
+    for (const record of whole.records) {
+      if (isLost(record)) host.readAgain(causalHalf(bucket.id), record.key, new Set());
+    }
     bucket.apply(whole, host.store, fresh);
     if (bucket.damage !== null) this.onDamage(bucket.damage);
     bucket.damage = null;

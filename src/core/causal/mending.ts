@@ -37,7 +37,7 @@ export class Mending {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect'
+      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect' | 'readAgain'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
@@ -48,6 +48,7 @@ export class Mending {
     const id = strongHalf(half);
     if (key === undefined) {
       this.miscounted.add(id);
+      host.readAgain(half, '');
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
     }
@@ -59,6 +60,7 @@ export class Mending {
     // The store may have an intact record only in memory.
     if (held === 'damaged') {
       const lost = lostRecord(key, host.self, host.store.fingerprint(half, key));
+      host.readAgain(half, key, new Set());
       host.store.put(half, toStored(lost));
     } else if (held !== undefined && !wasLost) host.store.put(half, held);
     const isInVain = wasLost && keys.get(key) === true;

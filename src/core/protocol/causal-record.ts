@@ -90,6 +90,11 @@ export function isLost({ number }: Pick<Stamp, 'number'>): boolean {
   return number === 0;
 }
 
+/** True if an intact record of the state store is a `lostRecord`. */
+export function isStoredAsLost(half: BucketId, record: StoredRecord): boolean {
+  return isCausalHalf(half) && record.version === 0 && isLost(fromStored(record));
+}
+
 export function isCausalHalf(bucket: BucketId): boolean {
   return bucket >= HALF;
 }

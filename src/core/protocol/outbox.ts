@@ -49,20 +49,29 @@ export type LogRecord =
 export interface Unread {
   /** Buckets and causal halves. */
   readonly halves: readonly BucketId[];
-  /** The first such key; null if there is none. */
+  /** The first such key; null if there is none. '' voids what was logged for single donors. */
   readonly start: Key | null;
+  /** Set if `start` holds only for this server, which has answered for the lost keys before it. */
+  readonly donor?: Ordinal;
   /** True if a backfill can do the read. False if the copies become fewer. */
   readonly isForNewCopy: boolean;
 }
 
+/** Most damaged records that a digest names: the first ones in the order of keys. */
+export const MOST_DAMAGED = 16_384;
+
 export interface DigestOptions {
   /** True: the store corrects its counts. Otherwise a wrong number of records is damage. */
   readonly recounts?: boolean;
-  /** True if a view change waits for it, so that it must not share its time with scrubs. */
+  /**
+   * True if a release waits for it, so that it must not share its time with scrubs. Lost causal
+   * records then count as damaged.
+   */
   readonly isAwaited?: boolean;
   /**
    * Reads only about `bytes` from the key `start` on. Each row that it passes, of any bucket,
-   * counts as a kilobyte at least. The number of records is checked only if it reads them all.
+   * counts as a kilobyte at least. The last step checks the number of records, if there was a
+   * first one. The store carries the count from step to step, also across restarts.
    */
   readonly step?: { readonly start: Key; readonly bytes: number };
 }

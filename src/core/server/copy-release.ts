@@ -1,10 +1,11 @@
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
 import { causalHalf, isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
-import type { Unread } from '../protocol/outbox.js';
+import { type Completion, MOST_DAMAGED, type Unread } from '../protocol/outbox.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { LogRow, View } from '../view/view.js';
+import { applyUnread, type DueRead, startFor } from './due-read.js';
 import type { Recovered } from './log-replay.js';
 
 /** A bucket or causal half that this server has, and that its target no longer wants here. */
@@ -99,16 +100,11 @@ export class CopyRelease {
   }
 }
 
-/** The read of a bucket or causal half that a release waits for. */
-interface DueRead {
-  /** The records before this key are read and repaired. It is logged. */
-  start: Key;
-  /** The next `start`, as soon as the repairs are durable; null: the end. */
-  reached?: Key | null;
-  /** True if a restart has interrupted it. */
-  readonly isResumed: boolean;
-  /** See `Unread`. */
-  readonly isForNewCopy: boolean;
+/** Keys that were read in this life of the server. Each of their records is intact or lost. */
+interface Span {
+  readonly start: Key;
+  /** The first key after them; null: there is none. */
+  readonly next: Key | null;
 }
 
 /** The `start` of a read whose first pass has begun. No key is before it. */
@@ -121,15 +117,24 @@ const STEP_CHUNKS = 1024;
  * Answers `CopyRelease`. A replica releases another server's copy when it has read its own records
  * where that is due, has repaired their damage, and has asked that server for each lost record.
  *
- * A read is due if the copies become fewer, or if the bucket is new here and no backfill has found
- * it intact. The first attempt is one pass, which also finds rows that have vanished. If a
- * restart interrupts it, it goes on in logged steps, so that it ends despite further ones (M1).
+ * A read is due if the copies become fewer, if the bucket is new here and no backfill has found it
+ * intact, and from each damaged key on. The first attempt is one pass. If a restart interrupts it,
+ * it goes on in logged steps, so that it ends despite further ones (M1).
+ *
+ * Invariant: a lost key for which a server has not answered is not before `startFor` that server.
+ * So a restart and the bound of lost keys may forget the key, because the read finds it again.
  */
 export class CopyCheck {
-  private readonly due = new Map<BucketId, DueRead>();
-  /** Buckets and halves to read. Requests share a read, because each passes all rows. */
-  private readonly wanted = new Set<BucketId>();
+  private readonly due: Map<BucketId, DueRead>;
+  /** Buckets and halves whose read a restart has interrupted. */
+  private readonly resumed = new Set<BucketId>();
+  /** The latest read of each. It is logged as soon as its repairs are durable. */
+  private readonly spans = new Map<BucketId, Span>();
+  /** Buckets and halves to read, and from where. Requests share a read, as each passes all rows. */
+  private readonly wanted = new Map<BucketId, Key>();
   private isReading = false;
+  /** Those of the read under way that have not begun again since. */
+  private readonly reading = new Set<BucketId>();
   /** Buckets whose target has a server only until a move ends: see `LeavingReplicas`. */
   private readonly extended = new Set<BucketId>();
 
@@ -139,13 +144,17 @@ export class CopyCheck {
     /** Returns the buckets and causal halves whose repair needs nothing more from that server. */
     private readonly settled: (halves: readonly BucketId[], donor: Ordinal) => readonly BucketId[],
   ) {
-    for (const [half, read] of recovered)
-      this.due.set(half, { ...read, isResumed: read.start !== '' });
+    this.due = new Map(recovered);
+    for (const [half, { start }] of recovered) if (start !== '') this.resumed.add(half);
   }
 
   /** The reads that are due, for a checkpoint. */
   get unread(): Unread[] {
-    return this.grouped(Array.from(this.due, ([half, { start }]) => [half, start]));
+    const all = Array.from(this.due);
+    const ofDonors = all.flatMap(([half, { donors }]) => {
+      return Array.from(donors, ([donor, start]): Step => ({ half, start, donor }));
+    });
+    return this.grouped([...all.map(([half, { start }]) => ({ half, start })), ...ofDonors]);
   }
 
   /** Call before `view` is logged, so that no crash keeps it without the reads that it causes. */
@@ -169,9 +178,22 @@ export class CopyCheck {
         fewer.push(...halves.filter((half) => store.counts(half).records > 0));
       }
     }
+    this.forgetDonors(before, view);
     this.end(ended);
     this.begin(added, true);
     this.begin(fewer, false);
+  }
+
+  /** A server that returns to a bucket gets another copy, for which its answers do not hold. */
+  private forgetDonors(before: View, view: View): void {
+    const steps = Array.from(this.due).flatMap(([half, { donors }]) => {
+      const isWanted = (one: View, donor: Ordinal): boolean =>
+        rowOfHalf(one, half)?.target.includes(donor) === true;
+      return Array.from(donors.keys())
+        .filter((one) => !view.members.has(one) || (isWanted(view, one) && !isWanted(before, one)))
+        .map((donor): Step => ({ half, start: '', donor }));
+    });
+    this.advance(steps);
   }
 
   /** Returns the number of copies that the plan had in `old`, and notes if `row` is extended. */
@@ -196,22 +218,45 @@ export class CopyCheck {
     } else this.end(others);
   }
 
+  /** See `ServerContext.readAgain`. */
+  readAgain(half: BucketId, damaged: Key, answered?: ReadonlySet<Ordinal>): void {
+    const { view, self } = this.host;
+    const { replicas = [], target = [] } = rowOfHalf(view, half) ?? {};
+    if (!replicas.includes(self) && !target.includes(self)) return;
+    const key = damaged || BEGUN;
+    if (covers(this.spans.get(half), key)) this.spans.delete(half);
+    const read = this.due.get(half);
+    const start = read === undefined || key < read.start ? key : read.start;
+    // A backfill does not return to a key that it has passed.
+    const isForNewCopy = read?.isForNewCopy === true && answered === undefined;
+    const isSame = start === read?.start && isForNewCopy === read.isForNewCopy;
+    const steps: Step[] = isSame ? [] : [{ half, start, isForNewCopy }];
+    for (const [donor, own] of read?.donors ?? []) {
+      const hasPassed = own === null || own > key;
+      if (hasPassed && answered?.has(donor) === false) steps.push({ half, start: key, donor });
+    }
+    this.advance(steps);
+  }
+
   onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {
     const { host } = this;
     const { view, self } = host;
     if (view.epoch < since) return;
     const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
     const settled = this.settled(own, from);
-    const steps = settled.flatMap((half): Step[] => {
-      const reached = this.due.get(half)?.reached;
-      return reached === undefined ? [] : [[half, reached]];
-    });
+    const spans = settled.map((half) => this.spans.get(half));
     const answer = (): void => {
       // A read may have begun again meanwhile.
-      this.advance(steps.filter(([half, reached]) => this.due.get(half)?.reached === reached));
-      for (const half of settled) if (this.due.has(half)) this.wanted.add(half);
+      const read = settled.filter((half, at) => this.spans.get(half) === spans[at]);
+      const damaged = new Set(host.damaged);
+      this.advance(read.flatMap((half) => this.stepOf(half, from, damaged.has(half)) ?? []));
+      const buckets: BucketId[] = [];
+      for (const half of settled) {
+        const start = startFor(this.due.get(half), from);
+        if (start === null) buckets.push(half);
+        else if (!covers(this.spans.get(half), start)) this.wanted.set(half, start || BEGUN);
+      }
       this.read();
-      const buckets = settled.filter((half) => !this.due.has(half));
       if (buckets.length > 0) host.outbox.sendAfter(from, { type: 'release', since, buckets });
     };
     // Repairs of strong records are not logged.
@@ -219,72 +264,101 @@ export class CopyCheck {
     else if (settled.length > 0) host.outbox.writeBack(host.expect(answer));
   }
 
+  /** Returns the progress that the latest read makes, once `donor` has answered for lost keys. */
+  private stepOf(half: BucketId, donor: Ordinal, isDamaged: boolean): Step | undefined {
+    const [read, span] = [this.due.get(half), this.spans.get(half)];
+    if (read === undefined || span === undefined) return undefined;
+    if (!isDamaged && covers(span, read.start)) return { half, start: span.next };
+    return covers(span, startFor(read, donor)) ? { half, start: span.next, donor } : undefined;
+  }
+
   private begin(halves: readonly BucketId[], isForNewCopy: boolean): void {
-    for (const half of halves) this.due.set(half, { start: '', isResumed: false, isForNewCopy });
-    this.advance(halves.map((half) => [half, '']));
+    this.advance(halves.map((half) => ({ half, start: '', isForNewCopy })));
+    for (const half of halves) this.forget(half);
   }
 
   private end(halves: readonly BucketId[]): void {
-    this.advance(halves.filter((half) => this.due.has(half)).map((half) => [half, null]));
+    this.advance(halves.filter((one) => this.due.has(one)).map((half) => ({ half, start: null })));
+  }
+
+  private forget(half: BucketId): void {
+    for (const one of [this.resumed, this.spans, this.wanted, this.reading]) one.delete(half);
   }
 
   private advance(steps: readonly Step[]): void {
-    for (const [half, start] of steps) {
-      if (start === null) this.due.delete(half);
-      else Object.assign(this.due.get(half)!, { start, reached: undefined });
-    }
-    for (const unread of this.grouped(steps))
+    for (const unread of this.grouped(steps)) {
+      applyUnread(this.due, unread);
       this.host.outbox.persist({ type: 'unread', ...unread });
+    }
+    for (const { half } of steps) if (!this.due.has(half)) this.forget(half);
   }
 
   private read(): void {
-    const { host } = this;
-    if (this.isReading) return;
-    const all = Array.from(this.wanted).filter((half) => {
-      const read = this.due.get(half);
-      if (read === undefined || read.reached !== undefined) this.wanted.delete(half);
-      return this.wanted.has(half);
-    });
-    if (all.length === 0) return;
+    const { host, wanted, reading } = this;
+    const [first] = wanted.keys();
+    if (this.isReading || first === undefined) return;
     this.isReading = true;
-    const { isResumed } = this.due.get(all[0]!)!;
-    const halves = all
-      .filter((half) => isCausalHalf(half) === isCausalHalf(all[0]!))
-      .filter((half) => this.due.get(half)!.isResumed === isResumed)
+    const kindOf = (half: BucketId): 'pass' | 'first step' | 'later step' => {
+      if (wanted.get(half)! > BEGUN) return 'later step';
+      return this.resumed.has(half) ? 'first step' : 'pass';
+    };
+    const kind = kindOf(first);
+    const halves = Array.from(wanted.keys())
+      .filter((half) => isCausalHalf(half) === isCausalHalf(first) && kindOf(half) === kind)
       .toSorted((a, b) => a - b);
-    const reads = halves.map((half) => this.due.get(half)!);
-    this.advance(halves.filter((_, at) => reads[at]!.start === '').map((half) => [half, BEGUN]));
+    const start = halves.map((half) => wanted.get(half)!).reduce((a, b) => (a < b ? a : b));
+    const fresh = halves.filter((half) => this.due.get(half)!.start === '');
+    this.advance(fresh.map((half) => ({ half, start: BEGUN })));
+    for (const half of halves) reading.add(half);
     const token = host.expect((completion) => {
+      if (completion.type === 'digested') this.onRead(halves, start, completion);
+      for (const half of halves) wanted.delete(half);
+      reading.clear();
       this.isReading = false;
-      for (const half of halves) this.wanted.delete(half);
-      if (completion.type !== 'digested') return;
-      const { damage, digests, next = null } = completion;
-      // A digest names only the first damaged records, so it is repeated after their repair.
-      const areLost = host.areLost(damage);
-      for (const [at, read] of reads.entries()) {
-        const isFurther = next === null || next > read.start;
-        if (isFurther && (areLost || digests[at] !== '')) read.reached = next;
-      }
     });
-    const start = reads.map((read) => read.start).reduce((a, b) => (a < b ? a : b));
     const step = { start, bytes: STEP_CHUNKS * host.settings.chunkBytes };
-    host.outbox.digest(token, halves, { isAwaited: true, ...(isResumed && { step }) });
+    host.outbox.digest(token, halves, { isAwaited: true, ...(kind !== 'pass' && { step }) });
   }
 
+  /** A read that has found damage is repeated, until all records that it names are lost. */
+  private onRead(halves: readonly BucketId[], start: Key, digested: Digested): void {
+    const { damage = [], digests, next = null } = digested;
+    const areLost = this.host.areLost(damage);
+    const last = damage[MOST_DAMAGED - 1]?.key;
+    const named = last === undefined ? next : `${last}\0`;
+    for (const [at, half] of halves.entries()) {
+      if (!this.reading.has(half)) continue;
+      if (digests[at] !== '') this.spans.set(half, { start, next });
+      else if (areLost) this.spans.set(half, { start, next: named });
+    }
+  }
+
+  /** Returns the log records of these steps. Equal ones share a record. */
   private grouped(steps: readonly Step[]): Unread[] {
     const groups = new Map<string, Unread & { halves: BucketId[] }>();
-    for (const [half, start] of steps) {
-      const isForNewCopy = this.due.get(half)?.isForNewCopy ?? false;
-      const name = JSON.stringify([start, isForNewCopy]);
-      if (!groups.has(name)) groups.set(name, { halves: [], start, isForNewCopy });
+    for (const { half, ...step } of steps) {
+      const unread = { isForNewCopy: this.due.get(half)?.isForNewCopy ?? false, ...step };
+      const name = JSON.stringify(unread);
+      if (!groups.has(name)) groups.set(name, { halves: [], ...unread });
       groups.get(name)!.halves.push(half);
     }
     return Array.from(groups.values());
   }
 }
 
-/** A bucket or causal half, and its new `Unread.start`. */
-type Step = readonly [half: BucketId, start: Key | null];
+/** A change of the read of one bucket or causal half. */
+interface Step extends Pick<Unread, 'start' | 'donor'> {
+  readonly half: BucketId;
+  /** Absent: it stays as it is. */
+  readonly isForNewCopy?: boolean;
+}
+
+type Digested = Extract<Completion, { type: 'digested' }>;
+
+function covers(span: Span | undefined, key: Key | null): boolean {
+  if (span === undefined || key === null) return false;
+  return span.start <= key && (span.next === null || key < span.next);
+}
 
 function isExtended(old: LogRow, { target, before }: LogRow): boolean {
   const isAppended = target.slice(0, -1).join() === old.target.join();

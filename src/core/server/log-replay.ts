@@ -8,12 +8,11 @@ import { holdersOf } from '../causal/gossip.js';
 import { strongHalf } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
 import type { Entry } from '../protocol/entry.js';
-import type { BucketId, Key, LogId, Ordinal, Sequence } from '../common/ids.js';
+import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
+import { applyUnread, type DueRead } from './due-read.js';
 import { applyDelta, isGivenUp, type View, type ViewDelta } from '../view/view.js';
-
-type DueRead = Pick<Unread, 'isForNewCopy'> & { readonly start: Key };
 
 /** State that a server recovers when it starts. */
 export interface Recovered {
@@ -90,7 +89,7 @@ export class LogReplay {
     private readonly self: Ordinal,
     unread: readonly Unread[] = [],
   ) {
-    for (const one of unread) this.replayUnread(one);
+    for (const one of unread) applyUnread(this.unread, one);
     const isVoid = (bucket: BucketId): boolean => {
       return this.position < (this.clearedAt.get(bucket) ?? 0);
     };
@@ -150,7 +149,7 @@ export class LogReplay {
       return;
     }
     if (record.type === 'unread') {
-      this.replayUnread(record);
+      applyUnread(this.unread, record);
       return;
     }
     this.position = position;
@@ -188,13 +187,6 @@ export class LogReplay {
         this.logs.get(record.log)?.load(null);
         for (const bucket of record.buckets) this.guarded.clear(bucket);
         break;
-    }
-  }
-
-  private replayUnread({ halves, start, isForNewCopy }: Unread): void {
-    for (const half of halves) {
-      if (start === null) this.unread.delete(half);
-      else this.unread.set(half, { start, isForNewCopy });
     }
   }
 

@@ -79,7 +79,8 @@ interface Fetch {
  * 2. An intact record is never deleted, and never replaced by an older one.
  * 3. A key is *lost* only after every in-sync replica that is up has answered without a copy, in
  *    the present epoch of its row. It then fails, until a write replaces it or a copy appears.
- * 4. Nothing is logged. After a crash, reads and the scrub find the remaining damage again.
+ * 4. Only the read that a release waits for is logged (`CopyCheck`). After a crash, that read,
+ *    operations and the scrub find the remaining damage again.
  */
 export class Repair {
   private readonly works = new Map<BucketId, Work>();
@@ -190,7 +191,9 @@ export class Repair {
     if (strays.has(key)) return 'repairing';
     if (waiting.has(key) || batch.has(key) || waiting.size >= MOST_KEYS) return 'repairing';
     waiting.add(key);
-    if (!this.lost.has(key)) this.callbacks.onFound(bucket);
+    if (this.lost.has(key)) return 'repairing';
+    this.host.readAgain(bucket, key);
+    this.callbacks.onFound(bucket);
     return 'repairing';
   }
 
@@ -269,7 +272,10 @@ export class Repair {
   /** Returns false if the bucket was just compared, so that no replica has the missing rows. */
   private compare(bucket: BucketId): boolean {
     const sinceMs = this.host.now - (this.comparedMs.get(bucket) ?? -Infinity);
-    if (sinceMs >= COMPARISON_PAUSE_MS) this.workFor(bucket).cursors ??= new Map();
+    if (sinceMs >= COMPARISON_PAUSE_MS) {
+      this.workFor(bucket).cursors ??= new Map();
+      this.host.readAgain(bucket, '');
+    }
     return this.mayLackRows([bucket]);
   }
 
@@ -349,10 +355,18 @@ export class Repair {
         continue;
       }
       lost.set(key, { bucket, epoch, answered: work.answered });
-      if (lost.size > MOST_KEYS) lost.delete(lost.keys().next().value!);
-      if (!isKnown) this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)), key);
+      if (isKnown) continue;
+      host.readAgain(bucket, key, work.answered);
+      this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)), key);
+      if (lost.size > MOST_KEYS) this.forgetOldestLoss();
     }
     batch.clear();
+  }
+
+  private forgetOldestLoss(): void {
+    const [key, { bucket, answered }] = this.lost.entries().next().value!;
+    this.lost.delete(key);
+    this.host.readAgain(bucket, key, answered);
   }
 
   /** Requests the next page of the comparison. Returns false if there is none to make. */

@@ -508,6 +508,10 @@ export class StorageServer implements ReplicationContext {
     return this.release.isReleased(half);
   }
 
+  readAgain(half: BucketId, key: Key, answered?: ReadonlySet<Ordinal>): void {
+    this.copyCheck.readAgain(half, key, answered);
+  }
+
   areLost(damage: readonly DamagedBucket[] = []): boolean {
     return damage.every((error) => this.noteDamage(error) === 'lost');
   }

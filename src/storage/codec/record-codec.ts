@@ -109,15 +109,18 @@ function readBuckets(input: ByteReader): BucketId[] {
   return input.list(() => input.u32());
 }
 
-function writeUnread(out: ByteWriter, { halves, start, isForNewCopy }: Unread): void {
-  out.u8(Number(isForNewCopy));
+function writeUnread(out: ByteWriter, { halves, start, isForNewCopy, donor }: Unread): void {
+  out.u8(Number(isForNewCopy) | (donor === undefined ? 0 : 2));
   writeBuckets(out, halves);
   out.list(start === null ? [] : [start], (key) => out.binary(key));
+  if (donor !== undefined) out.u32(donor);
 }
 
 function readUnread(input: ByteReader): Unread {
-  const [isForNewCopy, halves] = [input.u8() === 1, readBuckets(input)];
-  return { halves, start: input.list(() => input.binary())[0] ?? null, isForNewCopy };
+  const [flags, halves] = [input.u8(), readBuckets(input)];
+  const start = input.list(() => input.binary())[0] ?? null;
+  const unread = { halves, start, isForNewCopy: (flags & 1) !== 0 };
+  return (flags & 2) === 0 ? unread : { ...unread, donor: input.u32() };
 }
 
 function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {

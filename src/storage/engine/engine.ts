@@ -405,13 +405,25 @@ export class Engine implements StateStore {
     const request = { ...WHOLE, buckets, start: step?.start ?? '' };
     const merge = this.merge(request, Infinity, { snapshot, isLong: true });
     const pauseAfter = isAwaited ? pauseInWriting : this.housekeeping.pauseAfter;
-    const reading = digestsOf(merge, buckets, damage, pauseAfter, step?.bytes ?? Infinity);
+    const reading = digestsOf(merge, buckets, damage, pauseAfter, {
+      isAwaited,
+      ...(step && { step }),
+    });
     const { all, ...rest } = await reading.finally(() => snapshot.close());
-    const isWhole = request.start <= '\0' && rest.next === undefined;
+    const isFirst = request.start <= '\0';
+    const isWhole = isFirst && rest.next === undefined;
+    const { steps } = this.stored;
+    const sums = isWhole ? null : await steps.step(buckets, isFirst, rest.next ?? '');
+    const right: BucketId[] = [];
     const digests = all.map(({ digest, counts }, at) => {
-      const [bucket, found, written] = [buckets[at]!, counts.total, expected[at]!.total];
-      if (!isWhole || found.records === written.records) return digest;
-      const what = `holds ${found.records} records where ${written.records} were written`;
+      const bucket = buckets[at]!;
+      const whole = { found: counts.total.records, written: expected[at]!.total.records };
+      const sum = sums === null ? whole : sums.get(bucket);
+      if (sum === undefined) return digest;
+      const { found, written } = sum;
+      if (found === written || recounts) right.push(bucket);
+      if (found === written) return digest;
+      const what = `holds ${found} records where ${written} were written`;
       if (!recounts) damage.push(new DamagedBucket(bucket, `bucket ${bucket} ${what}`));
       // A bucket that was cleared meanwhile has other counts.
       else if (this.current[bucket] === live[at]) {
@@ -421,6 +433,7 @@ export class Engine implements StateStore {
       }
       return '';
     });
+    await steps.end(right);
     return { digests, damage, ...rest };
   }
 

@@ -3,10 +3,13 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
+import { isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   damageMark,
+  type DigestOptions,
   isDamageMark,
+  MOST_DAMAGED,
   type PageRequest,
   type ScanPage,
 } from '../../core/protocol/outbox.js';
@@ -35,8 +38,6 @@ export interface Source {
 
 export type RowDecoder = Pick<ValueFiles, 'decode' | 'prefetch'>;
 
-/** Most damaged records that a digest names. */
-const MOST_DAMAGED = 16_384;
 const ROWS_AT_ONCE = 512;
 /** A bulk page begins with a short read, because this many large values may fill it. */
 const FIRST_BULK_RECORDS = 64;
@@ -247,20 +248,21 @@ export interface Digested {
 
 /**
  * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge. Adds
- * damaged records to `damage`. `mostBytes` and `next`: see `DigestOptions.step`.
+ * damaged records to `damage`. `next`: see `DigestOptions.step`.
  */
 export async function digestsOf(
   merge: Merge,
   buckets: readonly BucketId[],
   damage: DamagedBucket[],
   pauseAfter: PauseAfter,
-  mostBytes: number,
+  { isAwaited = false, step }: DigestOptions,
 ): Promise<{ readonly all: Digested[]; readonly next?: Key }> {
   const sums = new Map(
     buckets.map((bucket) => {
       return [bucket, { hash: createHash('sha256'), counts: new BucketCounts(), isIntact: true }];
     }),
   );
+  const mostBytes = step?.bytes ?? Infinity;
   const head = Buffer.alloc(16);
   const pace = new Pace(pauseAfter);
   let bytes = 0;
@@ -281,7 +283,7 @@ export async function digestsOf(
         head.writeDoubleBE(version, 8);
         sum.hash.update(head).update(key, 'latin1').update(value);
         sum.counts.change(key, null, key.length + value.length);
-        if (isDamageMark(record)) {
+        if (isDamageMark(record) || (isAwaited && isStoredAsLost(merge.bucket, record))) {
           sum.isIntact = false;
           if (damage.length < MOST_DAMAGED) damage.push(damagedKey(merge.bucket, key));
         }

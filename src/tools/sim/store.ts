@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { recordHash } from '../../core/common/keyed-hash.js';
+import { isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   damageMark,
@@ -156,11 +157,21 @@ export class SimulatedStore implements StateStore {
   }
 
   /** See `Outbox.digest`. Adds the damaged records to `damage`. */
-  digest(bucket: BucketId, damage: DamagedBucket[], start = '', end?: Key): string {
+  digest(
+    bucket: BucketId,
+    damage: DamagedBucket[],
+    {
+      start = '',
+      end,
+      isAwaited = false,
+    }: { start?: Key; end?: Key | undefined; isAwaited?: boolean } = {},
+  ): string {
     const isRead = ({ key }: StoredRecord): boolean =>
       key >= start && (end === undefined || key < end);
     const records = this.records(bucket).filter(isRead);
-    const hurt = records.filter(({ key }) => this.isDamaged(bucket, key));
+    const hurt = records.filter((one) => {
+      return this.isDamaged(bucket, one.key) || (isAwaited && isStoredAsLost(bucket, one));
+    });
     damage.push(...hurt.map(({ key }) => new DamagedBucket(bucket, `${key} is damaged`, key)));
     if (hurt.length > 0) return '';
     const text = records.map(({ key, value, version }) => `${key}@${version}=${value.join()}`);

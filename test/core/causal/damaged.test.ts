@@ -298,6 +298,34 @@ test('a server that has left repairs a lost record, but not with an earlier writ
   expect([session.get(1, 'same'), session.ask(1, 'k')?.code]).toEqual(['old', Code.Damaged]);
 });
 
+test('a server that has left repairs a record that was lost before a restart (M2)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const session = new Session(carts, 'one');
+  session.set(1, 'k', 'v');
+  cluster.pass(1000);
+  cluster.lost = ({ from, to }) => from === 3 || to === 3;
+  const view = { ...cluster.node(1).machine.view, ...tableOf([rowOf(9, [1, 2])]), epoch: 9 };
+  cluster.adopt(view, [1, 2]);
+  for (const server of [1, 2]) {
+    const { store, machine } = cluster.node(server);
+    store.damaged.add(KEY);
+    machine.noteDamage(new DamagedBucket(causalHalf(0), 'damaged', KEY));
+  }
+  cluster.pass(3000);
+  for (const server of [1, 2]) {
+    const lost = cluster.node(server).store.get(causalHalf(0), KEY)!;
+    cluster.restart(server, 2);
+    // The replay of the whole log has written the record again.
+    cluster.node(server).store.put(causalHalf(0), lost);
+  }
+  cluster.lost = () => false;
+  cluster.register();
+  cluster.pass(20_000);
+  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
+  expect(session.get(1, 'k')).toBe('v');
+});
+
 test('a bucket of which rows have vanished is counted again after its repair', () => {
   const carts = new Carts([1, 2, 3]);
   new Session(carts, 'one').set(1, 'k', 'v');

@@ -4,7 +4,12 @@ import { describe, expect, jest, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import { blockRow, leaseRow } from '../../../src/core/ordered/rows.js';
-import { DamagedBucket, damageMark, isDamageMark } from '../../../src/core/protocol/outbox.js';
+import {
+  DamagedBucket,
+  damageMark,
+  isDamageMark,
+  MOST_DAMAGED,
+} from '../../../src/core/protocol/outbox.js';
 import { repairOf } from '../../../src/core/server/readiness.js';
 import { type Cluster, Node, text, threeServers } from '../cluster.js';
 import { asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
@@ -370,6 +375,58 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.register();
     cluster.pass(3000);
     expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', '']);
+  });
+
+  /** Restarts servers whose stores keep their damage, as after a checkpoint. */
+  function restartWith(cluster: Cluster, servers: number[], keys: Iterable<string>): void {
+    for (const server of servers) {
+      cluster.restart(server, 2);
+      for (const key of keys) cluster.node(server).store.damaged.add(key);
+    }
+  }
+
+  test('is asked for a key that was lost before a restart', () => {
+    const cluster = withDamage();
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    for (const node of cluster.nodes.values()) node.forgets = true;
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    // No read is due, because a new copy takes the place.
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2], [1, 2, 4]), FOUR), [1, 2, 4]);
+    cluster.pass(2000);
+    cluster.adopt(viewOf(3, rowOf(3, [1, 2, 4]), FOUR), [1, 2, 4]);
+    for (const server of [1, 2, 4]) cluster.node(server).store.damaged.add('c');
+    expect(answer(cluster, cluster.get('c'))?.code).toBe(Code.Damaged);
+    restartWith(cluster, [1], 'c');
+    cluster.lost = () => false;
+    cluster.register();
+    cluster.pass(25_000);
+    expect([held(cluster, 1), held(cluster, 3)]).toEqual(['abcd', '']);
+  });
+
+  test('is asked for a lost key after a restart, although another copy was released', () => {
+    const cluster = withDamage('c', 'c');
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.adopt(viewOf(2, rowOf(2, [1]), ALL), [1, 2]);
+    cluster.pass(5000);
+    expect(held(cluster, 2)).toBe('');
+    restartWith(cluster, [1], 'c');
+    cluster.lost = () => false;
+    cluster.register();
+    cluster.pass(5000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['abcd', '', '']);
+  });
+
+  test('is asked for the keys after the most that one read names', () => {
+    const cluster = withDamage('d', 'd');
+    const mark = (at: number) => damageMark(`a${at}`);
+    for (const { store } of cluster.nodes.values()) {
+      for (let at = 0; at < MOST_DAMAGED; at += 1) store.put(0, mark(at));
+    }
+    cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
+    const { release } = cluster.node(3).machine;
+    for (let round = 0; round < 100 && !release.isReleased(0); round += 1) cluster.pass(200);
+    expect(release.isReleased(0)).toBe(true);
+    expect([1, 2].map((server) => held(cluster, server).at(-1))).toEqual(['d', 'd']);
   });
 
   test('stays while the others cannot fetch from it', () => {

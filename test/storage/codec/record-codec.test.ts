@@ -185,12 +185,16 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
       };
     }),
   }),
-  fc.record({
-    type: fc.constant('unread' as const),
-    halves: fc.array(small),
-    start: fc.option(fc.string()),
-    isForNewCopy: fc.boolean(),
-  }),
+  fc.record(
+    {
+      type: fc.constant('unread' as const),
+      halves: fc.array(small),
+      start: fc.option(fc.string()),
+      isForNewCopy: fc.boolean(),
+      donor: small,
+    },
+    { requiredKeys: ['type', 'halves', 'start', 'isForNewCopy'] },
+  ),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),
