@@ -44,10 +44,6 @@ function plain<K extends Kind>(type: K) {
   };
 }
 
-function releaseToWire({ since, buckets }: MessageOf['release' | 'releaseRequest']): wire.Release {
-  return { since, buckets: [...buckets] };
-}
-
 const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   prepare: {
     toWire: ({ run, ...rest }) => ({ ...rest, entries: run?.entries.map(entryToWire) ?? [] }),
@@ -126,8 +122,16 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   snapshotAck: plain('snapshotAck'),
   digestReport: plain('digestReport'),
-  releaseRequest: { ...plain('releaseRequest'), toWire: releaseToWire },
-  release: { ...plain('release'), toWire: releaseToWire },
+  releaseRequest: {
+    toWire: ({ since, buckets }) => ({ since, buckets: [...buckets], unproven: [] }),
+    fromWire: ({ since, buckets }) => ({ type: 'releaseRequest', since, buckets }),
+  },
+  release: {
+    ...plain('release'),
+    toWire: ({ since, buckets, unproven }) => {
+      return { since, buckets: [...buckets], unproven: [...unproven] };
+    },
+  },
   sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },
   voteRequest: {
     toWire: (message) => ({

@@ -392,6 +392,7 @@ const LEADER = {
     begun: LOGS,
     unverified: LOGS,
     unreleased: LOGS,
+    unproven: LOGS,
     copies: EACH_BUCKET,
     heard: SERVERS,
     usages: many(MOST_USAGES),
@@ -617,7 +618,7 @@ const PEERS = {
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS },
-  Release: { since: EPOCH, buckets: HALVES },
+  Release: { since: EPOCH, buckets: HALVES, unproven: HALVES },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {
     ...STAMP,

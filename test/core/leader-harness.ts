@@ -71,7 +71,9 @@ export class LeaderHarness implements LeaderOutbox {
   /** Servers without processor time left. */
   readonly busy = new Set<number>();
   /** Returns the logs that each server reports as `Heartbeat.unreleased`. */
-  unreleased = (): number[] => [];
+  unreleased: (server: number) => number[] = () => [];
+  /** Likewise for `Heartbeat.unproven`. */
+  unproven: (server: number) => number[] = () => [];
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
   /** Logs that cannot begin, because a transaction in a former log is in doubt. */
@@ -150,7 +152,8 @@ export class LeaderHarness implements LeaderOutbox {
       leaving,
       unheard,
       damaged: this.damaged.get(server) ?? [],
-      unreleased: this.unreleased(),
+      unreleased: this.unreleased(server),
+      unproven: this.unproven(server),
       census: this.census.get(server) ?? [],
       begun: this.begunAt(server),
       unverified: this.unverified.get(server) ?? [],

@@ -75,6 +75,7 @@ describe('to the view leader', () => {
           begun: some(log),
           unverified: some(small),
           unreleased: some(small),
+          unproven: some(small),
           isRepairing: fc.boolean(),
           copies: some(heldCopy),
           heard: some(small),

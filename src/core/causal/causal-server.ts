@@ -153,6 +153,7 @@ export class CausalServer {
       bucketCount: () => this.buckets.size,
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
+      onUnproven: ({ id }, from, key) => this.mending.onUnproven(from, id, key),
     });
     this.mending = new Mending(host, this.buckets, this.sync);
     this.antiEntropy = new AntiEntropy(

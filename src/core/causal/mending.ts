@@ -29,6 +29,8 @@ export class Mending {
   private readonly keys = new Map<BucketId, Map<Key, boolean>>();
   /** Servers whose records have been fetched since the last damage of each bucket. */
   private readonly compared = new Map<BucketId, Set<Ordinal>>();
+  /** For each bucket and server that has left it: a lost key whose record there may be current. */
+  private readonly unproven = new Map<BucketId, Map<Ordinal, Key>>();
   /** Buckets of which rows have vanished, so that the store's counts are wrong. */
   private readonly miscounted = new Set<BucketId>();
   /** Causal halves with an alarm that is not resolved. */
@@ -47,8 +49,8 @@ export class Mending {
     const { host } = this;
     const id = strongHalf(half);
     if (key === undefined) {
+      if (!this.miscounted.has(id)) host.readAgain(half, '');
       this.miscounted.add(id);
-      host.readAgain(half, '');
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
     }
@@ -96,6 +98,21 @@ export class Mending {
     });
   }
 
+  onUnproven(donor: Ordinal, id: BucketId, key: Key): void {
+    this.unproven.set(id, (this.unproven.get(id) ?? new Map<Ordinal, Key>()).set(donor, key));
+  }
+
+  /** True while a key is lost whose record on this server may be the current one. */
+  isUnproven(donor: Ordinal, id: BucketId): boolean {
+    const key = this.unproven.get(id)?.get(donor);
+    if (key === undefined) return false;
+    if (this.isLost(id, key)) return true;
+    // The next comparison finds further ones.
+    this.unproven.get(id)!.delete(donor);
+    this.compared.get(id)?.delete(donor);
+    return false;
+  }
+
   /** True if the bucket needs nothing more from this server. Otherwise it is compared with it. */
   isSettledWith(donor: Ordinal, id: BucketId): boolean {
     const bucket = this.buckets.get(id);
@@ -121,6 +138,7 @@ export class Mending {
       if (!this.isMended(id)) continue;
       this.alarmed.delete(half);
       this.compared.delete(id);
+      this.unproven.delete(id);
       const where = { bucket: half, server: this.host.self, sequence: 0 };
       const detail = 'the damaged records are replaced';
       this.host.outbox.alarm({ kind: 'repaired', ...where, detail });

@@ -102,6 +102,8 @@ interface Callbacks {
    * this one knew. `isBlank`: its vector was empty.
    */
   onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void;
+  /** Call if a server that has left has a record of a lost key, which may be outdated. */
+  onUnproven(bucket: CausalBucket, from: Ordinal, key: Key): void;
 }
 
 /**
@@ -352,7 +354,9 @@ export class RecordComparison {
     return records.filter((record) => {
       const held = bucket.knows(record) ? bucket.get(record.key, store) : null;
       if (held === null || !isLost(held)) return true;
-      return store.fingerprintOf(causalHalf(bucket.id), toStored(record)) === held.ended;
+      if (store.fingerprintOf(causalHalf(bucket.id), toStored(record)) === held.ended) return true;
+      if (!isLost(record)) this.callbacks.onUnproven(bucket, from, record.key);
+      return false;
     });
   }
 

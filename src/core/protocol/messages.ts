@@ -303,7 +303,10 @@ export interface CopyPage {
   readonly end: Key;
   /** The records in that part that the learner lacks. */
   readonly records: readonly StoredRecord[];
-  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
+  /**
+   * For each hash of the request: 1 if the sender has that record in the part, else 0. For each key
+   * of the request: 1 if it has an intact record that it cannot prove to be the current one.
+   */
   readonly matches: Uint8Array;
   /** Number of the sender's intact records in the part (V4). */
   readonly total: number;
@@ -325,6 +328,8 @@ export interface ReleaseRequest {
 /** Answers a `ReleaseRequest` for the buckets of which the sender needs no record. */
 export interface Release extends Omit<ReleaseRequest, 'type'> {
   readonly type: 'release';
+  /** Buckets that stay, because the receiver's record of a lost key may be the current one. */
+  readonly unproven: readonly BucketId[];
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */
@@ -545,6 +550,8 @@ export class Heartbeat {
   readonly isRepairing: boolean = false;
   /** See `CopyRelease.unreleased`. */
   readonly unreleased: readonly LogId[] = [];
+  /** See `CopyRelease.unproven`. */
+  readonly unproven: readonly LogId[] = [];
   /** Differences in buckets whose primary the server is. */
   readonly differences: readonly Difference[] = [];
   /** Sizes of the same buckets; empty in most heartbeats. */

@@ -15,6 +15,16 @@ interface Leaving {
   readonly since: Epoch;
   /** Servers of the target that have not released this copy. */
   readonly awaited: Set<Ordinal>;
+  /** Awaited servers that have a lost key whose record here may be the current one. */
+  readonly doubting: Set<Ordinal>;
+}
+
+/** What the buckets and causal halves of a replica need from a server that leaves. */
+export interface Needs {
+  /** Their repair needs nothing more from it. */
+  readonly settled: BucketId[];
+  /** See `Release.unproven`. */
+  readonly unproven: BucketId[];
 }
 
 /**
@@ -35,10 +45,19 @@ export class CopyRelease {
 
   /** Logs that are to leave this server, and only wait for their release. */
   get unreleased(): LogId[] {
+    return this.logsOf(() => true);
+  }
+
+  /** Unreleased logs that stay until their lost keys are written or deleted. */
+  get unproven(): LogId[] {
+    return this.logsOf(({ doubting }) => doubting.size > 0);
+  }
+
+  private logsOf(isWanted: (copy: Leaving) => boolean): LogId[] {
     const logs = new Set<LogId>();
-    for (const half of this.leaving.keys()) {
+    for (const [half, copy] of this.leaving) {
       const row = rowOfHalf(this.host.view, half)!;
-      if (isDue(row) && !this.isReleased(half)) logs.add(row.log);
+      if (isWanted(copy) && isDue(row) && !this.isReleased(half)) logs.add(row.log);
     }
     return Array.from(logs);
   }
@@ -56,8 +75,8 @@ export class CopyRelease {
         if (!replicas.includes(self) && store.counts(half).records === 0) continue;
         // A skipped view may have had another target.
         const isSame = view.epoch === before.epoch + 1 && known && isSameSet(known.target, target);
-        const awaited = new Set(target);
-        this.leaving.set(half, isSame ? known : { target, since: view.epoch, awaited });
+        const [awaited, doubting] = [new Set(target), new Set<Ordinal>()];
+        this.leaving.set(half, isSame ? known : { target, since: view.epoch, awaited, doubting });
       }
     }
     this.askedMs = -Infinity;
@@ -89,11 +108,16 @@ export class CopyRelease {
   }
 
   /** Returns true if a copy is released by all servers now. */
-  onRelease(from: Ordinal, { since, buckets }: Release): boolean {
+  onRelease(from: Ordinal, { since, buckets, unproven }: Release): boolean {
+    for (const half of unproven) {
+      const copy = this.leaving.get(half);
+      if (copy?.awaited.has(from) === true && since >= copy.since) copy.doubting.add(from);
+    }
     let isNews = false;
     for (const half of buckets) {
       const copy = this.leaving.get(half);
       if (copy === undefined || since < copy.since || !copy.awaited.delete(from)) continue;
+      copy.doubting.delete(from);
       isNews ||= copy.awaited.size === 0;
     }
     return isNews;
@@ -133,7 +157,7 @@ export class CopyCheck {
   /** Buckets and halves to read, and from where. Requests share a read, as each passes all rows. */
   private readonly wanted = new Map<BucketId, Key>();
   private isReading = false;
-  /** Those of the read under way that have not begun again since. */
+  /** Buckets and halves of the read under way that have not begun again since. */
   private readonly reading = new Set<BucketId>();
   /** Buckets whose target has a server only until a move ends: see `LeavingReplicas`. */
   private readonly extended = new Set<BucketId>();
@@ -141,8 +165,7 @@ export class CopyCheck {
   constructor(
     private readonly host: ReplicationContext,
     recovered: Recovered['unread'],
-    /** Returns the buckets and causal halves whose repair needs nothing more from that server. */
-    private readonly settled: (halves: readonly BucketId[], donor: Ordinal) => readonly BucketId[],
+    private readonly needsOf: (halves: readonly BucketId[], donor: Ordinal) => Needs,
   ) {
     this.due = new Map(recovered);
     for (const [half, { start }] of recovered) if (start !== '') this.resumed.add(half);
@@ -243,7 +266,8 @@ export class CopyCheck {
     const { view, self } = host;
     if (view.epoch < since) return;
     const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
-    const settled = this.settled(own, from);
+    const { settled, unproven } = this.needsOf(own, from);
+    if (unproven.length > 0) host.send(from, { type: 'release', since, buckets: [], unproven });
     const spans = settled.map((half) => this.spans.get(half));
     const answer = (): void => {
       // A read may have begun again meanwhile.
@@ -257,7 +281,8 @@ export class CopyCheck {
         else if (!covers(this.spans.get(half), start)) this.wanted.set(half, start || BEGUN);
       }
       this.read();
-      if (buckets.length > 0) host.outbox.sendAfter(from, { type: 'release', since, buckets });
+      if (buckets.length === 0) return;
+      host.outbox.sendAfter(from, { type: 'release', since, buckets, unproven: [] });
     };
     // Repairs of strong records are not logged.
     if (host.damaged.length === 0) answer();

@@ -124,6 +124,7 @@ export class HeartbeatSender {
         damaged: host.damaged.slice(0, REPORTED_DAMAGE),
         isRepairing: this.checks.isRepairing,
         unreleased: this.checks.release.unreleased,
+        unproven: this.checks.release.unproven,
         differences: this.checks.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],

@@ -13,6 +13,7 @@ import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isUp, type LogRow } from '../view/view.js';
+import type { Needs } from './copy-release.js';
 
 /** Keys of one request. The donor reads them on its event loop. */
 const BATCH_KEYS = 64;
@@ -34,6 +35,8 @@ class Work {
   /** Donors that were asked for the batch in `epoch` of the row, and those that have answered. */
   readonly asked = new Set<Ordinal>();
   answered = new Set<Ordinal>();
+  /** For keys of the batch: the donors that have a record which they cannot prove to be current. */
+  readonly unproven = new Map<Key, Ordinal[]>();
   epoch: Epoch = 0;
   /** Set while rows may have vanished: the next key to compare with each donor; null at the end. */
   cursors: Map<Ordinal, Key | null> | null = null;
@@ -51,7 +54,10 @@ class Work {
 interface Loss {
   readonly bucket: BucketId;
   readonly epoch: Epoch;
+  /** Servers that have no copy of it. */
   readonly answered: ReadonlySet<Ordinal>;
+  /** Servers whose record of it may be the current one. */
+  readonly unproven: readonly Ordinal[];
 }
 
 /** A request whose page is not installed yet. */
@@ -76,6 +82,7 @@ interface Fetch {
  *    records are not beyond. The page is installed at a position R >= Q, without the keys that an
  *    entry in (P, R] has written. The other keys have the same record from P to R. A server
  *    that does not follow the log sends a record only if it has the damaged one's fingerprint.
+ *    If it has another record, that may be current, too, so its copy is not released.
  * 2. An intact record is never deleted, and never replaced by an older one.
  * 3. A key is *lost* only after every in-sync replica that is up has answered without a copy, in
  *    the present epoch of its row. It then fails, until a write replaces it or a copy appears.
@@ -131,17 +138,18 @@ export class Repair {
     return this.mended !== null || Array.from(this.works.values()).some(isOpen);
   }
 
-  /** Returns the buckets that need nothing more from this server, which is asked for the others. */
-  settledWith(donor: Ordinal, buckets: readonly BucketId[]): BucketId[] {
-    const [asked, settled] = [new Set(buckets), new Set(buckets)];
-    for (const [key, { bucket, answered }] of this.lost) {
+  /** Returns what the buckets still need from this server, which is asked for their lost keys. */
+  needsOf(donor: Ordinal, buckets: readonly BucketId[]): Needs {
+    const [asked, settled, kept] = [new Set(buckets), new Set(buckets), new Set<BucketId>()];
+    for (const [key, { bucket, answered, unproven }] of this.lost) {
       if (answered.has(donor) || !asked.has(bucket)) continue;
-      this.workFor(bucket).waiting.add(key);
       settled.delete(bucket);
+      if (unproven.includes(donor) && (kept.has(bucket) || this.isLost(key))) kept.add(bucket);
+      else this.workFor(bucket).waiting.add(key);
     }
     for (const work of this.works.values()) if (this.isFetching(work)) settled.delete(work.bucket);
     this.leavingMs.set(donor, this.host.now);
-    return Array.from(settled);
+    return { settled: Array.from(settled), unproven: Array.from(kept) };
   }
 
   private hasDonors({ bucket }: Work): boolean {
@@ -272,8 +280,8 @@ export class Repair {
   /** Returns false if the bucket was just compared, so that no replica has the missing rows. */
   private compare(bucket: BucketId): boolean {
     const sinceMs = this.host.now - (this.comparedMs.get(bucket) ?? -Infinity);
-    if (sinceMs >= COMPARISON_PAUSE_MS) {
-      this.workFor(bucket).cursors ??= new Map();
+    if (sinceMs >= COMPARISON_PAUSE_MS && !this.mayLackRows([bucket])) {
+      this.workFor(bucket).cursors = new Map();
       this.host.readAgain(bucket, '');
     }
     return this.mayLackRows([bucket]);
@@ -286,6 +294,7 @@ export class Repair {
     if (batch.size === 0 || work.epoch !== row.epoch) {
       asked.clear();
       work.answered = new Set();
+      work.unproven.clear();
       work.epoch = row.epoch;
       for (const key of waiting) {
         if (batch.size >= BATCH_KEYS) break;
@@ -311,12 +320,13 @@ export class Repair {
   }
 
   private installKeys({ work, donor, keys, written }: Fetch, page: CopyPage): void {
-    const { bucket, batch, waiting } = work;
+    const { bucket, batch, waiting, unproven } = work;
     const isInSync = this.rowOf(bucket)!.replicas.includes(donor);
     const copies = new Map(page.records.map((record) => [record.key, record]));
     const damaged = new Set(page.damaged.map(({ key }) => key));
-    for (const key of keys) {
+    for (const [at, key] of keys.entries()) {
       const copy = copies.get(key);
+      if (page.matches[at] === 1) unproven.set(key, [...(unproven.get(key) ?? []), donor]);
       if (written.has(key) || (page.end !== '' && key >= page.end)) {
         // A block of the history stays damaged when an entry appends to it.
         batch.delete(key);
@@ -354,9 +364,11 @@ export class Repair {
         work.cursors ??= new Map();
         continue;
       }
-      lost.set(key, { bucket, epoch, answered: work.answered });
+      const unproven = work.unproven.get(key) ?? [];
+      const answered = unproven.length === 0 ? work.answered : without(work.answered, unproven);
+      lost.set(key, { bucket, epoch, answered, unproven });
       if (isKnown) continue;
-      host.readAgain(bucket, key, work.answered);
+      host.readAgain(bucket, key, answered);
       this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)), key);
       if (lost.size > MOST_KEYS) this.forgetOldestLoss();
     }
@@ -504,6 +516,10 @@ export class Repair {
 /** Returns the sentence for something that is lost. */
 export function lossOf(what: string): string {
   return `${what} is damaged, and no replica that is up has an intact copy`;
+}
+
+function without(all: ReadonlySet<Ordinal>, some: readonly Ordinal[]): Set<Ordinal> {
+  return new Set(Array.from(all).filter((one) => !some.includes(one)));
 }
 
 /** A block of the history that lacks its beginning has the version of the whole one. */

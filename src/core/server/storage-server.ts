@@ -184,15 +184,16 @@ export class StorageServer implements ReplicationContext {
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
-    this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => [
-      ...this.repair.settledWith(
-        donor,
-        halves.filter((half) => !isCausalHalf(half)),
-      ),
-      ...halves.filter((half) => {
-        return isCausalHalf(half) && this.causal.mending.isSettledWith(donor, strongHalf(half));
-      }),
-    ]);
+    this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => {
+      const strong = halves.filter((half) => !isCausalHalf(half));
+      const { settled, unproven } = this.repair.needsOf(donor, strong);
+      const { mending } = this.causal;
+      for (const half of halves.filter(isCausalHalf)) {
+        if (mending.isUnproven(donor, strongHalf(half))) unproven.push(half);
+        else if (mending.isSettledWith(donor, strongHalf(half))) settled.push(half);
+      }
+      return { settled, unproven };
+    });
     this.views = new ViewExchange(this, recovered.view ?? this.view, this.copyCheck);
     this.scrub = new Scrub(
       this,

@@ -184,6 +184,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     ...fullNamespaces(view, inputs),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
+    ...unprovenCopies(inputs).map(([, text]) => text),
     ...domainWarnings(view, inputs.viewLeaders),
   ].filter((text) => text !== '');
   return {
@@ -389,6 +390,17 @@ function shareWarning({ resource, user, percent }: Usage, where: string): string
   return `${who} ${what}; at 100 % more are refused: see "Shared resources" in docs/limits.md`;
 }
 
+/** Names the live servers that keep a copy for its lost keys (M2), each with its warning. */
+function unprovenCopies({ reports, isLive }: StatusInputs): [Ordinal, string][] {
+  return Array.from(reports)
+    .filter(([server, { unproven }]) => unproven.length > 0 && isLive(server))
+    .map(([server]) => [
+      server,
+      `server ${server} keeps a former copy, which may have the last intact records of lost ` +
+        'keys, until these are written or deleted; the logs of the replicas name them',
+    ]);
+}
+
 /** Names faults that servers found when they checked their stored data (D7). */
 function storageWarnings(view: View, { reports }: StatusInputs): string[] {
   return Array.from(reports).flatMap(([server, { damaged, differences }]) => [
@@ -456,12 +468,15 @@ function isDropping(view: View, inputs: StatusInputs): boolean {
   const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
-  for (const [server, { copies, unreleased }] of reports) {
+  for (const [server, { copies, unreleased, unproven }] of reports) {
+    // A lost key does not keep a move from ending (M1), but a drained server is not empty yet.
+    const kept = new Set(view.members.get(server)?.drained === true ? [] : unproven);
     const isUnwanted = copies.some(({ log }) => {
+      if (kept.has(log)) return false;
       const { target = [], replicas = [] } = view.logs.get(log) ?? {};
       return !target.includes(server) && target.every((one) => replicas.includes(one));
     });
-    if ((isUnwanted || unreleased.length > 0) && isLive(server)) return true;
+    if ((isUnwanted || unreleased.some((log) => !kept.has(log))) && isLive(server)) return true;
   }
   return Array.from(copiesChangedAt).some(([server, epoch]) => {
     return isLive(server) && (reports.get(server)?.epoch ?? 0) < epoch;
@@ -549,7 +564,7 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
     replicasLeast: change.replicasLeast,
     elapsedMs: change.number === 0 ? 0 : Math.round(elapsedMs),
     stalledMs: inputs.change.stalledMs(inputs.now),
-    waitsFor: obstacle(view, inputs),
+    waitsFor: obstacle(view, inputs) || drainObstacle(view, inputs),
     paused: parameters.rebalancePaused,
     rateBytes: parameters.rebalanceRateBytes,
   };
@@ -557,6 +572,10 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
   const rest = waiting ? 'waiting' : isDropping(view, inputs) ? 'dropping' : 'idle';
   const phase = missing ? (counting ? 'counting' : 'moving') : rest;
   return { ...status, phase, secondsLeft: missing ? secondsLeft(status) : 0 };
+}
+
+function drainObstacle(view: View, inputs: StatusInputs): string {
+  return unprovenCopies(inputs).find(([server]) => view.members.get(server)?.drained)?.[1] ?? '';
 }
 
 /** Estimates the seconds left from the speed so far. */

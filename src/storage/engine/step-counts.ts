@@ -91,8 +91,10 @@ export class StepCounts {
     end: Key,
   ): Promise<Map<BucketId, Counted>> {
     const { open, snapshot } = await this.betweenDrains(() => {
-      for (const one of isFirst ? buckets : [])
-        this.tallies.set(one, new Tally(this.editionOf(one)));
+      for (const bucket of isFirst ? buckets : []) {
+        // A start loads only the tallies of buckets that have had rows.
+        if (this.counts.has(bucket)) this.tallies.set(bucket, new Tally(this.editionOf(bucket)));
+      }
       return { open: this.open(buckets, end), snapshot: this.database.snapshot() };
     });
     await this.count(open, end, snapshot).finally(() => snapshot.close());

@@ -980,6 +980,7 @@ export const FIELDS = {
     stall: [32, 'CommitStall'],
     repairing: [51, 'bool'],
     unreleased: [52, 'uint32', 'repeated'],
+    unproven: [53, 'uint32', 'repeated'],
   },
   CommitStall: {
     buckets: [1, 'uint32', 'repeated'],
@@ -1472,6 +1473,7 @@ export const FIELDS = {
   Release: {
     since: [1, 'uint64'],
     buckets: [2, 'uint32', 'repeated'],
+    unproven: [3, 'uint32', 'repeated'],
   },
   DigestReport: {
     bucket: [1, 'uint32'],

@@ -294,8 +294,12 @@ test('a server that has left repairs a lost record, but not with an earlier writ
   cluster.lost = () => false;
   cluster.register();
   cluster.pass(20_000);
-  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
   expect([session.get(1, 'same'), session.ask(1, 'k')?.code]).toEqual(['old', Code.Damaged]);
+  // A destroyed checksum would look the same, so the copy stays until the key is written (M2).
+  expect(cluster.node(3).machine.release.unproven).toHaveLength(1);
+  session.set(1, 'k', 'newer');
+  cluster.pass(10_000);
+  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
 });
 
 test('a server that has left repairs a record that was lost before a restart (M2)', () => {

@@ -380,7 +380,12 @@ describe('giving a copy up', () => {
     const held = node.log.length;
     cluster.adopt(viewOf(2, rowOf(2, [1, 2]), [1, 2, 3]));
     for (const from of [1, 2]) {
-      node.machine.peer(from, { type: 'release', since: 2, buckets: [0] }, cluster.now, node);
+      node.machine.peer(
+        from,
+        { type: 'release', since: 2, buckets: [0], unproven: [] },
+        cluster.now,
+        node,
+      );
     }
     // The consequence is logged, not flushed yet: the records are still there.
     expect(node.store.get(0, 'k')).toBeDefined();

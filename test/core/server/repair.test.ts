@@ -4,12 +4,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import { blockRow, leaseRow } from '../../../src/core/ordered/rows.js';
-import {
-  DamagedBucket,
-  damageMark,
-  isDamageMark,
-  MOST_DAMAGED,
-} from '../../../src/core/protocol/outbox.js';
+import { DamagedBucket, damageMark, isDamageMark } from '../../../src/core/protocol/outbox.js';
 import { repairOf } from '../../../src/core/server/readiness.js';
 import { type Cluster, Node, text, threeServers } from '../cluster.js';
 import { asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
@@ -374,7 +369,32 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
-    expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', '']);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', 'abcd']);
+    cluster.run(1, cluster.delete('b'));
+    cluster.pass(3000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['acd', 'acd', '']);
+  });
+
+  test('stays, also after restarts, while a key is lost whose checksum is destroyed', () => {
+    const cluster = withDamage();
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), ALL), [1, 2]);
+    for (const life of [2, 3]) {
+      cluster.lost = ({ message }) => message.type === 'releaseRequest';
+      for (const server of [1, 2]) cluster.restart(server, life);
+      cluster.register();
+      cluster.pass(1000);
+      // The replay of the whole log has written the record again.
+      for (const server of [1, 2]) cluster.node(server).store.put(0, damageMark('a', 7));
+      cluster.lost = () => false;
+      cluster.pass(25_000);
+      expect(ALL.map((server) => held(cluster, server))).toEqual(['?bcd', '?bcd', 'abcd']);
+      expect(lastBeat(cluster, 3)).toMatchObject({ unproven: [LOG] });
+    }
+    cluster.run(1, cluster.set('a', 'A'));
+    cluster.pass(3000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['Abcd', 'Abcd', '']);
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [], unproven: [] });
   });
 
   /** Restarts servers whose stores keep their damage, as after a checkpoint. */
@@ -416,19 +436,6 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect(ALL.map((server) => held(cluster, server))).toEqual(['abcd', '', '']);
   });
 
-  test('is asked for the keys after the most that one read names', () => {
-    const cluster = withDamage('d', 'd');
-    const mark = (at: number) => damageMark(`a${at}`);
-    for (const { store } of cluster.nodes.values()) {
-      for (let at = 0; at < MOST_DAMAGED; at += 1) store.put(0, mark(at));
-    }
-    cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
-    const { release } = cluster.node(3).machine;
-    for (let round = 0; round < 100 && !release.isReleased(0); round += 1) cluster.pass(200);
-    expect(release.isReleased(0)).toBe(true);
-    expect([1, 2].map((server) => held(cluster, server).at(-1))).toEqual(['d', 'd']);
-  });
-
   test('stays while the others cannot fetch from it', () => {
     const cluster = withDamage('a', 'a');
     cluster.lost = ({ from, message }) => from === 3 && message.type === 'copyPage';
@@ -450,7 +457,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(25_000);
-    expect([held(cluster, 3), held(cluster, 4)]).toEqual(['', 'a?cd']);
+    expect([held(cluster, 3), held(cluster, 4)]).toEqual(['abcd', 'a?cd']);
   });
 
   test('does not bring back a block of the history that has grown since', () => {
@@ -467,7 +474,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
-    expect(held(cluster, 3)).toBe('');
+    expect(lastBeat(cluster, 3)).toMatchObject({ unproven: [LOG] });
     expect(() => cluster.node(1).store.get(0, block)).toThrow(DamagedBucket);
   });
 

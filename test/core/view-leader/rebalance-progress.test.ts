@@ -312,6 +312,27 @@ describe('the status of a move', () => {
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 
+  test('is idle while a copy stays for lost keys, and warns; a drain waits for it (M1, M2)', () => {
+    const harness = founded(4);
+    const status = () => harness.leader.status(harness.now);
+    harness.finish();
+    const { log } = harness.view.rows.find(({ target }) => !target.includes(4))!;
+    harness.copies.set(4, [{ log, ballot: 1, last: 1, commitPoint: 1, records: 1, exact: true }]);
+    harness.unproven = (server) => (server === 4 ? [log] : []);
+    harness.pass(500);
+    expect(status().viewChange.phase).toBe('idle');
+    expect(status().warnings).toContainEqual(expect.stringMatching(/^server 4 keeps a former/));
+    harness.copies.clear();
+    harness.operator.drain('id 4', false);
+    harness.pass(2000);
+    harness.finish();
+    const [kept] = harness.view.logs.keys();
+    harness.unreleased = harness.unproven = (server) => (server === 4 ? [kept!] : []);
+    harness.pass(500);
+    expect(status().viewChange.phase).toBe('dropping');
+    expect(status().viewChange.waitsFor).toMatch(/^server 4 keeps a former/);
+  });
+
   test('is not idle during a reshard that only drops copies', () => {
     const harness = founded(4, { policy: 'shards', shardCount: 1 });
     const phase = (): string => harness.leader.status(harness.now).viewChange.phase;

@@ -372,7 +372,7 @@ describe('the engine', () => {
         engine = await open(directory);
         const reading = engine.digest([1, 2], { step: { start, bytes: 12 * 1024 } });
         // Before the step, within it and after it.
-        for (const key of ['a', start, 'z']) engine.put(1, record(`${key}+${round}`, 'v', 2));
+        for (const one of ['a', start, 'z']) engine.put(1, record(`${one}+${round}`, 'v', 2));
         await engine.settled();
         engine.remove(1, `a+${round - 1}`);
         engine.put(1, record(`${start}-`, 'v', 2));

@@ -496,6 +496,8 @@ export interface Heartbeat {
   repairing: boolean;
   /** Logs that are to leave the server, and whose replicas may still need records from it. */
   unreleased: number[];
+  /** Unreleased logs that stay until their lost keys are written or deleted. */
+  unproven: number[];
 }
 
 /** The logs of one primary in which entries or writes wait, and nothing is committed. */
@@ -5032,6 +5034,7 @@ function createBaseHeartbeat(): Heartbeat {
     stall: undefined,
     repairing: false,
     unreleased: [],
+    unproven: [],
   };
 }
 
@@ -5132,6 +5135,13 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     if (message.unreleased.length !== 0) {
       writer.uint32(418).fork();
       for (const v of message.unreleased) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.unproven.length !== 0) {
+      writer.uint32(426).fork();
+      for (const v of message.unproven) {
         writer.uint32(v);
       }
       writer.join();
@@ -5412,6 +5422,24 @@ export const Heartbeat: MessageFns<Heartbeat> = {
 
             break;
           }
+          case 53: {
+            if (tag === 424) {
+              message.unproven.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 426) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.unproven.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5456,6 +5484,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       : undefined;
     message.repairing = object.repairing ?? false;
     message.unreleased = object.unreleased?.map((e) => e) || [];
+    message.unproven = object.unproven?.map((e) => e) || [];
     return message;
   },
 };

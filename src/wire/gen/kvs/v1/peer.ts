@@ -385,7 +385,10 @@ export interface CopyPage {
   isRefused: boolean;
   /** End of the part of the range that the page covers. */
   end: Buffer;
-  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
+  /**
+   * For each hash of the request: 1 if the sender has that record in the part, else 0.
+   * For each key of the request: 1 if it has an intact record that it cannot prove to be current.
+   */
   matches: Buffer;
   /** Number of the sender's intact records in the part. */
   total: number;
@@ -477,6 +480,8 @@ export interface Release {
   since: number;
   /** Buckets and their causal halves. */
   buckets: number[];
+  /** In an answer: buckets with a lost key whose record on the asking server may be current. */
+  unproven: number[];
 }
 
 /** Digest of a replica's records at this entry of the bucket's log. */
@@ -5188,7 +5193,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
 };
 
 function createBaseRelease(): Release {
-  return { since: 0, buckets: [] };
+  return { since: 0, buckets: [], unproven: [] };
 }
 
 export const Release: MessageFns<Release> = {
@@ -5199,6 +5204,13 @@ export const Release: MessageFns<Release> = {
     if (message.buckets.length !== 0) {
       writer.uint32(18).fork();
       for (const v of message.buckets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.unproven.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.unproven) {
         writer.uint32(v);
       }
       writer.join();
@@ -5245,6 +5257,24 @@ export const Release: MessageFns<Release> = {
 
             break;
           }
+          case 3: {
+            if (tag === 24) {
+              message.unproven.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.unproven.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5264,6 +5294,7 @@ export const Release: MessageFns<Release> = {
     const message = createBaseRelease();
     message.since = object.since ?? 0;
     message.buckets = object.buckets?.map((e) => e) || [];
+    message.unproven = object.unproven?.map((e) => e) || [];
     return message;
   },
 };
