@@ -30,7 +30,7 @@ export class Mending {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect'
+      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect' | 'readAgain'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
@@ -41,6 +41,7 @@ export class Mending {
     const { host } = this;
     const id = strongHalf(half);
     if (key === undefined) {
+      if (!this.miscounted.has(id)) host.readAgain(half, '');
       this.miscounted.add(id);
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
@@ -53,6 +54,7 @@ export class Mending {
     // The store may have an intact record only in memory.
     if (held === 'damaged') {
       const bucket = this.buckets.get(id) ?? new CausalBucket(id, host.self);
+      host.readAgain(half, key, new Set());
       host.store.put(half, toStored(bucket.lost(key, host.store)));
     } else if (held !== undefined && !wasLost) host.store.put(half, held);
     const isInVain = wasLost && keys.get(key) === true;

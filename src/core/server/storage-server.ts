@@ -184,15 +184,15 @@ export class StorageServer implements ReplicationContext {
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
-    this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => [
-      ...this.repair.settledWith(
-        donor,
-        halves.filter((half) => !isCausalHalf(half)),
-      ),
-      ...halves.filter((half) => {
-        return isCausalHalf(half) && this.causal.mending.isSettledWith(donor, strongHalf(half));
-      }),
-    ]);
+    this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => {
+      const strong = halves.filter((half) => !isCausalHalf(half));
+      const { settled, unproven } = this.repair.needsOf(donor, strong);
+      const { mending } = this.causal;
+      for (const half of halves.filter(isCausalHalf)) {
+        if (mending.isSettledWith(donor, strongHalf(half))) settled.push(half);
+      }
+      return { settled, unproven };
+    });
     this.views = new ViewExchange(this, recovered.view ?? this.view, this.copyCheck);
     this.scrub = new Scrub(
       this,
@@ -506,6 +506,10 @@ export class StorageServer implements ReplicationContext {
 
   isReleased(half: BucketId): boolean {
     return this.release.isReleased(half);
+  }
+
+  readAgain(half: BucketId, key: Key, answered?: ReadonlySet<Ordinal>): void {
+    this.copyCheck.readAgain(half, key, answered);
   }
 
   areLost(damage: readonly DamagedBucket[] = []): boolean {

@@ -369,7 +369,71 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
-    expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', '']);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', 'abcd']);
+    cluster.run(1, cluster.delete('b'));
+    cluster.pass(3000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['acd', 'acd', '']);
+  });
+
+  test('stays, also after restarts, while a key is lost whose checksum is destroyed', () => {
+    const cluster = withDamage();
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2]), ALL), [1, 2]);
+    for (const life of [2, 3]) {
+      cluster.lost = ({ message }) => message.type === 'releaseRequest';
+      for (const server of [1, 2]) cluster.restart(server, life);
+      cluster.register();
+      cluster.pass(1000);
+      // The replay of the whole log has written the record again.
+      for (const server of [1, 2]) cluster.node(server).store.put(0, damageMark('a', 7));
+      cluster.lost = () => false;
+      cluster.pass(25_000);
+      expect(ALL.map((server) => held(cluster, server))).toEqual(['?bcd', '?bcd', 'abcd']);
+      expect(lastBeat(cluster, 3)).toMatchObject({ unproven: [LOG] });
+    }
+    cluster.run(1, cluster.set('a', 'A'));
+    cluster.pass(3000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['Abcd', 'Abcd', '']);
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [], unproven: [] });
+  });
+
+  /** Restarts servers whose stores keep their damage, as after a checkpoint. */
+  function restartWith(cluster: Cluster, servers: number[], keys: Iterable<string>): void {
+    for (const server of servers) {
+      cluster.restart(server, 2);
+      for (const key of keys) cluster.node(server).store.damaged.add(key);
+    }
+  }
+
+  test('is asked for a key that was lost before a restart', () => {
+    const cluster = withDamage();
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    for (const node of cluster.nodes.values()) node.forgets = true;
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    // No read is due, because a new copy takes the place.
+    cluster.adopt(viewOf(2, rowOf(2, [1, 2], [1, 2, 4]), FOUR), [1, 2, 4]);
+    cluster.pass(2000);
+    cluster.adopt(viewOf(3, rowOf(3, [1, 2, 4]), FOUR), [1, 2, 4]);
+    for (const server of [1, 2, 4]) cluster.node(server).store.damaged.add('c');
+    expect(answer(cluster, cluster.get('c'))?.code).toBe(Code.Damaged);
+    restartWith(cluster, [1], 'c');
+    cluster.lost = () => false;
+    cluster.register();
+    cluster.pass(25_000);
+    expect([held(cluster, 1), held(cluster, 3)]).toEqual(['abcd', '']);
+  });
+
+  test('is asked for a lost key after a restart, although another copy was released', () => {
+    const cluster = withDamage('c', 'c');
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.adopt(viewOf(2, rowOf(2, [1]), ALL), [1, 2]);
+    cluster.pass(5000);
+    expect(held(cluster, 2)).toBe('');
+    restartWith(cluster, [1], 'c');
+    cluster.lost = () => false;
+    cluster.register();
+    cluster.pass(5000);
+    expect(ALL.map((server) => held(cluster, server))).toEqual(['abcd', '', '']);
   });
 
   test('stays while the others cannot fetch from it', () => {
@@ -393,7 +457,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(25_000);
-    expect([held(cluster, 3), held(cluster, 4)]).toEqual(['', 'a?cd']);
+    expect([held(cluster, 3), held(cluster, 4)]).toEqual(['abcd', 'a?cd']);
   });
 
   test('does not bring back a block of the history that has grown since', () => {
@@ -410,7 +474,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
-    expect(held(cluster, 3)).toBe('');
+    expect(lastBeat(cluster, 3)).toMatchObject({ unproven: [LOG] });
     expect(() => cluster.node(1).store.get(0, block)).toThrow(DamagedBucket);
   });
 
