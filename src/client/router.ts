@@ -106,7 +106,7 @@ class Call implements Asker, OrderedCall {
     // The server answers a watch when a key changes, or when this time is over.
     const waitMs = ordered !== null && 'waitMs' in ordered ? ordered.waitMs : 0;
     // A second attempt of a queued get would take a turn that no update uses.
-    this.patienceMs = ATTEMPT_MS + (isQueued ? timeoutMs : waitMs);
+    this.patienceMs = ATTEMPT_MS + (isQueued && !isWrite(operation) ? timeoutMs : waitMs);
     this.lastMs = outcome.isPatient === true ? attemptMs + LIMITS.timeoutMs : deadlineMs;
   }
 

@@ -164,7 +164,10 @@ export class Operation {
   readonly isReverse: boolean;
   /** The scan or get returns empty values. */
   readonly keysOnly: boolean;
-  /** The get of an update that waits behind the other updates of its key: see `UpdateTurns`. */
+  /**
+   * The get of an update that waits behind the other updates of its key: see `UpdateTurns`. Or a
+   * `setr` whose client wants to know that its queue advances: see `stillQueued`.
+   */
   readonly isQueued: boolean;
 
   private constructor(kind: OperationKind, key: Key) {

@@ -145,7 +145,8 @@ export class Serving {
       this.awaitConfirmation(request, operation);
       return;
     }
-    if (operation.isQueued && this.awaitsTurn(request, operation)) return;
+    const takesTurns = operation.isQueued && operation.kind === OperationKind.Get;
+    if (takesTurns && this.awaitsTurn(request, operation)) return;
     if (isForOrdered(operation)) {
       this.ordered.submit(request, operation, bucket);
       return;
@@ -714,7 +715,7 @@ export class Serving {
     const { client, clientSequence } = operation;
     const name = clientSequence === 0 ? '' : transactionKey(client, clientSequence);
     const earlier = waiting.addOperation(request, keys, name);
-    if (earlier === undefined || !waiting.isAdvancing(keys)) return;
+    if (earlier === undefined || !operation.isQueued || !waiting.isAdvancing(keys)) return;
     if (!host.parking.remove(earlier, primary.state.id, keys)) return;
     waiting.deleteOperation(earlier);
     host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));

@@ -64,13 +64,17 @@ export class CommitStalls {
       const hasEntries = last > commitPoint;
       const isSame = known?.commitPoint === commitPoint && known.hasEntries === hasEntries;
       const places = [row.log];
-      const wait = isSame ? known : { commitPoint, hasEntries, places, ms: 0, timedOutMs: -Infinity };
+      const wait = isSame
+        ? known
+        : { commitPoint, hasEntries, places, ms: 0, timedOutMs: -Infinity };
       if (view.logs.get(row.log) !== row) {
         const successors = row.buckets.flatMap((bucket) => view.rows[bucket]?.log ?? []);
         wait.places = Array.from(new Set([...places, ...successors]));
       }
       this.waits.set(row.log, wait);
-      const ageMs = hasEntries ? Infinity : Math.max(...wait.places.map((at) => this.parking.oldestWriteMs(at)));
+      const ageMs = hasEntries
+        ? Infinity
+        : Math.max(...wait.places.map((at) => this.parking.oldestWriteMs(at)));
       if (isSame && ageMs > 0) wait.ms += stepMs;
       // Earlier writes do not count if they were answered in time, as with an unmet condition.
       if (now - wait.timedOutMs >= RETRY_MS) wait.ms = Math.min(wait.ms, ageMs);

@@ -139,8 +139,9 @@ export class Coordinator {
     const key = transactionKey(operation.client, operation.clientSequence);
     const known = this.transactions.get(key);
     if (known !== undefined) {
-      const isQueued = known.phase === 'voting' && this.host.now - known.advancedMs < PROGRESS_MS;
-      if (isQueued) this.host.answer(request, stillQueued(this.host, known.home));
+      const advances = known.phase === 'voting' && this.host.now - known.advancedMs < PROGRESS_MS;
+      if (advances && operation.isQueued)
+        this.host.answer(request, stillQueued(this.host, known.home));
       else known.requests.push({ request, operation });
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;

@@ -117,7 +117,7 @@ function hasForeignPart(operation: Operation): boolean {
     return true;
   if (writes !== null && kind !== SetR) return true;
   if (reads !== null && kind !== GetR) return true;
-  if (operation.isQueued && kind !== OperationKind.Get) return true;
+  if (operation.isQueued && kind !== OperationKind.Get && kind !== OperationKind.SetR) return true;
   if (operation.snapshot !== null && kind !== OperationKind.Snapshot) return true;
   if (end !== '' && kind !== Count && kind !== Clear) return true;
   return ordered !== null && kind !== OrderedRead && kind !== OrderedWrite && kind !== Follow;

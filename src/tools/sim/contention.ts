@@ -93,10 +93,11 @@ export class Contention {
       CLIENTS + caller,
       random.whole(1, world.hosts.length),
       operation,
-      ({ code, version }) => {
+      ({ code, version, detail }) => {
         for (const key of keys)
           this.versions.set(key, [...(this.versions.get(key) ?? []), version]);
-        if (code !== Code.Ok) problems.add(`a setr without conditions failed: ${CODES[code].name}`);
+        if (code !== Code.Ok)
+          problems.add(`a setr without conditions failed: ${CODES[code].name}, ${detail}`);
         for (const older of open) {
           if (older === call) break;
           if (older.keys.some((key) => keys.includes(key))) older.overtakes += 1;

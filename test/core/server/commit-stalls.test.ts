@@ -77,7 +77,10 @@ describe('a stall is reported', () => {
     cluster.pass(1000);
     cluster.lost = () => true;
     cluster.restart(1, 2);
-    const halves = [0, 1].map((bucket) => ({ ...withBuckets(rowOf(2, ALL), [bucket]), log: 7 + bucket }));
+    const halves = [0, 1].map((bucket) => ({
+      ...withBuckets(rowOf(2, ALL), [bucket]),
+      log: 7 + bucket,
+    }));
     cluster.adopt(viewOf(2, following(whole, halves), ALL));
     for (let write = 0; write < 4; write += 1) {
       cluster.submit(1, cluster.set('b', 'v'));

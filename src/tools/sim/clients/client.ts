@@ -114,6 +114,7 @@ export class Client {
       reads: wish.reads ?? null,
       context: isNamed(wish.key) ? { ...NO_CONTEXT, epoch: world.view.epoch } : null,
       isReverse: wish.isReverse ?? false,
+      isQueued: wish.kind === OperationKind.SetR && this.sequence % 2 === 0,
     });
     const call = this.history.begin(this.index, operation, world.clock.now);
     call.keys = wish.covers ?? call.keys;

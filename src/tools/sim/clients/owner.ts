@@ -67,6 +67,12 @@ export abstract class Owner {
       };
       world.operate(this.node, random.whole(1, world.hosts.length), operation, (result) => {
         if (isOver) return;
+        // The losses that the simulated operator accepts keep all results, so a repeat is safe.
+        if (result.code === Code.StaleEpoch && result.epoch > operation.firstEpoch) {
+          isOver = true;
+          this.send(Operation.of({ ...operation, firstEpoch: result.epoch }));
+          return;
+        }
         const isFinal = result.code === Code.Ok || result.code === Code.Conflict;
         const isFault = result.code === Code.Damaged || result.code === Code.DiskFull;
         if (!isFinal && !isFault && !CODES[result.code].retryable) {
