@@ -324,6 +324,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (view !== null && isWrite(call.operation) && isCausal(call.operation, view)) {
       this.stamp(call);
     }
+    if (call.attempts > 0) askForProgress(call);
     call.attempts += 1;
     call.open += 1;
     call.address = address;
@@ -622,6 +623,15 @@ function wallMs(): number {
  */
 function renew(call: Call, now: number): void {
   call.deadlineMs = Math.min(call.lastMs, now + call.operation.timeoutMs);
+}
+
+/** Marks the repeat of a patient `setr`. A first attempt lacks the flag, which is slower to send. */
+function askForProgress(call: Call): void {
+  const { operation, outcome } = call;
+  if (operation.kind !== OperationKind.SetR || outcome.isPatient !== true) return;
+  const draft: Draft<Operation> = stamped(operation, operation.stamp);
+  draft.isQueued = true;
+  call.operation = draft;
 }
 
 /** Returns when the call must be checked if nothing happens before. */

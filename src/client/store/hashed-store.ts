@@ -220,7 +220,6 @@ export class HashedStore implements Store {
         const parts = {
           writes,
           context,
-          isQueued: isPatient,
           timeoutMs: isPatient ? timeoutMs : Math.max(1, Math.ceil(deadlineMs - clock.now())),
         };
         const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);

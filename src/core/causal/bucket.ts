@@ -70,8 +70,8 @@ export class CausalBucket {
   isHurt = false;
   /** Changed since the last checkpoint. */
   dirty = false;
-  /** Set when a write met a damaged record. */
-  damage: DamagedBucket | null = null;
+  /** The damaged records that writes have met, until the server takes them. */
+  readonly damage: DamagedBucket[] = [];
   /** No record in the store has a later clock. */
   private clock = 0;
   private own: Own[] = [];
@@ -328,7 +328,7 @@ export class CausalBucket {
       return stored === undefined ? null : fromStored(stored);
     } catch (error) {
       if (!(error instanceof DamagedBucket)) throw error;
-      this.damage = error;
+      this.damage.push(error);
       return this.lost(key, store);
     }
   }

@@ -132,7 +132,9 @@ export class CausalServer {
       hasRest: (bucket, server, epoch) => this.hasRest(bucket, server, epoch),
       change: (bucket, change, fresh) => this.change(bucket, change, fresh),
       onWritten: (id, number) => {
-        this.buckets.get(id)?.onDurable(number, host.store);
+        const bucket = this.buckets.get(id);
+        bucket?.onDurable(number, host.store);
+        if (bucket !== undefined) this.takeDamage(bucket);
         this.gossip.touch(id);
       },
     });
@@ -369,6 +371,8 @@ export class CausalServer {
     this.toldMs = now;
     this.leave();
     for (const bucket of hasCausal(this.host.view) ? this.buckets.values() : []) {
+      // The replay of the log may have met some.
+      this.takeDamage(bucket);
       this.confirmation.consider(bucket, false);
       this.promoteOrphans(bucket);
     }
@@ -517,6 +521,15 @@ export class CausalServer {
   }
 
   /** `fresh`: see `CausalBucket.apply`. */
+  /** Begins the repair of the records that writes have found damaged, and may have left lost. */
+  private takeDamage({ damage }: CausalBucket): void {
+    if (damage.length === 0) return;
+    for (const error of damage.splice(0)) {
+      this.host.readAgain(error.bucket, error.key ?? '', new Set());
+      this.onDamage(error);
+    }
+  }
+
   private change(bucket: CausalBucket, change: Partial<CausalChange>, fresh = false): void {
     const { host } = this;
     const whole: CausalChange = { ...NO_CAUSAL_CHANGE, ...change };
@@ -527,8 +540,7 @@ export class CausalServer {
       if (isLost(record)) host.readAgain(causalHalf(bucket.id), record.key, new Set());
     }
     bucket.apply(whole, host.store, fresh);
-    if (bucket.damage !== null) this.onDamage(bucket.damage);
-    bucket.damage = null;
+    this.takeDamage(bucket);
     host.outbox.persist({ type: 'causal', bucket: bucket.id, change: whole });
     if (whole.dropped) return;
     if (whole.records.length > 0) this.antiEntropy.onWritten(bucket.id);

@@ -136,6 +136,8 @@ const BEGUN = '\0';
 
 /** Size of one step of a resumed read, in multiples of `chunkBytes`. */
 const STEP_CHUNKS = 1024;
+/** Reads that are kept for a bucket, because leaving servers may be at different keys. */
+const MOST_SPANS = 8;
 
 /**
  * Answers `CopyRelease`. A replica releases another server's copy when it has read its own records
@@ -152,8 +154,8 @@ export class CopyCheck {
   private readonly due: Map<BucketId, DueRead>;
   /** Buckets and halves whose read a restart has interrupted. */
   private readonly resumed = new Set<BucketId>();
-  /** The latest read of each. It is logged as soon as its repairs are durable. */
-  private readonly spans = new Map<BucketId, Span>();
+  /** The latest reads of each, newest first. They are logged when their repairs are durable. */
+  private readonly spans = new Map<BucketId, readonly Span[]>();
   /** Buckets and halves to read, and from where. Requests share a read, as each passes all rows. */
   private readonly wanted = new Map<BucketId, Key>();
   private isReading = false;
@@ -196,8 +198,12 @@ export class CopyCheck {
       const had = [old.target, old.replicas, row.before].some((all) => all.includes(self));
       // A server that was about to leave may take the place of another one in a set that shrinks.
       const former = old.target.includes(self) ? planned : row.replicas.length;
-      if (!had) added.push(...halves);
-      else if (row.target.length < former) {
+      if (!had) {
+        added.push(bucket);
+        // A comparison reads only the heads of the causal records that are left of a former copy.
+        const half = causalHalf(bucket);
+        (store.counts(half).records > 0 ? fewer : added).push(half);
+      } else if (row.target.length < former) {
         fewer.push(...halves.filter((half) => store.counts(half).records > 0));
       }
     }
@@ -247,7 +253,7 @@ export class CopyCheck {
     const { replicas = [], target = [] } = rowOfHalf(view, half) ?? {};
     if (!replicas.includes(self) && !target.includes(self)) return;
     const key = damaged || BEGUN;
-    if (covers(this.spans.get(half), key)) this.spans.delete(half);
+    if (this.spanOver(half, key) !== undefined) this.spans.delete(half);
     const read = this.due.get(half);
     const start = read === undefined || key < read.start ? key : read.start;
     // A backfill does not return to a key that it has passed.
@@ -278,7 +284,7 @@ export class CopyCheck {
       for (const half of settled) {
         const start = startFor(this.due.get(half), from);
         if (start === null) buckets.push(half);
-        else if (!covers(this.spans.get(half), start)) this.wanted.set(half, start || BEGUN);
+        else if (this.spanOver(half, start) === undefined) this.wanted.set(half, start || BEGUN);
       }
       this.read();
       if (buckets.length === 0) return;
@@ -291,10 +297,19 @@ export class CopyCheck {
 
   /** Returns the progress that the latest read makes, once `donor` has answered for lost keys. */
   private stepOf(half: BucketId, donor: Ordinal, isDamaged: boolean): Step | undefined {
-    const [read, span] = [this.due.get(half), this.spans.get(half)];
-    if (read === undefined || span === undefined) return undefined;
-    if (!isDamaged && covers(span, read.start)) return { half, start: span.next };
-    return covers(span, startFor(read, donor)) ? { half, start: span.next, donor } : undefined;
+    const read = this.due.get(half);
+    if (read === undefined) return undefined;
+    const common = isDamaged ? undefined : this.spanOver(half, read.start);
+    if (common !== undefined) return { half, start: common.next };
+    const own = this.spanOver(half, startFor(read, donor));
+    return own && { half, start: own.next, donor };
+  }
+
+  private spanOver(half: BucketId, key: Key | null): Span | undefined {
+    if (key === null) return undefined;
+    return this.spans
+      .get(half)
+      ?.find(({ start, next }) => start <= key && (next === null || key < next));
   }
 
   private begin(halves: readonly BucketId[], isForNewCopy: boolean): void {
@@ -353,8 +368,9 @@ export class CopyCheck {
     const named = last === undefined ? next : `${last}\0`;
     for (const [at, half] of halves.entries()) {
       if (!this.reading.has(half)) continue;
-      if (digests[at] !== '') this.spans.set(half, { start, next });
-      else if (areLost) this.spans.set(half, { start, next: named });
+      if (digests[at] === '' && !areLost) continue;
+      const span = { start, next: digests[at] === '' ? named : next };
+      this.spans.set(half, [span, ...(this.spans.get(half) ?? [])].slice(0, MOST_SPANS));
     }
   }
 
@@ -379,11 +395,6 @@ interface Step extends Pick<Unread, 'start' | 'donor'> {
 }
 
 type Digested = Extract<Completion, { type: 'digested' }>;
-
-function covers(span: Span | undefined, key: Key | null): boolean {
-  if (span === undefined || key === null) return false;
-  return span.start <= key && (span.next === null || key < span.next);
-}
 
 function isExtended(old: LogRow, { target, before }: LogRow): boolean {
   const isAppended = target.slice(0, -1).join() === old.target.join();
