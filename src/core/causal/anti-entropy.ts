@@ -1,5 +1,6 @@
 import type { CausalBucket } from './bucket.js';
 import { type CausalGossip, holdersOf } from './gossip.js';
+import type { Intake } from './intake.js';
 import type { CausalAck } from '../protocol/causal-messages.js';
 import type { RecordComparison } from './record-comparison.js';
 import type { PeerStarts } from './peer-starts.js';
@@ -40,6 +41,7 @@ export class AntiEntropy {
     private readonly sync: RecordComparison,
     private readonly starts: PeerStarts,
     private readonly probes: Probes,
+    private readonly intake: Intake,
     /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
     private readonly givenUp: () => Epoch,
   ) {}
@@ -172,8 +174,9 @@ export class AntiEntropy {
     if (from.length === 0) this.lacking.delete(bucket.id);
     else this.lacking.set(bucket.id, new Map(bucket.known));
     if (from.length === 0 || before === undefined || !covers(before, bucket.known)) return;
-    const up = from.find((server) => isUp(this.host.view, server));
-    if (up !== undefined) this.sync.start(bucket, up);
+    const up = from.filter((server) => isUp(this.host.view, server));
+    const next = this.intake.nextOf(bucket.id, up);
+    if (next !== undefined) this.sync.start(bucket, next);
   }
 }
 

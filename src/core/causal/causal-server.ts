@@ -9,6 +9,7 @@ import { Probes } from './probes.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import type { Shares } from '../common/shares.js';
 import { CausalGossip, holdersOf } from './gossip.js';
+import { Intake } from './intake.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
 import type {
@@ -77,6 +78,7 @@ export class CausalServer {
   private readonly buckets: Map<BucketId, CausalBucket>;
   private readonly gossip: CausalGossip;
   private readonly sync: RecordComparison;
+  private readonly intake: Intake;
   readonly mending: Mending;
   private readonly operations: CausalOperations;
   private readonly writes: CausalWrites;
@@ -107,6 +109,7 @@ export class CausalServer {
     private readonly secret: HashKey,
   ) {
     this.buckets = recovered.buckets;
+    this.intake = new Intake(host);
     this.clocks = new ServerClocks(host);
     this.clock = new CausalClock(this.clocks, recovered.clock);
     this.starts = new PeerStarts(host, secret, (server) => this.onStarted(server));
@@ -129,6 +132,7 @@ export class CausalServer {
       confirmation: this.confirmation,
       proofs: this.proofs,
       serves: (id, row) => this.serves(id, row),
+      lags: (id) => this.intake.lags(id),
       hasRest: (bucket, server, epoch) => this.hasRest(bucket, server, epoch),
       change: (bucket, change, fresh) => this.change(bucket, change, fresh),
       onWritten: (id, number) => {
@@ -149,10 +153,11 @@ export class CausalServer {
       markFor: (server, upTo, underWay) => this.markFor(server, upTo, underWay),
     });
     this.learners = new LearnerAdmission(host, this.gossip, this.probes);
-    this.sync = new RecordComparison(host, this.starts, this.probes, {
+    this.sync = new RecordComparison(host, this.starts, this.probes, this.intake, {
       bucketCount: () => this.buckets.size,
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
+      onPartial: (bucket) => this.reads.retry(bucket.id),
     });
     // A lost record may have hidden a tombstone.
     this.mending = new Mending(host, this.buckets, this.sync, (id) => this.graves.search(id));
@@ -163,6 +168,7 @@ export class CausalServer {
       this.sync,
       this.starts,
       this.probes,
+      this.intake,
       () => this.givenUp,
     );
     this.graves = new Tombstones(host, this.clock, this.buckets, {
@@ -358,6 +364,7 @@ export class CausalServer {
 
   tick(): void {
     const { now } = this.host;
+    this.intake.tick();
     this.clocks.settle();
     this.clock.tick();
     this.operations.resume();
@@ -541,7 +548,8 @@ export class CausalServer {
   private onPush(from: Ordinal, message: CausalPush, bucket: CausalBucket, row: LogRow): void {
     const { since, upTo, leaving, records, isConfirmed } = message;
     const have = isConfirmed ? (bucket.known.get(from) ?? 0) : lastOf(bucket.known, from);
-    if (have >= since) {
+    // If values are left out, a comparison brings the tombstones of this push and of later ones.
+    if (have >= since && (upTo <= have || this.intake.admit(records).length === records.length)) {
       // While our view has the sender as a holder, the answer shows that, and it repeats this.
       const left = leaving && !holdersOf(row).has(from) && bucket.former.has(from);
       const former = left ? Array.from(bucket.former).filter((server) => server !== from) : null;

@@ -104,7 +104,7 @@ export class CausalGossip {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox'
+      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox' | 'room'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly probes: Probes,
@@ -348,7 +348,11 @@ export class CausalGossip {
     }
     const durable = Math.min(bucket.ownLast, this.callbacks.durable());
     const since = peer.sent < 0 ? durable : peer.sent;
-    const own = bucket.ownSince(since, { records: PUSH_RECORDS, bytes: PUSH_BYTES }, host.store);
+    // A server with a full disk may have dropped the last push. It fetches what it can store.
+    const isRepeated = peer.pauseMs > host.settings.resendMs && since < durable;
+    const most = { records: PUSH_RECORDS, bytes: PUSH_BYTES };
+    const own =
+      isRepeated && host.room.isFull(to) ? null : bucket.ownSince(since, most, host.store);
     // The next write is not durable yet.
     if (own?.upTo === since && !leaving) return false;
     if (peer.sent === peer.acked) peer.unackedMs = host.now;

@@ -1,6 +1,13 @@
 import type { CausalBucket } from './bucket.js';
 import type { KeyStamp } from '../protocol/causal-messages.js';
-import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
+import {
+  bytesOf,
+  type CausalRecord,
+  causalHalf,
+  fromStored,
+  isLost,
+} from '../protocol/causal-record.js';
+import { isTombstone } from './intake.js';
 import { partsOf } from './lost-record.js';
 import { murmur3 } from '../common/hash.js';
 import type { StoredRecord } from '../common/operation.js';
@@ -79,12 +86,16 @@ export function portionOf<Item>(
   return items.slice(from, to);
 }
 
-/** Returns the records of the first keys, up to `mostBytes`, and the number of these keys. */
+/**
+ * Returns the records of the first keys, up to `mostBytes`, and the number of these keys.
+ * `skipsValues`: returns only the tombstones among them.
+ */
 export function recordsOf(
   bucket: CausalBucket,
   keys: readonly Key[],
   store: StateStore,
   mostBytes: number,
+  skipsValues: boolean,
 ): { readonly records: CausalRecord[]; readonly keys: number } {
   const records: CausalRecord[] = [];
   let bytes = 0;
@@ -92,6 +103,10 @@ export function recordsOf(
   for (const key of keys) {
     if (bytes >= mostBytes) break;
     done += 1;
+    if (skipsValues) {
+      const head = store.peek(causalHalf(bucket.id), key, true);
+      if (head === undefined || !isTombstone(fromStored(head))) continue;
+    }
     const record = bucket.get(key, store);
     if (record === null) continue;
     if (isLost(record)) records.push(...partsOf(record));

@@ -27,6 +27,8 @@ interface CausalBuckets {
   readonly proofs: ContextProofs;
   /** True if this server serves the causal half of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
+  /** See `Intake.lags`. */
+  readonly lags: (id: BucketId) => boolean;
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
   readonly hasRest: (bucket: CausalBucket, server: Ordinal, epoch: Epoch) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
@@ -74,6 +76,8 @@ export class CausalOperations {
         return mayBeLost ? (bucket.known.get(host.self) ?? 0) : writes.number;
       },
       unconfirmed: (bucket) => (isConfirmed(bucket) ? undefined : buckets.knownByOthers(bucket.id)),
+      isBetterElsewhere: ({ hops }, id, row) =>
+        buckets.lags(id) && hops < LIMITS.hops && this.othersUp(row).length > 0,
       pass: (request, operation, id, row) => this.pass(request, operation, id, row),
       answer,
     });

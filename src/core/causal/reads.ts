@@ -49,6 +49,8 @@ interface Callbacks {
   unconfirmed(bucket: CausalBucket): Vector | undefined;
   /** See `ContextProofs.verified`. */
   verified(context: Context): Context | null;
+  /** True if a full disk keeps writes out of the bucket, and the read can be forwarded. */
+  isBetterElsewhere(operation: Operation, id: BucketId, row: LogRow): boolean;
   /** Forwards the operation to a server that holds the bucket. */
   pass(request: number, operation: Operation, id: BucketId, row: LogRow): void;
   answer(request: number, bucket: BucketId, found: CausalAnswer, context: Context): void;
@@ -93,7 +95,8 @@ export class CausalReads {
     const isHere = this.callbacks.serves(id, row);
     if (isHere && this.tryRead(request, operation, id, row)) return;
     // Only replicas get marks. A server out of the in-sync set might wait for too long.
-    if (!isHere || !row.replicas.includes(this.host.self)) {
+    const mayWait = isHere && row.replicas.includes(this.host.self);
+    if (!mayWait || this.callbacks.isBetterElsewhere(operation, id, row)) {
       this.callbacks.pass(request, operation, id, row);
       return;
     }

@@ -1,6 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange, Gone } from '../protocol/causal-change.js';
 import { holdersOf } from './gossip.js';
+import type { Intake } from './intake.js';
 import type {
   CausalDigest,
   CausalMessage,
@@ -61,6 +62,10 @@ interface Round {
   theirs: CausalStamps | null;
   /** Highest horizon that the other server has sent. */
   horizon: number;
+  /** True once this server has left out values of the other one. It then adopts no vector. */
+  isPartial: boolean;
+  /** True once the other server has left out values. It then gets only tombstones, and no vector. */
+  isRefused: boolean;
   /** Last key that has been compared. */
   after: Key;
   range: RangeStamps | null;
@@ -102,6 +107,8 @@ interface Callbacks {
    * this one knew. `isBlank`: its vector was empty.
    */
   onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void;
+  /** Call when a comparison has ended in which values were left out here. */
+  onPartial(bucket: CausalBucket): void;
 }
 
 /**
@@ -134,6 +141,7 @@ export class RecordComparison {
     >,
     private readonly starts: PeerStarts,
     private readonly probes: Probes,
+    private readonly intake: Intake,
     private readonly callbacks: Callbacks,
   ) {
     // Answers to the previous process of this server must not fit a round of this one.
@@ -181,7 +189,7 @@ export class RecordComparison {
 
   /** Fetches what we lack from `from`, and sends it what it lacks. */
   start(bucket: CausalBucket, from: Ordinal): void {
-    if (this.rounds.has(bucket.id)) return;
+    if (this.rounds.has(bucket.id) || this.intake.pauses(bucket.id, from)) return;
     this.lastRound += 1;
     const round: Round = {
       with: from,
@@ -190,6 +198,8 @@ export class RecordComparison {
       showsKnown: !bucket.isHurt,
       theirs: null,
       horizon: 0,
+      isPartial: false,
+      isRefused: false,
       after: RESERVED,
       range: null,
       rest: null,
@@ -322,13 +332,18 @@ export class RecordComparison {
   }
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
-    const { known, horizon, wanted, round, part, gone } = message;
-    const records = message.records.filter((record) => this.isNews(record, bucket));
+    const { horizon, wanted, round, part, gone, wantsNoValues } = message;
+    const admitted = this.intake.admit(message.records);
+    const isRefused = admitted.length < message.records.length;
+    const records = admitted.filter((record) => this.isNews(record, bucket));
+    // A server with a full disk repeats its comparisons, which must not fill the log here.
+    const isRepeated = wantsNoValues && covers(bucket.known, message.known ?? NOTHING_SEEN);
+    const known = isRefused || isRepeated ? null : message.known;
     const { host } = this;
     if (records.length > 0 || gone.length > 0 || known !== null) {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
     }
-    const found = recordsOf(bucket, wanted, host.store, PART_BYTES);
+    const found = recordsOf(bucket, wanted, host.store, PART_BYTES, wantsNoValues);
     const answer: CausalRecords = {
       type: 'causalRecords',
       bucket: bucket.id,
@@ -336,6 +351,7 @@ export class RecordComparison {
       part,
       keys: found.keys,
       records: found.records,
+      isRefused,
     };
     host.outbox.sendAfter(from, answer);
   }
@@ -347,7 +363,8 @@ export class RecordComparison {
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
     const isWhole = covers(theirs.known, round.known);
-    const change = this.changeBy(message, theirs.known, work, bucket);
+    const change = this.changeBy(this.admit(round, message), theirs.known, work, bucket);
+    round.isRefused ||= message.isRefused;
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
     if (!isDone || work.end !== '') {
@@ -355,6 +372,13 @@ export class RecordComparison {
       round.part += 1;
       if (isDone) this.goOn(round, bucket.id, work.end);
       else this.pullSoon(round, bucket);
+      return;
+    }
+    this.intake.onCompared(bucket.id, from, round.isPartial);
+    if (round.isPartial) {
+      if (change.records.length > 0) this.callbacks.change(bucket, change);
+      this.rounds.delete(bucket.id);
+      this.callbacks.onPartial(bucket);
       return;
     }
     // A server that left the bucket may not have learned which others have left for good.
@@ -373,6 +397,15 @@ export class RecordComparison {
     this.callbacks.change(bucket, { ...change, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
     this.callbacks.onSynced(bucket, from, isWhole, theirs.known.size === 0);
+  }
+
+  /** Returns the part without the values that a full disk leaves out, at either end. */
+  private admit(round: Round, message: CausalRecords): CausalRecords {
+    const { asked } = round;
+    const records = this.intake.admit(message.records);
+    const wantedNoValues = asked?.type === 'causalPull' && asked.wantsNoValues;
+    round.isPartial ||= records.length < (wantedNoValues ? message.keys : message.records.length);
+    return { ...message, records };
   }
 
   /** False for a lost record of another server, if this one has applied all that it stands for. */
@@ -477,12 +510,12 @@ export class RecordComparison {
     const { wanted, given, gone, wantedTo, givenTo, goneTo, end } = work;
     const { chunkBytes } = settings;
     const next = given.slice(givenTo);
-    const { records, keys: taken } = recordsOf(bucket, next, store, PART_BYTES);
+    const { records, keys: taken } = recordsOf(bucket, next, store, PART_BYTES, round.isRefused);
     work.givenTo += taken;
     const dropped = portionOf(gone, goneTo, chunkBytes, ({ key }) => stampBytes(key));
     work.goneTo += dropped.length;
     const shown = round.showsKnown ? round.known : NOTHING_SEEN;
-    const known = end === '' && isShown(work) ? shown : null;
+    const known = end === '' && isShown(work) && !round.isRefused ? shown : null;
     const keys = portionOf(wanted, wantedTo, chunkBytes, stampBytes);
     round.attempts = 0;
     const { id, horizon } = bucket;
@@ -494,6 +527,7 @@ export class RecordComparison {
       round: number,
       part,
       wanted: keys,
+      wantsNoValues: this.intake.isClosed,
       records: round.showsKnown ? records : records.filter((record) => !isLost(record)),
       known,
       horizon,

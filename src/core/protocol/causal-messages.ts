@@ -131,6 +131,8 @@ export interface CausalPull {
   readonly round: number;
   readonly part: number;
   readonly wanted: readonly Key[];
+  /** The sender's disk is full, so it wants only the tombstones among these keys. */
+  readonly wantsNoValues: boolean;
   readonly records: readonly CausalRecord[];
   /** Version vector of the sender at the start; only in the last part of the last range. */
   readonly known: Vector | null;
@@ -148,6 +150,8 @@ export interface CausalRecords {
   readonly part: number;
   /** Number of wanted keys that were looked up. It is limited by the size of the message. */
   readonly keys: number;
+  /** The sender's disk is full, and it has left out values of the pull. */
+  readonly isRefused: boolean;
   readonly records: readonly CausalRecord[];
 }
 

@@ -1581,6 +1581,7 @@ export const FIELDS = {
     horizon: [8, 'uint64'],
     gone: [9, 'KeyStamp', 'repeated'],
     starts: [10, 'Starts'],
+    wantsNoValues: [11, 'bool'],
   },
   CausalRecords: {
     bucket: [1, 'uint32'],
@@ -1588,6 +1589,7 @@ export const FIELDS = {
     part: [3, 'uint32'],
     records: [4, 'CausalRecord', 'repeated'],
     keys: [5, 'uint32'],
+    isRefused: [6, 'bool'],
   },
 } as const;
 

@@ -653,7 +653,11 @@ export interface CausalPull {
   horizon: number;
   /** Records that the receiver holds but that the sender has seen deleted. */
   gone: KeyStamp[];
-  starts: Starts | undefined;
+  starts:
+    | Starts
+    | undefined;
+  /** The sender's disk is full, so it wants only the tombstones among the keys. */
+  wantsNoValues: boolean;
 }
 
 /** Anti-entropy, step 4: the requested records. */
@@ -664,6 +668,8 @@ export interface CausalRecords {
   records: CausalRecord[];
   /** Number of requested keys that were looked up. */
   keys: number;
+  /** The sender's disk is full, and it has left out values of the pull. */
+  isRefused: boolean;
 }
 
 function createBaseIdentifyRequest(): IdentifyRequest {
@@ -6798,6 +6804,7 @@ function createBaseCausalPull(): CausalPull {
     horizon: 0,
     gone: [],
     starts: undefined,
+    wantsNoValues: false,
   };
 }
 
@@ -6832,6 +6839,9 @@ export const CausalPull: MessageFns<CausalPull> = {
     }
     if (message.starts !== undefined) {
       Starts.encode(message.starts, writer.uint32(82).fork()).join();
+    }
+    if (message.wantsNoValues !== false) {
+      writer.uint32(88).bool(message.wantsNoValues);
     }
     return writer;
   },
@@ -6929,6 +6939,14 @@ export const CausalPull: MessageFns<CausalPull> = {
             message.starts = Starts.decode(reader, reader.uint32());
             continue;
           }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.wantsNoValues = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6958,12 +6976,13 @@ export const CausalPull: MessageFns<CausalPull> = {
     message.starts = (object.starts !== undefined && object.starts !== null)
       ? Starts.fromPartial(object.starts)
       : undefined;
+    message.wantsNoValues = object.wantsNoValues ?? false;
     return message;
   },
 };
 
 function createBaseCausalRecords(): CausalRecords {
-  return { bucket: 0, round: 0, part: 0, records: [], keys: 0 };
+  return { bucket: 0, round: 0, part: 0, records: [], keys: 0, isRefused: false };
 }
 
 export const CausalRecords: MessageFns<CausalRecords> = {
@@ -6982,6 +7001,9 @@ export const CausalRecords: MessageFns<CausalRecords> = {
     }
     if (message.keys !== 0) {
       writer.uint32(40).uint32(message.keys);
+    }
+    if (message.isRefused !== false) {
+      writer.uint32(48).bool(message.isRefused);
     }
     return writer;
   },
@@ -7039,6 +7061,14 @@ export const CausalRecords: MessageFns<CausalRecords> = {
             message.keys = reader.uint32();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isRefused = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -7061,6 +7091,7 @@ export const CausalRecords: MessageFns<CausalRecords> = {
     message.part = object.part ?? 0;
     message.records = object.records?.map((e) => CausalRecord.fromPartial(e)) || [];
     message.keys = object.keys ?? 0;
+    message.isRefused = object.isRefused ?? false;
     return message;
   },
 };

@@ -1,0 +1,150 @@
+// A holder whose disk is full stores a bounded amount of values, and all deletes.
+import { describe, expect, test } from '@jest/globals';
+
+import { bytesOf, causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { Carts, Session, viewOfCarts } from './carts.js';
+
+const MiB = 1024 * 1024;
+const VALUE = 'v'.repeat(100_000);
+/** The budget, and one message. */
+const MOST_BYTES = 4.7 * MiB;
+
+function keysOf(prefix: string, count: number): string[] {
+  return Array.from({ length: count }, (_, at) => `${prefix}${1000 + at}`);
+}
+
+const NEW = keysOf('new', 120);
+/** These come after the new keys, so a comparison must pass all values to reach them. */
+const OLD = keysOf('old', 20);
+
+function storedBytes({ cluster }: Carts, server: number): number {
+  return cluster.node(server).store.counts(causalHalf(0)).bytes;
+}
+
+function fill({ cluster }: Carts, server: number, isFull = true): void {
+  cluster.node(server).machine.room.note(server, isFull);
+}
+
+/** Server 3 has the old keys, has missed the new ones, and returns with a full disk. */
+function farBehind(isRestarted = false, keys = NEW): { carts: Carts; anna: Session } {
+  const carts = new Carts([1, 2, 3]);
+  const anna = new Session(carts, 'anna');
+  for (const key of OLD) anna.set(1, key, VALUE);
+  carts.cluster.pass(1000);
+  carts.cut(3);
+  for (const key of keys) anna.set(1, key, VALUE);
+  carts.cluster.pass(1000);
+  // After a restart only a comparison brings the writes.
+  if (isRestarted) carts.cluster.restart(1, 2);
+  fill(carts, 3);
+  carts.heal();
+  carts.cluster.pass(5000);
+  return { carts, anna };
+}
+
+function oldKeysAt(carts: Carts, server: number): string[] {
+  return OLD.filter((key) => new Session(carts, 'reader').get(server, key) !== null);
+}
+
+describe.each([
+  ['gossip', false],
+  ['comparisons', true],
+])('a full holder that is far behind with %s', (_, isRestarted) => {
+  test('stores a bounded amount, and the rest when it has space', () => {
+    const { carts } = farBehind(isRestarted);
+    expect(storedBytes(carts, 3)).toBeLessThan(OLD.length * VALUE.length + MOST_BYTES);
+    fill(carts, 3, false);
+    carts.cluster.pass(5000);
+    expect(storedBytes(carts, 3)).toBe(storedBytes(carts, 1));
+  });
+
+  test('receives deletes, and is complete when the missing values are deleted', () => {
+    const { carts, anna } = farBehind(isRestarted);
+    for (const key of OLD) anna.delete(1, key);
+    carts.cluster.pass(8000);
+    expect(oldKeysAt(carts, 3)).toEqual([]);
+    for (const key of NEW) anna.delete(2, key);
+    carts.cluster.pass(15_000);
+    // Tombstones go only when all holders have the same vector.
+    expect([1, 2, 3].map((server) => storedBytes(carts, server))).toEqual([0, 0, 0]);
+  });
+
+  test('accepts deletes, and forwards reads of what it lacks', () => {
+    const { carts, anna } = farBehind(isRestarted);
+    expect(anna.get(3, NEW.at(-1)!)).toBe(VALUE);
+    for (const key of OLD) anna.delete(3, key);
+    carts.cluster.pass(1000);
+    expect([1, 2, 3].flatMap((server) => oldKeysAt(carts, server))).toEqual([]);
+  });
+
+  test('is not sent the values again and again, and logs nothing', () => {
+    const { carts } = farBehind(isRestarted);
+    const { cluster } = carts;
+    const logged = (): number[] =>
+      [1, 2, 3].map(
+        (server) => cluster.node(server).log.filter(({ type }) => type === 'causal').length,
+      );
+    const before = logged();
+    let sentBytes = 0;
+    cluster.lost = ({ message }) => {
+      if (message.type === 'causalPush' || message.type === 'causalRecords') {
+        for (const record of message.records) sentBytes += bytesOf(record);
+      }
+      return false;
+    };
+    cluster.pass(20_000);
+    expect(sentBytes).toBe(0);
+    expect(logged()).toEqual(before);
+  });
+});
+
+test('a full holder that has missed little catches up', () => {
+  const { carts } = farBehind(false, NEW.slice(0, 10));
+  expect(storedBytes(carts, 3)).toBe(storedBytes(carts, 1));
+});
+
+test('a full holder adopts no vector from a comparison that another holder began', () => {
+  const { carts } = farBehind();
+  const { cluster } = carts;
+  cluster.packets.push({ from: 3, to: 1, message: { type: 'causalBehind', bucket: 0 } });
+  let parts = 0;
+  cluster.lost = ({ from, message }) => {
+    if (from === 1 && message.type === 'causalPull' && message.records.length > 0) parts += 1;
+    return false;
+  };
+  cluster.pass(3000);
+  expect(parts).toBe(1);
+  expect(storedBytes(carts, 3)).toBeLessThan(OLD.length * VALUE.length + MOST_BYTES);
+  fill(carts, 3, false);
+  cluster.pass(5000);
+  expect(storedBytes(carts, 3)).toBe(storedBytes(carts, 1));
+});
+
+test('a full holder gets the deletes that only one other holder has', () => {
+  const { carts } = farBehind();
+  const { cluster } = carts;
+  cluster.lost = ({ from, to, message }) => from + to === 3 && message.type.startsWith('causal');
+  const ben = new Session(carts, 'ben');
+  ben.delete(1, OLD[0]!);
+  cluster.lost = ({ from, to, message }) =>
+    message.type === 'causalPush' || (from + to === 3 && message.type.startsWith('causal'));
+  new Session(carts, 'cleo').delete(2, OLD[1]!);
+  cluster.pass(15_000);
+  expect(oldKeysAt(carts, 3)).toEqual(OLD.slice(2));
+});
+
+test('a full learner is admitted only when it has stored all values', () => {
+  const carts = new Carts([1], [2]);
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  for (const key of NEW) anna.set(1, key, VALUE);
+  fill(carts, 2);
+  cluster.adopt(viewOfCarts(2, [1], [1, 2]));
+  cluster.pass(15_000);
+  const admission = expect.objectContaining({ type: 'reconfigure', admit: 2 });
+  expect(storedBytes(carts, 2)).toBeLessThan(MOST_BYTES);
+  expect(cluster.node(1).toLeaderMessages).not.toContainEqual(admission);
+  fill(carts, 2, false);
+  cluster.pass(5000);
+  expect(cluster.node(1).toLeaderMessages).toContainEqual(admission);
+});
