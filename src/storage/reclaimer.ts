@@ -69,6 +69,7 @@ export class Reclaimer {
     const { engine, logDirectory } = this;
     void engine.values.collect();
     try {
+      if (this.isShort && this.compacting === null) await engine.removeReplacedTables();
       const { tableBytes, neededBytes, valueBytes } = await engine.space();
       const logBytes = await bytesIn(logDirectory);
       const freeBytes = await freeBytesAt(logDirectory);

@@ -8,8 +8,9 @@ import { expect, jest, test } from '@jest/globals';
 
 import type { Engine } from '../../src/storage/engine/engine.js';
 import { ChainedLevel } from '../../src/storage/engine/chained-level.js';
-import { compactRows, tableBytesOf } from '../../src/storage/engine/open.js';
+import { compactRows, removeReplacedTables, tableBytesOf } from '../../src/storage/engine/open.js';
 import { FIRST_KEY, LAST_KEY, recordKey } from '../../src/storage/engine/rows.js';
+import { bytesIn } from '../../src/storage/disk-space.js';
 import { Reclaimer } from '../../src/storage/reclaimer.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage, type Storage } from '../../src/storage/storage.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
@@ -70,6 +71,30 @@ test('the measured use is that of the files, and data without garbage is not com
   await storage.close();
 });
 
+test('tables that a scan was reading at the end of their compaction are deleted', async () => {
+  const database = new ChainedLevel(await temporaryDirectory());
+  await database.open();
+  const write = async (): Promise<void> => {
+    for (const key of KEYS.slice(0, 500))
+      await database.put(recordKey(1, 0, key), randomBytes(2000));
+  };
+  await write();
+  await database.compactRange(FIRST_KEY, LAST_KEY);
+  const needed = await bytesIn(database.location, '.ldb');
+  await write();
+  const scan = database.iterator();
+  await database.compactRange(FIRST_KEY, LAST_KEY);
+  await scan.close();
+  expect(await bytesIn(database.location, '.ldb')).toBeGreaterThan(1.9 * needed);
+  await removeReplacedTables(database);
+  await waitFor(
+    'the space',
+    20_000,
+    async () => (await bytesIn(database.location, '.ldb')) < 1.1 * needed,
+  );
+  await database.close();
+});
+
 test('a thorough compaction frees the rows that a snapshot kept in the lowest tables', async () => {
   const database = new ChainedLevel(await temporaryDirectory(), undefined, {
     maxFileSize: 2 ** 20,
@@ -95,6 +120,7 @@ test('garbage that stays on a short disk is compacted thoroughly, at growing int
   const engine = {
     values: { collect: () => undefined },
     space: () => Promise.resolve({ tableBytes: 1e9, neededBytes: 0, valueBytes: 0 }),
+    removeReplacedTables: () => Promise.resolve(),
     layeredBytes: 0,
     recordBytes: 0,
     compact,

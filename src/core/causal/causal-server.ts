@@ -155,6 +155,7 @@ export class CausalServer {
     this.learners = new LearnerAdmission(host, this.gossip, this.probes);
     this.sync = new RecordComparison(host, this.starts, this.probes, this.intake, {
       bucketCount: () => this.buckets.size,
+      tombstoneFor: (bucket, key) => this.graves.standingFor(bucket, key),
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
       onPartial: (bucket) => this.reads.retry(bucket.id),

@@ -75,6 +75,6 @@ export class Intake {
   }
 }
 
-export function isTombstone(record: CausalRecord): boolean {
+function isTombstone(record: CausalRecord): boolean {
   return record.value === null && !isLost(record);
 }

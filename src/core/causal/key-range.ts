@@ -1,19 +1,10 @@
-import type { CausalBucket } from './bucket.js';
 import type { KeyStamp } from '../protocol/causal-messages.js';
-import {
-  bytesOf,
-  type CausalRecord,
-  causalHalf,
-  fromStored,
-  isLost,
-} from '../protocol/causal-record.js';
-import { isTombstone } from './intake.js';
+import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
 import { partsOf } from './lost-record.js';
 import { murmur3 } from '../common/hash.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { SharedWalks } from './shared-walks.js';
 import type { BucketId, Key } from '../common/ids.js';
-import type { StateStore } from '../protocol/outbox.js';
 
 const MOST_LEAVES = 64;
 /** Approximate bytes of a stamp on the wire, without its key. */
@@ -86,16 +77,11 @@ export function portionOf<Item>(
   return items.slice(from, to);
 }
 
-/**
- * Returns the records of the first keys, up to `mostBytes`, and the number of these keys.
- * `skipsValues`: returns only the tombstones among them.
- */
+/** Returns the records of the first keys, up to `mostBytes`, and the number of these keys. */
 export function recordsOf(
-  bucket: CausalBucket,
   keys: readonly Key[],
-  store: StateStore,
   mostBytes: number,
-  skipsValues: boolean,
+  recordOf: (key: Key) => CausalRecord | null,
 ): { readonly records: CausalRecord[]; readonly keys: number } {
   const records: CausalRecord[] = [];
   let bytes = 0;
@@ -103,11 +89,7 @@ export function recordsOf(
   for (const key of keys) {
     if (bytes >= mostBytes) break;
     done += 1;
-    if (skipsValues) {
-      const head = store.peek(causalHalf(bucket.id), key, true);
-      if (head === undefined || !isTombstone(fromStored(head))) continue;
-    }
-    const record = bucket.get(key, store);
+    const record = recordOf(key);
     if (record === null) continue;
     if (isLost(record)) records.push(...partsOf(record));
     else records.push(record);

@@ -101,6 +101,8 @@ interface Work {
 interface Callbacks {
   /** Number of buckets on this server. */
   bucketCount(): number;
+  /** See `Tombstones.standingFor`. */
+  tombstoneFor(bucket: CausalBucket, key: Key): CausalRecord | null;
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /**
    * Call when the bucket has all that the other server had. `isWhole`: that server knew all that
@@ -343,7 +345,7 @@ export class RecordComparison {
     if (records.length > 0 || gone.length > 0 || known !== null) {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
     }
-    const found = recordsOf(bucket, wanted, host.store, PART_BYTES, wantsNoValues);
+    const found = this.partOf(bucket, wanted, wantsNoValues);
     const answer: CausalRecords = {
       type: 'causalRecords',
       bucket: bucket.id,
@@ -397,6 +399,17 @@ export class RecordComparison {
     this.callbacks.change(bucket, { ...change, known: theirs.known, horizon, former });
     this.rounds.delete(bucket.id);
     this.callbacks.onSynced(bucket, from, isWhole, theirs.known.size === 0);
+  }
+
+  /** Returns the records of the first keys. `skipsValues`: only the tombstones among them. */
+  private partOf(
+    bucket: CausalBucket,
+    keys: readonly Key[],
+    skipsValues: boolean,
+  ): ReturnType<typeof recordsOf> {
+    return recordsOf(keys, PART_BYTES, (key) =>
+      skipsValues ? this.callbacks.tombstoneFor(bucket, key) : bucket.get(key, this.host.store),
+    );
   }
 
   /** Returns the part without the values that a full disk leaves out, at either end. */
@@ -506,11 +519,11 @@ export class RecordComparison {
   }
 
   private pull(round: Round, work: Work, bucket: CausalBucket): void {
-    const { store, settings } = this.host;
+    const { settings } = this.host;
     const { wanted, given, gone, wantedTo, givenTo, goneTo, end } = work;
     const { chunkBytes } = settings;
     const next = given.slice(givenTo);
-    const { records, keys: taken } = recordsOf(bucket, next, store, PART_BYTES, round.isRefused);
+    const { records, keys: taken } = this.partOf(bucket, next, round.isRefused);
     work.givenTo += taken;
     const dropped = portionOf(gone, goneTo, chunkBytes, ({ key }) => stampBytes(key));
     work.goneTo += dropped.length;

@@ -99,6 +99,20 @@ export class Tombstones {
     }
   }
 
+  /**
+   * Returns the tombstone of a key for a holder that stores no values; null if it has none. One
+   * stands for an expired value, because no holder could remove that before all have its write.
+   */
+  standingFor(bucket: CausalBucket, key: Key): CausalRecord | null {
+    const { store } = this.host;
+    const stored = store.peek(causalHalf(bucket.id), key, true);
+    const head = stored === undefined ? null : fromStored(stored);
+    if (head === null || isLost(head) || (head.value !== null && !this.hasExpired(head)))
+      return null;
+    const record = bucket.get(key, store)!;
+    return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
+  }
+
   /** Call about once a second. */
   tick(): void {
     this.owed -= RECORDS_PER_TICK;

@@ -25,6 +25,8 @@ import {
   markOpen,
   type StoredCounts,
   tableBytesOf,
+  removeReplacedTables,
+  tablesOf,
 } from './open.js';
 import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
@@ -499,8 +501,12 @@ export class Engine implements StateStore {
 
   /** Returns LevelDB's present tables. */
   tables(): Table[] {
-    const lines = this.database.getProperty('leveldb.sstables').matchAll(/^ (\d+):(\d+)\[/gm);
-    return Array.from(lines, ([, number, bytes]) => [Number(number), Number(bytes)]);
+    return tablesOf(this.database);
+  }
+
+  /** See `removeReplacedTables`. */
+  removeReplacedTables(): Promise<void> {
+    return removeReplacedTables(this.database);
   }
 
   /** Total bytes of all records. */

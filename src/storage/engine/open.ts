@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { readFile } from 'node:fs/promises';
+import { readdir, readFile } from 'node:fs/promises';
 
 import type { BucketId } from '../../core/common/ids.js';
 import {
@@ -95,6 +95,29 @@ export async function flushRows(database: Database): Promise<void> {
   await database.compactRange(LAST_KEY, LAST_KEY);
 }
 
+/** Returns the number and the size of each table in use. */
+export function tablesOf(database: Database): [number, number][] {
+  const lines = database.getProperty('leveldb.sstables').matchAll(/^ (\d+):(\d+)\[/gm);
+  return Array.from(lines, ([, number, bytes]) => [Number(number), Number(bytes)]);
+}
+
+/**
+ * Deletes the tables that a compaction has replaced. If a scan was reading at its end, LevelDB keeps
+ * them until the next flush or compaction has ended, and a compaction may need their space.
+ */
+export async function removeReplacedTables(database: Database): Promise<void> {
+  const { location } = database;
+  const names = await readdir(location);
+  const used = new Set(tablesOf(database).map(([number]) => number));
+  const newest = Array.from(used).reduce((most, number) => Math.max(most, number), 0);
+  const numbers = names
+    .filter((name) => name.endsWith('.ldb'))
+    .map((name) => Number.parseInt(name, 10));
+  // A running compaction writes tables with higher numbers.
+  if (!numbers.some((number) => !used.has(number) && number < newest)) return;
+  if ((await freeBytesAt(location)) > (await bytesIn(location, '.log'))) await flushRows(database);
+}
+
 /**
  * Rewrites one range of records after the other until `isDone`, which frees the space of
  * deleted and replaced rows. Returns false if the engine had too little free space to do so.
@@ -107,6 +130,7 @@ export async function compactRows(
   isThorough: boolean,
 ): Promise<boolean> {
   const hasRoom = async (): Promise<boolean> => {
+    await removeReplacedTables(database);
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
     return (await freeBytesAt(database.location)) >= tables * NEW_TABLE_BYTES;
   };

@@ -18,7 +18,8 @@ const NEW = keysOf('new', 120);
 const OLD = keysOf('old', 20);
 
 function storedBytes({ cluster }: Carts, server: number): number {
-  return cluster.node(server).store.counts(causalHalf(0)).bytes;
+  const records = cluster.node(server).store.buckets.get(causalHalf(0))?.values() ?? [];
+  return Array.from(records).reduce((sum, { value }) => sum + value.length, 0);
 }
 
 function fill({ cluster }: Carts, server: number, isFull = true): void {
@@ -131,6 +132,18 @@ test('a full holder gets the deletes that only one other holder has', () => {
   new Session(carts, 'cleo').delete(2, OLD[1]!);
   cluster.pass(15_000);
   expect(oldKeysAt(carts, 3)).toEqual(OLD.slice(2));
+});
+
+test('a full holder that is far behind frees the space of expired values', () => {
+  const carts = new Carts([1, 2, 3]);
+  const anna = new Session(carts, 'anna');
+  carts.cut(3);
+  for (const key of NEW) anna.set(1, key, VALUE, 15_000);
+  fill(carts, 3);
+  carts.heal();
+  expect(storedBytes(carts, 3)).toBeGreaterThan(0);
+  carts.cluster.pass(35_000);
+  expect([1, 2, 3].map((server) => storedBytes(carts, server))).toEqual([0, 0, 0]);
 });
 
 test('a full learner is admitted only when it has stored all values', () => {
