@@ -2,7 +2,7 @@ import type { BucketId, Ordinal } from '../common/ids.js';
 import { bytesOf, type CausalRecord, isLost } from '../protocol/causal-record.js';
 import type { ServerContext } from '../protocol/server-context.js';
 
-/** While its disk is full, a server stores this many times `chunkBytes` of other holders' values. */
+/** Budget of a full disk for the values of other holders, in multiples of `chunkBytes`. */
 const CHUNKS_WHILE_FULL = 64;
 /** Pause after a comparison that left values out, before the next one with the same server. */
 const PAUSE_MS = 5000;
@@ -32,7 +32,7 @@ export class Intake {
     this.lagging.clear();
   }
 
-  /** Returns the records of a message that may be stored. The last message may exceed the budget. */
+  /** Returns the records that may be stored. The last message may exceed the budget. */
   admit(records: readonly CausalRecord[]): readonly CausalRecord[] {
     if (!this.host.room.isFull(this.host.self)) return records;
     const values = records.filter((record) => !isTombstone(record));

@@ -64,7 +64,7 @@ interface Round {
   horizon: number;
   /** True once this server has left out values of the other one. It then adopts no vector. */
   isPartial: boolean;
-  /** True once the other server has left out values. It then gets only tombstones, and no vector. */
+  /** True once the other server has left out values. It then gets no values or vector. */
   isRefused: boolean;
   /** Last key that has been compared. */
   after: Key;

@@ -102,8 +102,8 @@ export function tablesOf(database: Database): [number, number][] {
 }
 
 /**
- * Deletes the tables that a compaction has replaced. If a scan was reading at its end, LevelDB keeps
- * them until the next flush or compaction has ended, and a compaction may need their space.
+ * Deletes the tables that a compaction has replaced. If a scan was reading at its end, LevelDB
+ * keeps them until the next flush or compaction has ended, and a compaction may need their space.
  */
 export async function removeReplacedTables(database: Database): Promise<void> {
   const { location } = database;

@@ -132,6 +132,7 @@ describe('the comparison of a causal bucket', () => {
         round,
         part: 0,
         keys: 1,
+        isRefused: false,
         records: [],
       } as const;
       const node = cluster.node(to);
