@@ -625,7 +625,7 @@ function renew(call: Call, now: number): void {
   call.deadlineMs = Math.min(call.lastMs, now + call.operation.timeoutMs);
 }
 
-/** Marks the repeat of a patient `setr`. A first attempt lacks the flag, which is slower to send. */
+/** Marks the repeat of a patient `setr`. A first attempt is faster without the flag. */
 function askForProgress(call: Call): void {
   const { operation, outcome } = call;
   if (operation.kind !== OperationKind.SetR || outcome.isPatient !== true) return;

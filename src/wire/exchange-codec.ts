@@ -97,6 +97,7 @@ export function writeOperation(
   out.number(40, operation.condition);
   out.number(48, operation.ifVersion);
   out.number(56, operation.clientSequence);
+  if (operation.firstEpoch !== 0) out.farNumber(19, operation.firstEpoch);
   if (operation.after !== null) {
     out.reserve(OVERHEAD_BYTES + identity.length + NUMBER_BYTES * operation.after.length);
     out.farNumbers(AFTER, operation.after);
@@ -118,7 +119,6 @@ export function writeOperation(
     out.endShort(inner);
   }
   if (operation.ttlMs !== 0) out.farNumber(17, operation.ttlMs);
-  if (operation.firstEpoch !== 0) out.farNumber(19, operation.firstEpoch);
   if (identity !== '') out.farAscii(IDENTITY, identity);
   if (ordered !== null) writeOrdered(out, ORDERED, ordered);
   out.end(start, guess);

@@ -1,4 +1,3 @@
-import type { CausalBucket } from './bucket.js';
 import type { KeyStamp } from '../protocol/causal-messages.js';
 import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
 import { partsOf } from './lost-record.js';
@@ -6,7 +5,6 @@ import { murmur3 } from '../common/hash.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { SharedWalks } from './shared-walks.js';
 import type { BucketId, Key } from '../common/ids.js';
-import type { StateStore } from '../protocol/outbox.js';
 
 const MOST_LEAVES = 64;
 /** Approximate bytes of a stamp on the wire, without its key. */
@@ -81,10 +79,9 @@ export function portionOf<Item>(
 
 /** Returns the records of the first keys, up to `mostBytes`, and the number of these keys. */
 export function recordsOf(
-  bucket: CausalBucket,
   keys: readonly Key[],
-  store: StateStore,
   mostBytes: number,
+  recordOf: (key: Key) => CausalRecord | null,
 ): { readonly records: CausalRecord[]; readonly keys: number } {
   const records: CausalRecord[] = [];
   let bytes = 0;
@@ -92,7 +89,7 @@ export function recordsOf(
   for (const key of keys) {
     if (bytes >= mostBytes) break;
     done += 1;
-    const record = bucket.get(key, store);
+    const record = recordOf(key);
     if (record === null) continue;
     if (isLost(record)) records.push(...partsOf(record));
     else records.push(record);

@@ -11,7 +11,7 @@ import { KeyQueues, type Waiter } from './key-queues.js';
 const REQUEST_BYTES = 1024;
 /** A coordinator that has not repeated a request for this multiple of `resendMs` is gone. */
 const FORGOTTEN_RESENDS = 8;
-/** A commit counts as progress of a queue for this time, ms. Clients repeat a request each second. */
+/** A commit counts as progress of a queue for this time, ms. Clients repeat each second. */
 export const PROGRESS_MS = 1500;
 
 /** A vote request, with its place in the queues. */
