@@ -35,6 +35,8 @@ import { isGivenUp } from '../view/view.js';
 
 /** Bytes of records in one message. The last record may exceed them. */
 const PART_BYTES = 512 * 1024;
+/** Keys of a part without values. The tombstone of an expired value needs a read of that value. */
+const PART_TOMBSTONES = 64;
 /**
  * Attempts to send a message before the comparison is given up. The pause doubles after each one,
  * because an answer needs flushes on both servers, and a new comparison ignores a late answer. The
@@ -407,7 +409,7 @@ export class RecordComparison {
     keys: readonly Key[],
     skipsValues: boolean,
   ): ReturnType<typeof recordsOf> {
-    return recordsOf(keys, PART_BYTES, (key) =>
+    return recordsOf(skipsValues ? keys.slice(0, PART_TOMBSTONES) : keys, PART_BYTES, (key) =>
       skipsValues ? this.callbacks.tombstoneFor(bucket, key) : bucket.get(key, this.host.store),
     );
   }

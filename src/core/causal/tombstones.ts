@@ -13,6 +13,7 @@ import type { BucketId, Key } from '../common/ids.js';
 import { namespaceOf, RESERVED } from '../view/namespace.js';
 import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
+import { isGivenUp } from '../view/view.js';
 import { SharedWalks } from './shared-walks.js';
 
 /** A sweep of any bucket passes all causal records here, so a pause in proportion follows. */
@@ -197,8 +198,15 @@ export class Tombstones {
     // A write that is not durable is not in the store yet, and cannot be removed.
     const stored = bucket.stored();
     let rest: Vector | null = null;
+    const early: CausalRecord[] = [];
     for (const [key, tomb] of tombs) {
       const { need, record } = tomb;
+      // A tombstone may arrive before the vector that stands for it, as on a full disk.
+      const { writer, number } = record;
+      if ((need.get(writer) ?? 0) < number && !isGivenUp(this.host.view, writer)) {
+        if (bucket.knows(record)) early.push(record);
+        continue;
+      }
       // Later tombstones need at least the same vector.
       if (!covers(stored, need) || !this.callbacks.allKnow(bucket.id, need)) break;
       tomb.rest ??= rest ??= this.callbacks.knownByOthers(bucket.id);
@@ -207,6 +215,11 @@ export class Tombstones {
       // The clock may have been corrected since the record was found.
       if (record.expires > 0 && !this.hasExpired(record)) this.note(bucket.id, record);
       else gone.push(record);
+    }
+    const known = early.length === 0 ? stored : new Map(bucket.known);
+    for (const record of early) {
+      tombs.delete(record.key);
+      this.bury(bucket.id, record, known);
     }
     for (let at = 0; at < gone.length; at += GONE_AT_ONCE) {
       this.callbacks.change(bucket, { gone: gone.slice(at, at + GONE_AT_ONCE) });

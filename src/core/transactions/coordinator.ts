@@ -23,7 +23,7 @@ import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Batches, isBlind } from './batches.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
-import { PROGRESS_MS, stillQueued } from './waiting-votes.js';
+import { stillQueued } from './waiting-votes.js';
 
 /** The writes of a transaction in one log. */
 interface Part {
@@ -52,8 +52,8 @@ interface Transaction {
   asked: number;
   /** True while the last of them reports that it waits. */
   isWaiting: boolean;
-  /** When a participant last reported that its queue advances, monotonic ms. */
-  advancedMs: number;
+  /** True if it, or its queue, has advanced since the client last learned that. */
+  hasAdvanced: boolean;
   /** Number of reports of the others that they wait again. */
   relapses: number;
   readonly votes: Set<BucketId>;
@@ -139,10 +139,10 @@ export class Coordinator {
     const key = transactionKey(operation.client, operation.clientSequence);
     const known = this.transactions.get(key);
     if (known !== undefined) {
-      const advances = known.phase === 'voting' && this.host.now - known.advancedMs < PROGRESS_MS;
-      if (advances && operation.isQueued)
+      if (known.hasAdvanced && operation.isQueued && known.phase !== 'decided') {
+        known.hasAdvanced = false;
         this.host.answer(request, stillQueued(this.host, known.home));
-      else known.requests.push({ request, operation });
+      } else known.requests.push({ request, operation });
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;
     }
@@ -167,7 +167,7 @@ export class Coordinator {
     const transaction = this.find(message);
     if (transaction?.phase !== 'voting' || transaction.votes.has(message.bucket)) return;
     transaction.heardMs = this.host.now;
-    if (message.isAdvancing) transaction.advancedMs = this.host.now;
+    transaction.hasAdvanced ||= message.isAdvancing || message.isLocked;
     const isLast = message.bucket === transaction.participants[transaction.asked - 1];
     if (isLast && message.isLocked) this.askNext(transaction);
     else if (isLast) transaction.isWaiting = true;
@@ -198,7 +198,10 @@ export class Coordinator {
       this.decide(transaction, false);
       return;
     }
-    if (!transaction.votes.has(message.bucket)) transaction.deleted += message.deleted;
+    if (!transaction.votes.has(message.bucket)) {
+      transaction.deleted += message.deleted;
+      transaction.hasAdvanced = true;
+    }
     transaction.votes.add(message.bucket);
     transaction.version = Math.max(transaction.version, message.version);
     transaction.heardMs = this.host.now;
@@ -381,7 +384,7 @@ export class Coordinator {
       phase: 'voting',
       asked: 0,
       isWaiting: false,
-      advancedMs: -Infinity,
+      hasAdvanced: false,
       relapses: 0,
       votes: new Set(),
       confirmed: new Set(),

@@ -12,7 +12,7 @@ const REQUEST_BYTES = 1024;
 /** A coordinator that has not repeated a request for this multiple of `resendMs` is gone. */
 const FORGOTTEN_RESENDS = 8;
 /** A commit counts as progress of a queue for this time, ms. Clients repeat each second. */
-export const PROGRESS_MS = 1500;
+const PROGRESS_MS = 2000;
 
 /** A vote request, with its place in the queues. */
 export interface WaitingVote extends Waiter {

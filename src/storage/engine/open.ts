@@ -25,6 +25,8 @@ import { damaged, isDamage, remedyFor, StorageError, toError } from '../storage-
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
+/** LevelDB begins a compaction at this number of new tables. */
+const COMPACTED_NEW_TABLES = 4;
 /** Tables whose keys one step of a compaction covers. */
 const TABLES_AT_ONCE = 8;
 
@@ -115,7 +117,10 @@ export async function removeReplacedTables(database: Database): Promise<void> {
     .map((name) => Number.parseInt(name, 10));
   // A running compaction writes tables with higher numbers.
   if (!numbers.some((number) => !used.has(number) && number < newest)) return;
-  if ((await freeBytesAt(location)) > (await bytesIn(location, '.log'))) await flushRows(database);
+  // The flush adds a new table, which must not begin a compaction.
+  if (Number(database.getProperty(NEW_TABLES)) + 1 >= COMPACTED_NEW_TABLES) return;
+  const neededBytes = 2 * (await bytesIn(location, '.log'));
+  if ((await freeBytesAt(location)) > neededBytes) await flushRows(database);
 }
 
 /**
