@@ -55,7 +55,7 @@ const CLOCKS_TRIED = 3;
 /** Receives the outcome of an operation, once. */
 export interface ResultReceiver {
   done(result: Result): void;
-  /** True if the timeout begins again while the call advances in a queue: see `renew`. */
+  /** True if the timeout begins again while the call waits in a queue: see `renew`. */
   readonly isPatient?: boolean;
   /** Takes over the place of a transaction that has had a conflict, in order to repeat it. */
   readonly onConflict?: ((place: CallPlace) => void) | undefined;
@@ -400,7 +400,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     this.goOn(call);
   }
 
-  /** Renews a call whose queue advances. The server needs a repeat before the former deadline. */
+  /** Renews a call that waits in a queue. The server needs a repeat before the former deadline. */
   private onQueued(call: Call): void {
     const now = clock.now();
     call.retryMs = call.deadlineMs - 2 * ATTEMPT_MS;
@@ -618,7 +618,7 @@ function wallMs(): number {
 }
 
 /**
- * Begins the timeout of a patient call again. Time in a queue that advances is no sign of an outage
+ * Begins the timeout of a patient call again. Time in the queue of a key is no sign of an outage
  * (T1): the queue of the client's own calls on a key, or that of transactions at a server.
  */
 function renew(call: Call, now: number): void {

@@ -1,4 +1,4 @@
-// The default timeout does not count the time in a queue that advances (T1). Time is virtual.
+// The default timeout does not count the time in the queue of a key (T1). Time is virtual.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Client } from '../../src/client/client.js';
@@ -7,6 +7,7 @@ import type { CallOptions, KvsClient } from '../../src/client/index.js';
 import { ViewSource } from '../../src/client/view-source.js';
 import { LIMITS } from '../../src/core/common/limits.js';
 import { bucketOf } from '../../src/core/view/key-location.js';
+import { MemberState } from '../../src/core/view/view.js';
 import { clock, type Timer } from '../../src/runtime/clock.js';
 import type { KvsError } from '../../src/runtime/kvs-error.js';
 import { write } from '../core/transactions/two-logs.js';
@@ -107,7 +108,7 @@ describe.each([
   ['one log', [A, C]],
 ])('a setr in %s', (_, keys) => {
   /** Transactions of another client are ahead on all keys. At most one commits each second. */
-  async function outcome(options?: CallOptions, isStuck = false) {
+  async function outcome(options?: CallOptions) {
     const { kvs, cluster, ended } = start();
     let passes = 0;
     cluster.lost = ({ message }) =>
@@ -119,7 +120,7 @@ describe.each([
       cluster.pass(100);
     }
     return ended([kvs.setr(pair(keys), options)], (ms) => {
-      if (ms % 1000 < ROUND_MS && !isStuck) passes = 1;
+      if (ms % 1000 < ROUND_MS) passes = 1;
     });
   }
 
@@ -129,12 +130,39 @@ describe.each([
     expect(ms).toBeGreaterThan(TIMEOUT_MS);
   });
 
-  test.each([
-    ['its own timeout', TIMEOUT_MS, { timeoutMs: TIMEOUT_MS }, false],
-    ['the default timeout if no other one commits', TIMEOUT_MS, {}, true],
-  ])('is not done after %s', async (_why, limitMs, options, isStuck) => {
-    const { codes, ms } = await outcome(options, isStuck);
+  test('is not done after a timeout that the caller has set', async () => {
+    const { codes, ms } = await outcome({ timeoutMs: TIMEOUT_MS });
     expect(codes).toEqual(['UNAVAILABLE']);
-    expect(ms).toBeLessThan(limitMs + 1000);
+    expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
   });
+
+  test('ends after 60 s behind a transaction that is stuck', async () => {
+    const { kvs, cluster, ended } = start();
+    Object.assign(cluster.node(1).machine.settings, { digestEveryMs: Infinity });
+    cluster.lost = ({ message }) => message.type === 'decide' || message.type === 'decisionQuery';
+    cluster.run(2, cluster.setr([write(B), write(A)]));
+    let isStalled = false;
+    const { codes, ms } = await ended([kvs.setr(pair(keys))], (passedMs) => {
+      if (passedMs < 15_000) isStalled = cluster.node(1).machine.stalls.present !== null;
+    });
+    expect(codes).toEqual(['UNAVAILABLE']);
+    expect(Math.abs(ms - LIMITS.timeoutMs)).toBeLessThan(2000);
+    // The repeats of a write of one log continue its wait (U4).
+    expect(isStalled || keys[1] === B).toBe(true);
+  });
+});
+
+test('a setr whose other log is down fails after the default timeout', async () => {
+  const { kvs, cluster, machines, ended } = start();
+  const view = machines.view!;
+  const down = { ...view.members.get(2)!, state: MemberState.Down };
+  cluster.adopt({ ...view, epoch: 2, members: new Map(view.members).set(2, down) }, [1]);
+  cluster.lost = ({ message }) => message.type === 'voteRequest' && message.bucket === 1;
+  for (let at = 0; at < 5; at += 1) {
+    const writes = [A, B].map((key) => ({ ...write(key), value: null }));
+    cluster.submit(1, Object.assign(cluster.setr(writes), { timeoutMs: LIMITS.timeoutMs }));
+  }
+  const { codes, ms } = await ended([kvs.setr(pair([A, B]))]);
+  expect(codes).not.toContain('OK');
+  expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
 });

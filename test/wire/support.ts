@@ -431,7 +431,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     hasNext: flag,
     batch: text,
   }),
-  voteProgress: of('voteProgress', { ...transaction, isLocked: flag, isAdvancing: flag }),
+  voteProgress: of('voteProgress', { ...transaction, isLocked: flag, isQueued: flag }),
   vote: fc.oneof(
     of('vote', {
       ...transaction,

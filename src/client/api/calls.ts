@@ -15,7 +15,7 @@ export interface CallOptions {
    * Longest wait for the cluster in ms, including retries: 1 to 60 000. Default: that of the
    * client. A call with many requests, such as a scan, applies it to each of them. If neither sets
    * one, up to 60 s behind the client's own calls on a key do not count, nor does the wait of a
-   * `setr` in a queue that advances.
+   * `setr` for other transactions.
    */
   readonly timeoutMs?: number | undefined;
 }

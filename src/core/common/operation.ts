@@ -166,7 +166,7 @@ export class Operation {
   readonly keysOnly: boolean;
   /**
    * The get of an update that waits behind the other updates of its key: see `UpdateTurns`. Or a
-   * `setr` whose client wants to know that its queue advances: see `stillQueued`.
+   * `setr` whose client wants to know that it waits for other ones: see `stillQueued`.
    */
   readonly isQueued: boolean;
 

@@ -715,7 +715,7 @@ export class Serving {
     const { client, clientSequence } = operation;
     const name = clientSequence === 0 ? '' : transactionKey(client, clientSequence);
     const earlier = waiting.addOperation(request, keys, name);
-    if (earlier === undefined || !operation.isQueued || !waiting.isAdvancing(keys)) return;
+    if (earlier === undefined || !operation.isQueued) return;
     if (!host.parking.remove(earlier, primary.state.id, keys)) return;
     waiting.deleteOperation(earlier);
     host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));

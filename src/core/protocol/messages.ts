@@ -373,8 +373,8 @@ export interface VoteProgress extends TransactionId {
   readonly bucket: BucketId;
   /** True: the keys are locked, and the intent is being logged. False: the request waits. */
   readonly isLocked: boolean;
-  /** True if another transaction has just committed one of the keys for which it waits. */
-  readonly isAdvancing: boolean;
+  /** True if it waits for other transactions, and not for the log. */
+  readonly isQueued: boolean;
 }
 
 export interface Vote {

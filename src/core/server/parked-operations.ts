@@ -30,7 +30,11 @@ export class ParkedOperations {
   /** Time when each request first waited. It stays when an operation is submitted again. */
   private readonly since = new Map<number, number>();
 
-  constructor(private readonly host: ServerContext) {}
+  constructor(
+    private readonly host: ServerContext,
+    /** Called when a request is removed, because its repeat continues the wait. */
+    private readonly onRemoved: (at: PlaceId) => void = () => undefined,
+  ) {}
 
   /**
    * Keeps an operation until `retry`, or refuses it with `code` at its deadline. `key` is set if it
@@ -57,7 +61,10 @@ export class ParkedOperations {
     for (const key of keys) {
       for (const group of this.byPlace.get(at)?.get(key)?.values() ?? []) {
         const index = group.findIndex((parked) => parked.request === request);
-        if (index >= 0) return group.splice(index, 1).length > 0;
+        if (index < 0) continue;
+        group.splice(index, 1);
+        this.onRemoved(at);
+        return true;
       }
     }
     return false;

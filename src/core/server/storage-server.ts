@@ -179,7 +179,7 @@ export class StorageServer implements ReplicationContext {
     this.lease = new PrimaryLease(recovered.view === null ? -Infinity : now);
     this.slices = new Slices(settings.sliceBytes, this);
     this.caches = new CacheBudget(settings.cacheBytes);
-    this.parking = new ParkedOperations(this);
+    this.parking = new ParkedOperations(this, (at) => this.stalls.onTimeout(at));
     this.stalls = new CommitStalls(this, this.parking);
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);

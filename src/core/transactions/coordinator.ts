@@ -18,6 +18,7 @@ import {
   Result,
 } from '../common/operation.js';
 import { logFor } from '../view/log-layout.js';
+import { isUp } from '../view/view.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
@@ -52,8 +53,8 @@ interface Transaction {
   asked: number;
   /** True while the last of them reports that it waits. */
   isWaiting: boolean;
-  /** True if it, or its queue, has advanced since the client last learned that. */
-  hasAdvanced: boolean;
+  /** True if it has got locks or waited for others since the client last learned that. */
+  isAlive: boolean;
   /** Number of reports of the others that they wait again. */
   relapses: number;
   readonly votes: Set<BucketId>;
@@ -139,8 +140,8 @@ export class Coordinator {
     const key = transactionKey(operation.client, operation.clientSequence);
     const known = this.transactions.get(key);
     if (known !== undefined) {
-      if (known.hasAdvanced && operation.isQueued && known.phase !== 'decided') {
-        known.hasAdvanced = false;
+      if (known.isAlive && operation.isQueued && this.mayCommit(known)) {
+        known.isAlive = false;
         this.host.answer(request, stillQueued(this.host, known.home));
       } else known.requests.push({ request, operation });
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
@@ -163,11 +164,18 @@ export class Coordinator {
     this.batches.add(transaction);
   }
 
+  /** False if a participant is down. Then a longer wait would only keep other keys locked. */
+  private mayCommit({ phase, participants }: Transaction): boolean {
+    const { view } = this.host;
+    const isServed = (bucket: BucketId): boolean => isUp(view, view.rows[bucket]?.replicas[0] ?? 0);
+    return phase !== 'decided' && participants.every(isServed);
+  }
+
   onProgress(message: VoteProgress): void {
     const transaction = this.find(message);
     if (transaction?.phase !== 'voting' || transaction.votes.has(message.bucket)) return;
     transaction.heardMs = this.host.now;
-    transaction.hasAdvanced ||= message.isAdvancing || message.isLocked;
+    transaction.isAlive ||= message.isQueued || message.isLocked;
     const isLast = message.bucket === transaction.participants[transaction.asked - 1];
     if (isLast && message.isLocked) this.askNext(transaction);
     else if (isLast) transaction.isWaiting = true;
@@ -200,7 +208,7 @@ export class Coordinator {
     }
     if (!transaction.votes.has(message.bucket)) {
       transaction.deleted += message.deleted;
-      transaction.hasAdvanced = true;
+      transaction.isAlive = true;
     }
     transaction.votes.add(message.bucket);
     transaction.version = Math.max(transaction.version, message.version);
@@ -384,7 +392,7 @@ export class Coordinator {
       phase: 'voting',
       asked: 0,
       isWaiting: false,
-      hasAdvanced: false,
+      isAlive: false,
       relapses: 0,
       votes: new Set(),
       confirmed: new Set(),

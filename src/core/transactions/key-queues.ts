@@ -13,8 +13,6 @@ export interface Waiter {
  */
 export class KeyQueues<T extends Waiter> {
   private readonly queues = new Map<Key, T[]>();
-  /** When a transaction last committed a key that has a queue, monotonic ms. */
-  private readonly advanced = new Map<Key, number>();
 
   add(waiter: T): void {
     for (const key of waiter.keys) {
@@ -27,19 +25,9 @@ export class KeyQueues<T extends Waiter> {
   delete(waiter: T): void {
     for (const key of waiter.keys) {
       const queue = this.queues.get(key)!;
-      queue.splice(queue.indexOf(waiter), 1);
-      if (queue.length > 0) continue;
-      this.queues.delete(key);
-      this.advanced.delete(key);
+      if (queue.length === 1) this.queues.delete(key);
+      else queue.splice(queue.indexOf(waiter), 1);
     }
-  }
-
-  advance(key: Key, now: number): void {
-    if (this.queues.has(key)) this.advanced.set(key, now);
-  }
-
-  hasAdvanced(keys: readonly Key[], sinceMs: number): boolean {
-    return keys.some((key) => (this.advanced.get(key) ?? -Infinity) >= sinceMs);
   }
 
   /** True if no other one is ahead of the waiter, which need not be in the queues. */

@@ -105,7 +105,9 @@ export class Participant {
     if (this.judge(place)) this.waiting.delete(key);
     else {
       this.waiting.add(place);
-      if (isRepeated && place.heardMs === this.host.now) this.report(message, false);
+      if (isRepeated && place.heardMs === this.host.now) {
+        this.report(message, false, !this.waiting.isDue(place));
+      }
     }
   }
 
@@ -153,10 +155,9 @@ export class Participant {
     return true;
   }
 
-  private report(request: VoteRequest, isLocked: boolean): void {
+  private report(request: VoteRequest, isLocked: boolean, isQueued = false): void {
     const { client, clientSequence, coordinatorBucket, bucket } = request;
-    const isAdvancing = !isLocked && this.waiting.isAdvancing(request.writes.map(({ key }) => key));
-    const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked, isAdvancing };
+    const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked, isQueued };
     this.host.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
   }
 
@@ -225,7 +226,7 @@ export class Participant {
     const { kind } = entry;
     if (kind === EntryKind.Set || kind === EntryKind.Delete) return;
     const key = transactionKey(entry.client, entry.clientSequence);
-    if (kind === EntryKind.Decision || kind === EntryKind.Commit) this.endClaim(key, entry);
+    if (kind === EntryKind.Decision || kind === EntryKind.Commit) this.endClaim(key);
     if (kind !== EntryKind.Intent && kind !== EntryKind.Resolve) return;
     const held = this.held.get(key);
     if (held === undefined) return;
@@ -241,18 +242,16 @@ export class Participant {
     for (const write of writes) this.host.quotas.onWritten(write.key);
     this.locks.release(writes, key);
     const { client, clientSequence } = entry;
-    const { coordinatorBucket = 0, commit = false } = entry.transaction ?? {};
-    if (commit) this.waiting.onCommitted(writes);
+    const { coordinatorBucket = 0 } = entry.transaction ?? {};
     this.confirm({ client, clientSequence, coordinatorBucket }, this.placeIn(held.intent));
     this.letOthers(writes);
   }
 
-  private endClaim(key: string, { transaction }: Entry): void {
+  private endClaim(key: string): void {
     const claim = this.claims.get(key);
     if (claim === undefined) return;
     this.claims.delete(key);
     this.locks.release(claim.writes, key);
-    if (transaction?.commit === true) this.waiting.onCommitted(claim.writes);
     this.letOthers(claim.writes);
   }
 

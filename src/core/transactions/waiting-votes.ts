@@ -11,8 +11,6 @@ import { KeyQueues, type Waiter } from './key-queues.js';
 const REQUEST_BYTES = 1024;
 /** A coordinator that has not repeated a request for this multiple of `resendMs` is gone. */
 const FORGOTTEN_RESENDS = 8;
-/** A commit counts as progress of a queue for this time, ms. Clients repeat each second. */
-const PROGRESS_MS = 2000;
 
 /** A vote request, with its place in the queues. */
 export interface WaitingVote extends Waiter {
@@ -118,15 +116,6 @@ export class WaitingVotes {
     this.wake(waiter.keys);
   }
 
-  /** Call when a transaction that held these keys has committed. An abort is no progress. */
-  onCommitted(writes: readonly { readonly key: Key }[]): void {
-    if (this.size > 0) for (const { key } of writes) this.queues.advance(key, this.host.now);
-  }
-
-  isAdvancing(keys: readonly Key[]): boolean {
-    return this.queues.hasAdvanced(keys, this.host.now - PROGRESS_MS);
-  }
-
   /** Judges the next request of each key again. */
   wake(keys: readonly Key[]): void {
     if (this.votes.size === 0) return;
@@ -152,7 +141,7 @@ export class WaitingVotes {
 }
 
 /**
- * Returns the refusal of one of two attempts of a transaction whose queue advances. The other one
+ * Returns the refusal of one of two attempts of a transaction that waits for others. The other one
  * keeps the place. It shows the client that the cluster works, so that it can wait longer (T1).
  */
 export function stillQueued(host: ServerContext, bucket: BucketId): Result {

@@ -1438,7 +1438,7 @@ export const FIELDS = {
     coordinatorBucket: [3, 'uint32'],
     bucket: [4, 'uint32'],
     isLocked: [5, 'bool'],
-    isAdvancing: [6, 'bool'],
+    isQueued: [6, 'bool'],
   },
   Vote: {
     client: [1, 'bytes'],

@@ -318,7 +318,7 @@ export interface Operation {
    * The get is followed by a conditional write of its key, and earlier attempts had conflicts. The
    * primary answers such gets one after the other, each when the key was written. The result is
    * CONFLICT if the time is over before.
-   * In a SETR: while its queue advances, one of two attempts is refused with `more`.
+   * In a SETR: while it waits for other transactions, one of two attempts is refused with `more`.
    */
   queued: boolean;
   /**

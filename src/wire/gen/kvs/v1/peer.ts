@@ -427,8 +427,8 @@ export interface VoteProgress {
   bucket: number;
   /** True: the keys are locked, and the intent is being logged. False: the request waits. */
   isLocked: boolean;
-  /** True if another transaction has just committed one of the keys for which it waits. */
-  isAdvancing: boolean;
+  /** True if it waits for other transactions, and not for the log. */
+  isQueued: boolean;
 }
 
 export interface Vote {
@@ -4618,7 +4618,7 @@ function createBaseVoteProgress(): VoteProgress {
     coordinatorBucket: 0,
     bucket: 0,
     isLocked: false,
-    isAdvancing: false,
+    isQueued: false,
   };
 }
 
@@ -4639,8 +4639,8 @@ export const VoteProgress: MessageFns<VoteProgress> = {
     if (message.isLocked !== false) {
       writer.uint32(40).bool(message.isLocked);
     }
-    if (message.isAdvancing !== false) {
-      writer.uint32(48).bool(message.isAdvancing);
+    if (message.isQueued !== false) {
+      writer.uint32(48).bool(message.isQueued);
     }
     return writer;
   },
@@ -4703,7 +4703,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.isAdvancing = reader.bool();
+            message.isQueued = reader.bool();
             continue;
           }
         }
@@ -4728,7 +4728,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.isLocked = object.isLocked ?? false;
-    message.isAdvancing = object.isAdvancing ?? false;
+    message.isQueued = object.isQueued ?? false;
     return message;
   },
 };
