@@ -166,3 +166,13 @@ test('a setr whose other log is down fails after the default timeout', async () 
   expect(codes).not.toContain('OK');
   expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
 });
+
+test('a setr of one key waits for the transaction that holds it', async () => {
+  const { kvs, cluster, ended } = start();
+  cluster.lost = ({ message }) => message.type === 'decide' || message.type === 'decisionQuery';
+  cluster.run(2, cluster.setr([write(B), write(A)]));
+  const { codes, ms } = await ended([kvs.setr(pair([A]))], (passedMs) => {
+    if (passedMs > 2 * TIMEOUT_MS) cluster.lost = () => false;
+  });
+  expect([codes, ms > 2 * TIMEOUT_MS]).toEqual([['OK'], true]);
+});

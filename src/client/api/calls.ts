@@ -13,9 +13,9 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /**
    * Longest wait for the cluster in ms, including retries: 1 to 60 000. Default: that of the
-   * client. A call with many requests, such as a scan, applies it to each of them. If neither sets
-   * one, up to 60 s behind the client's own calls on a key do not count, nor does the wait of a
-   * `setr` for other transactions.
+   * client. A call with many requests, such as a scan, applies it to each of them. If neither the
+   * call nor `connect` sets it, two waits do not count, for up to 60 s: that for earlier calls of
+   * this client on a key, and that of a `setr` for other transactions.
    */
   readonly timeoutMs?: number | undefined;
 }

@@ -39,7 +39,7 @@ export interface ConnectOptions {
   readonly token?: string | undefined;
   /**
    * The default `timeoutMs` of calls, and the time for `connect`: 1 to 60 000. Default: 5000, which
-   * leaves out the time in the queue of a key.
+   * leaves out the waits that `CallOptions.timeoutMs` names.
    */
   readonly timeoutMs?: number | undefined;
   /** `connect` resolves at once, and connects in the background. Calls wait for the cluster. */

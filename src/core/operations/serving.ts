@@ -705,7 +705,7 @@ export class Serving {
   private isAnyLocked(request: number, operation: Operation, keys: readonly Key[]): boolean {
     const isLocked = keys.some((key) => this.blocked(request, operation, key));
     if (!isLocked) this.participant.waiting.deleteOperation(request);
-    else if (keys.length > 1) this.enqueue(request, operation, keys);
+    else if (keys.length > 1 || operation.isQueued) this.enqueue(request, operation, keys);
     return isLocked;
   }
 

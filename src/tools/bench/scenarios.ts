@@ -111,7 +111,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     notes: `Three servers share one log. With more, a \`setr\` may need two-phase commit. All
 servers share the cores of one machine, so compare CPU time, not throughput. Unless a row says
 otherwise, there are 100,000 keys and 64 callers. They share one client with \`callOrder: false\`,
-so that they contend as those of many processes do. Its calls fail after the default 5 s.
+so that they contend as those of many processes do. It has the default timeout.
 
 - **etcd** has three members. For a \`setr\` it gets a transaction of two puts.
 - **Locks.** 300 contenders ask for one lock at once, each with its own lease, and release it as
