@@ -61,6 +61,14 @@ export interface ResultReceiver {
   readonly onConflict?: ((place: CallPlace) => void) | undefined;
 }
 
+/** The time in which a server answers nothing, although calls to it are late. */
+interface Silence {
+  /** When the last probe was sent, monotonic ms. */
+  probedMs: number;
+  /** True if another server has answered a probe, so the link to this one may be cut. */
+  isBypassed: boolean;
+}
+
 /** One operation until its outcome is reported. Receives the results of its attempts. */
 class Call implements Asker, OrderedCall {
   bucketEpoch = 0;
@@ -86,6 +94,8 @@ class Call implements Asker, OrderedCall {
   /** A causal write needs a later clock than this one. */
   leastClock = 0;
   place: CallPlace | null = null;
+  /** The silence for which the call was last sent as a probe. */
+  probed: Silence | null = null;
   /** False if the call is exempt from the order of calls. */
   isOrdered = true;
   /** After this time without an answer, a second attempt is sent in parallel, ms. */
@@ -172,6 +182,8 @@ export class Router implements CallKeeper, CallSender<Call> {
   private readonly home = Math.floor(Math.random() * 2 ** 16);
   /** Unreachable servers with the reason, and until when others are preferred. */
   private readonly broken = new Map<string, { readonly untilMs: number; readonly why: string }>();
+  /** Servers that have not answered since a late call to them was sent again. */
+  private readonly silences = new Map<string, Silence>();
   /** The server whose answer is being reported; otherwise ''. */
   private answering = '';
   private closed = false;
@@ -376,12 +388,14 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (result.epoch > (this.views.view?.epoch ?? 0)) {
       this.views.newer(result.epoch, address);
     }
+    if (this.silences.size > 0) this.silences.delete(address);
     // An answer shows that the own cluster is back.
     if (this.views.replaced !== undefined) this.views.doubt();
     if (call.finished) return;
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {
       if (call.attempts > 1) this.gateway = address;
+      if (call.probed !== null) call.probed.isBypassed = true;
       this.answering = address;
       this.finish(call, result);
       this.answering = '';
@@ -490,11 +504,31 @@ export class Router implements CallKeeper, CallSender<Call> {
       }
       const isLate = now - call.attemptMs >= call.patienceMs;
       if (isLate) this.views.late?.();
-      const isDue = isLate || now >= call.retryMs;
+      const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
       if (isDue && call.refusal === null) this.attempt(call, now);
       nextMs = Math.min(nextMs, dueOf(call));
     }
     if (nextMs < Infinity) this.wakeAt(nextMs, now);
+  }
+
+  /**
+   * True if a late call gets another attempt now. One for each server and sweep does, as a probe.
+   * All do if a probe has succeeded while that server answered nothing. An overloaded cluster would
+   * otherwise spend its time on copies, until no call is answered in time (retry amplification).
+   */
+  private mayCopy(call: Call, now: number): boolean {
+    const { operation, address } = call;
+    const { view } = this.views;
+    if (call.open === 0 || call.isLongPoll || needsProgress(call)) return true;
+    // The replica may only lack what the session has seen.
+    if (view !== null && !isWrite(operation) && isCausal(operation, view)) return true;
+    const silence = this.silences.get(address) ?? { probedMs: -Infinity, isBypassed: false };
+    if (silence.isBypassed) return true;
+    if (silence.probedMs === now || call.refusal !== null) return false;
+    silence.probedMs = now;
+    this.silences.set(address, silence);
+    call.probed = silence;
+    return true;
   }
 
   private timeOut(call: Call): void {
@@ -625,10 +659,15 @@ function renew(call: Call, now: number): void {
   call.deadlineMs = Math.min(call.lastMs, now + call.operation.timeoutMs);
 }
 
+/** True for a patient `setr`, whose timeout is renewed only by the answer to a repeat. */
+function needsProgress({ operation, outcome }: Call): boolean {
+  return operation.kind === OperationKind.SetR && outcome.isPatient === true;
+}
+
 /** Marks the repeat of a patient `setr`. A first attempt is faster without the flag. */
 function askForProgress(call: Call): void {
-  const { operation, outcome } = call;
-  if (operation.kind !== OperationKind.SetR || outcome.isPatient !== true) return;
+  if (!needsProgress(call)) return;
+  const { operation } = call;
   const draft: Draft<Operation> = stamped(operation, operation.stamp);
   draft.isQueued = true;
   call.operation = draft;

@@ -34,7 +34,7 @@ export class Machines {
   attempts = 0;
   /** Number of round trips, each of which allows a commit. */
   rounds = 0;
-  fate: (asker: Asker) => Fate = () => 'served';
+  fate: (asker: Asker, address: string) => Fate = () => 'served';
   view: View | null = null;
   /** What the wall clock of the client is wrong by. */
   clockErrorMs = 0;
@@ -90,7 +90,7 @@ export class Machines {
 
   private deliver(asker: Asker, address: string): void {
     const { cluster } = this;
-    const fate = this.fate(asker);
+    const fate = this.fate(asker, address);
     const broken = (): void => asker.onBroken({ sent: true, why: 'broken' }, address);
     if (fate === 'overloaded') asker.onResult(refused(Code.Overloaded, 'full'), address);
     else if (fate === 'lost') broken();

@@ -176,3 +176,49 @@ test('a setr of one key waits for the transaction that holds it', async () => {
   });
   expect([codes, ms > 2 * TIMEOUT_MS]).toEqual([['OK'], true]);
 });
+
+describe('500 calls that are late at one server', () => {
+  const CALLS = 500;
+
+  /** `isHeld`: true while an attempt at the primary gets no answer. */
+  async function run(isHeld: (key: string, passedMs: number) => boolean, isAllHeld = false) {
+    const { kvs, machines, ended } = start();
+    const view = machines.view!;
+    const [hot, ...keys] = Array.from({ length: 3 * CALLS }, (_, at) => `k${at}`)
+      .filter((key) => bucketOf(key, view) === 0)
+      .slice(0, CALLS + 1);
+    const primary = view.members.get(1)!.address;
+    const attempts = new Map<unknown, Set<string>>();
+    let passedMs = 0;
+    machines.fate = (asker, address) => {
+      attempts.set(asker, (attempts.get(asker) ?? new Set<string>()).add(address));
+      const key = asker.operation.key === hot ? 'hot' : 'other';
+      return (isAllHeld || address === primary) && isHeld(key, passedMs) ? 'late' : 'served';
+    };
+    const writeHot = async (): Promise<void> => {
+      do await kvs.set(hot!, 'x');
+      while (isHeld('other', passedMs) && !isHeld('hot', passedMs));
+    };
+    const calls = [...keys.map((key) => kvs.set(key, 'x')), writeHot()];
+    const { codes } = await ended(calls, (ms) => (passedMs = ms));
+    return { codes, copied: Array.from(attempts.values()).filter(({ size }) => size > 1).length };
+  }
+
+  test('get only a few copies while the whole cluster is slow', async () => {
+    const { codes, copied } = await run((_, passedMs) => passedMs < 3500, true);
+    expect(codes).toEqual(['OK']);
+    expect(copied).toBeLessThan(CALLS / 10);
+  });
+
+  test('get only a few copies while that server answers others, although copies succeed', async () => {
+    const { codes, copied } = await run((key, passedMs) => key === 'other' && passedMs < 3500);
+    expect(codes).toEqual(['OK']);
+    expect(copied).toBeLessThan(CALLS / 10);
+  });
+
+  test('all go through other servers if the link is cut', async () => {
+    const { codes, copied } = await run(() => true);
+    expect(codes).toEqual(['OK']);
+    expect(copied).toBeGreaterThanOrEqual(CALLS);
+  });
+});

@@ -32,8 +32,8 @@ import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } fr
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { digestsOf, Merge, pageOf, type Source } from './scan.js';
 import { SharedReads } from './shared-reads.js';
-import { Layer, recordsOf } from './layer.js';
-import { Housekeeping, pauseInWriting, TurnQueue } from './pace.js';
+import { inKeyOrder, Layer, recordsOf, SORTED_AT_ONCE } from './layer.js';
+import { Housekeeping, Pace, pauseInWriting, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
@@ -86,9 +86,6 @@ const MANY_DELETES = 4096;
  * hold few of all records, so a copy of a whole page of them would mostly be thrown away.
  */
 const BULK_FROM_LAYERS = 1 / 8;
-/** Rows of a layer that are sorted in one turn of the event loop: about 2 ms. */
-const SORTED_AT_ONCE = 2048;
-const WHOLE = { start: '', end: '', records: Infinity, bytes: Infinity } as const;
 
 const TABLE_BYTES = 4 * 1024 * 1024;
 /**
@@ -383,7 +380,7 @@ export class Engine implements StateStore {
   /** See `Outbox.keep`. */
   keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[] = []): void {
     if (this.snapshots.has(snapshot, buckets[0]!)) return;
-    this.snapshots.keep(snapshot, buckets, this.stateOf({ ...WHOLE, buckets }), writes);
+    this.snapshots.keep(snapshot, buckets, this.stateOf(buckets), writes);
   }
 
   release(snapshot: string): void {
@@ -404,9 +401,13 @@ export class Engine implements StateStore {
     const expected = live.map((counts) => counts.copy());
     const damage: DamagedBucket[] = [];
     const snapshot = this.database.snapshot();
-    const request = { ...WHOLE, buckets, start: step?.start ?? '' };
-    const merge = this.merge(request, Infinity, { snapshot, isLong: true });
+    const release = this.values.hold();
+    const { editions, copy } = this.stateOf(buckets);
+    const request = { start: step?.start ?? '', end: '' };
     const pauseAfter = isAwaited ? pauseInWriting : this.housekeeping.pauseAfter;
+    const writes = await inKeyOrder([copy.writes], request.start, new Pace(pauseAfter));
+    const source = { editions, newer: { writes, isCut: false }, snapshot, isLong: true, release };
+    const merge = new Merge(this.database, this.values, source, request);
     const reading = digestsOf(merge, buckets, damage, pauseAfter, {
       isAwaited,
       ...(step && { step }),
@@ -439,21 +440,24 @@ export class Engine implements StateStore {
     return { digests, damage, ...rest };
   }
 
-  private merge(request: PageRequest, mostDeletes: number, more?: Partial<Source>): Merge {
-    const source = { ...this.stateOf(request, mostDeletes), ...more, release: this.values.hold() };
+  private merge(request: PageRequest, mostDeletes: number, more: Partial<Source>): Merge {
+    const newer = recordsOf([this.draining, this.active], this.memory, request, mostDeletes);
+    const editions = this.editionsOf(request.buckets);
+    const source = { editions, newer, ...more, release: this.values.hold() };
     return new Merge(this.database, this.values, source, request);
   }
 
-  /** Finds the buckets that have valid rows, and copies the writes that these rows may lack. */
-  private stateOf(request: PageRequest, mostDeletes?: number): State {
-    const newer = recordsOf([this.draining, this.active], this.memory, request, mostDeletes);
-    return {
-      editions: this.editions.get(request.buckets) ?? this.editionsOf(request.buckets),
-      newer,
-    };
+  /** Finds the buckets that have valid rows, and copies all writes that these rows may lack. */
+  private stateOf(buckets: readonly BucketId[]): State {
+    const lists = [this.draining, this.active].flatMap((layer) =>
+      buckets.map((bucket) => layer.buckets.get(bucket)?.rows ?? []),
+    );
+    return { editions: this.editionsOf(buckets), copy: this.memory.copy(lists) };
   }
 
   private editionsOf(buckets: readonly BucketId[]): State['editions'] {
+    const known = this.editions.get(buckets);
+    if (known !== undefined) return known;
     const { active, draining, stored } = this;
     const editions = new Map<BucketId, number>();
     for (const bucket of buckets) {

@@ -1,13 +1,22 @@
 import { spansOf } from '../../core/view/bucket-spans.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
-import type { StoredRecord } from '../../core/common/operation.js';
-import type { PageRequest } from '../../core/protocol/outbox.js';
+import type { KeptWrite, PageRequest } from '../../core/protocol/outbox.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
+import type { Pace } from './pace.js';
 import type { RowMemory } from './row-memory.js';
 import { LARGE_BYTES } from './value-entries.js';
 
 /** Longer lists are not merged, because a merge cannot pause. */
 const MOST_MERGED = 16_384;
+
+/** Rows that are sorted in one turn of the event loop: about 2 ms. */
+export const SORTED_AT_ONCE = 2048;
+/** Rows that are merged before the clock is read again. */
+const MERGED_AT_ONCE = 256;
+
+interface Keyed {
+  readonly key: Key;
+}
 
 interface OrderedRow {
   readonly key: Key;
@@ -48,7 +57,7 @@ class RowOrder {
     }
     if (added.length < most) this.added = layer.added;
     if (added.length === 0) return lists;
-    added.sort((left, right) => (left.key < right.key ? -1 : 1));
+    added.sort(byKey);
     this.size += added.length;
     while (lists.length > 0 && lists.at(-1)!.length < Math.min(2 * added.length, MOST_MERGED)) {
       added = merged(lists.pop()!, added);
@@ -56,6 +65,10 @@ class RowOrder {
     lists.push(added);
     return lists;
   }
+}
+
+function byKey(left: Keyed, right: Keyed): number {
+  return left.key < right.key ? -1 : 1;
 }
 
 function merged(left: readonly OrderedRow[], right: readonly OrderedRow[]): OrderedRow[] {
@@ -164,17 +177,9 @@ export class Layer {
   }
 }
 
-/** A write that the engine may lack. */
-export interface NewerRecord {
-  readonly key: Key;
-  readonly bucket: BucketId;
-  /** Null: the key has no record any more. */
-  readonly record: StoredRecord | null;
-}
-
 /** Writes that the engine may lack, in the order of a scan. */
 export interface NewerRecords {
-  readonly writes: readonly NewerRecord[];
+  readonly writes: readonly KeptWrite[];
   /** True if writes after the last one were left out. */
   readonly isCut: boolean;
 }
@@ -187,14 +192,14 @@ export function recordsOf(
   layers: readonly Layer[],
   memory: RowMemory,
   { buckets, start, end, isReverse = false, records, bytes, isHead }: PageRequest,
-  mostDeletes = Infinity,
+  mostDeletes: number,
 ): NewerRecords {
   const lists = layers.flatMap((layer) => layer.ordered(buckets, memory));
   const next = lists.map((rows) => {
     if (!isReverse) return beyond(rows, ({ key }) => key >= start);
     return (end === '' ? rows.length : beyond(rows, ({ key }) => key >= end)) - 1;
   });
-  const writes: NewerRecord[] = [];
+  const writes: KeptWrite[] = [];
   let [count, size, deletes] = [0, 0, 0];
   for (;;) {
     const first = takeFirst(lists, next, isReverse);
@@ -216,14 +221,44 @@ export function recordsOf(
   }
 }
 
+/**
+ * Sorts the writes from the key `start` on, in short turns. Of those with the same key, the one of
+ * the earliest source stays.
+ */
+export async function inKeyOrder(
+  sources: readonly Iterable<KeptWrite>[],
+  start: Key,
+  pace: Pace,
+): Promise<KeptWrite[]> {
+  const lists: KeptWrite[][] = [];
+  for (const source of sources) {
+    let list: KeptWrite[] = [];
+    for (const write of source) {
+      if (list.push(write) < SORTED_AT_ONCE) continue;
+      lists.push(list.sort(byKey));
+      list = [];
+      await pace.rest();
+    }
+    lists.push(list.sort(byKey));
+  }
+  const next = lists.map((list) => beyond(list, ({ key }) => key >= start));
+  const writes: KeptWrite[] = [];
+  for (let taken = 1; ; taken += 1) {
+    const first = takeFirst(lists, next, false);
+    if (first === null) return writes;
+    if (first.key !== writes.at(-1)?.key) writes.push(first);
+    if (taken % MERGED_AT_ONCE === 0 && pace.isOver) await pace.rest();
+  }
+}
+
 /** Returns the first of the rows that `next` names in the lists, and advances its list. */
-function takeFirst(
-  lists: readonly (readonly OrderedRow[])[],
+function takeFirst<Row extends Keyed>(
+  lists: readonly (readonly Row[])[],
   next: number[],
   isReverse: boolean,
-): OrderedRow | null {
+): Row | null {
   let from = -1;
-  let first: OrderedRow | null = null;
+  let first: Row | null = null;
   for (let index = 0; index < lists.length; index += 1) {
     const row = next[index]! < 0 ? undefined : lists[index]![next[index]!];
     if (row === undefined || (first !== null && row.key < first.key === isReverse)) continue;

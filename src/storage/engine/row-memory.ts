@@ -5,7 +5,7 @@ import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { BLOCK_BYTES } from '../../core/records/history-block.js';
 import { headOfValue } from '../../core/records/value-head.js';
-import { PREFETCHED } from '../../core/protocol/outbox.js';
+import { type KeptWrite, PREFETCHED } from '../../core/protocol/outbox.js';
 import { KeyHash } from './key-hash.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';
 import { BUCKETS } from './rows.js';
@@ -32,6 +32,7 @@ const LENGTH = 3;
 const CHANGED = 4;
 /** Size of key and value in the engine, plus 1; 0 if the key is absent there. */
 const STORED = 5;
+const VERSION_CELL = 3;
 const HEADER_BYTES = 32;
 const ABSENT = -1;
 
@@ -56,6 +57,16 @@ const LEAST_CELLS = 32;
 const TABLES = 64;
 /** Most used rows that the hand spares during one search. */
 const MOST_SPARED = 32;
+
+/** Up to this number of words, a loop copies faster than a call. */
+const MOST_LOOPED_WORDS = 64;
+
+/** Rows at one instant, in no order. A key may occur twice, with the same record. */
+export interface RowCopy {
+  readonly bytes: number;
+  /** Can be read once. Decodes each row when it is reached. */
+  readonly writes: Iterable<KeptWrite>;
+}
 
 /** One block of memory, in the views that rows need. */
 class Segment {
@@ -318,6 +329,36 @@ export class RowMemory {
     return { key, value, version: versions[versionOf(place)]! };
   }
 
+  /** Copies listed rows as they are now. This is far faster than to decode and sort them. */
+  copy(lists: readonly (readonly RowPlace[])[]): RowCopy {
+    const places: RowPlace[] = [];
+    let cells = 0;
+    for (const list of lists) {
+      for (const listed of list) {
+        const place = this.placeNow(listed);
+        if (place === NOWHERE) continue;
+        places.push(place);
+        cells += this.usedCells(place);
+      }
+    }
+    const copy = new Segment(cells);
+    let to = 0;
+    for (const place of places) {
+      const { words } = this.segments[place >>> CELL_BITS]!;
+      const from = wordOf(place);
+      const count = 2 * this.usedCells(place);
+      if (count > MOST_LOOPED_WORDS) copy.words.set(words.subarray(from, from + count), to);
+      else for (let at = 0; at < count; at += 1) copy.words[to + at] = words[from + at]!;
+      copy.words[to + CELLS] = count / 2;
+      to += count;
+    }
+    return { bytes: cells * CELL_BYTES, writes: writesIn(copy) };
+  }
+
+  private usedCells(place: RowPlace): number {
+    return Math.ceil((HEADER_BYTES + (this.size(place) ?? this.keyLength(place))) / CELL_BYTES);
+  }
+
   /**
    * Reads parts of every row that is needed soon. A look-up mostly waits for memory, and in a loop
    * without other work these waits overlap. See docs/decisions/0016.
@@ -465,6 +506,18 @@ export class RowMemory {
   }
 }
 
+function* writesIn({ cells, words, versions, bytes }: Segment): Iterable<KeptWrite> {
+  for (let cell = 0; cell < cells; cell += words[2 * cell + CELLS]!) {
+    const [owner, length] = [words[2 * cell + OWNER]!, words[2 * cell + LENGTH]!];
+    const keyStart = cell * CELL_BYTES + HEADER_BYTES;
+    const start = keyStart + (owner & 0xffff);
+    const key = bytes.toString('latin1', keyStart, start);
+    const value = length === ABSENT ? null : bytes.subarray(start, start + length);
+    const record = value && { key, value, version: versions[cell + VERSION_CELL]! };
+    yield { key, bucket: owner >>> 16, record };
+  }
+}
+
 /**
  * Returns the room for a value that grows to `length` bytes. A row moves at most twice until it has
  * the size of a block of history, because each move copies it and displaces other rows.
@@ -480,5 +533,5 @@ function wordOf(place: RowPlace): number {
 
 /** Index of the version of a row in its segment. */
 function versionOf(place: RowPlace): number {
-  return (place & (SEGMENT_CELLS - 1)) + 3;
+  return (place & (SEGMENT_CELLS - 1)) + VERSION_CELL;
 }

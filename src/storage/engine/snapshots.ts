@@ -6,8 +6,10 @@ import {
   type KeptWrite,
   type ScanPage,
 } from '../../core/protocol/outbox.js';
-import { beyond } from './layer.js';
+import { beyond, inKeyOrder } from './layer.js';
 import type { Database } from './open.js';
+import { Pace } from './pace.js';
+import type { RowCopy } from './row-memory.js';
 import { damagedKey, recordKey } from './rows.js';
 import { decoded, Merge, pageOf, type Source } from './scan.js';
 import type { ValueFiles } from './value-files.js';
@@ -20,10 +22,16 @@ const MOST_BYTES = 32 * 1024 * 1024;
 const IDLE_MS = 600_000;
 
 /** The records of some buckets at one instant, apart from the rows in the engine. */
-export type State = Pick<Source, 'editions' | 'newer'>;
+export interface State {
+  readonly editions: Source['editions'];
+  readonly copy: RowCopy;
+}
 
 /** The records of one log in a snapshot. */
-interface Part extends State {
+interface Part {
+  readonly editions: Source['editions'];
+  /** The writes that `rows` may lack, in key order. */
+  readonly writes: Promise<readonly KeptWrite[]>;
   readonly buckets: readonly BucketId[];
   readonly rows: ReturnType<Database['snapshot']>;
   readonly releaseFiles: () => void;
@@ -89,18 +97,15 @@ export class Snapshots {
 
   /** Adds a part to a snapshot. `more` replaces records of `state`. */
   keep(id: string, buckets: readonly BucketId[], state: State, more: readonly KeptWrite[]): void {
-    const replaced = new Set(more.map(({ key }) => key));
-    const writes = [...state.newer.writes.filter(({ key }) => !replaced.has(key)), ...more];
-    if (more.length > 0) writes.sort((left, right) => (left.key < right.key ? -1 : 1));
     const snapshot = this.kept.get(id) ?? new Snapshot(() => this.release(id));
     snapshot.parts.push({
       buckets,
       editions: state.editions,
-      newer: { writes, isCut: false },
+      writes: inKeyOrder([more, state.copy.writes], '', new Pace(() => 0)),
       rows: this.database.snapshot(),
       releaseFiles: this.values.hold(),
     });
-    snapshot.bytes += sizeOf(writes.flatMap(({ record }) => record ?? []));
+    snapshot.bytes += state.copy.bytes + sizeOf(more.flatMap(({ record }) => record ?? []));
     this.use(id, snapshot);
     for (const oldest of this.kept.keys()) {
       if (oldest === id || (this.kept.size <= MOST && this.bytes <= MOST_BYTES)) break;
@@ -116,14 +121,14 @@ export class Snapshots {
     if (snapshot === undefined || part === undefined) return null;
     this.use(id, snapshot);
     const release = snapshot.hold();
+    const writes = await part.writes;
     if (keys.length > 0) {
       try {
-        return this.recordsAt(part, request);
+        return this.recordsAt(part, writes, request);
       } finally {
         await release();
       }
     }
-    const { writes } = part.newer;
     const placeOf = (bound: Key): number => beyond(writes, ({ key }) => key >= bound);
     const within = writes.slice(placeOf(start), end === '' ? writes.length : placeOf(end));
     const newer = { writes: within, isCut: false };
@@ -140,12 +145,14 @@ export class Snapshots {
     for (const id of Array.from(this.kept.keys())) this.release(id);
   }
 
-  private recordsAt(part: Part, request: KeptPageRequest): ScanPage {
+  private recordsAt(part: Part, writes: readonly KeptWrite[], request: KeptPageRequest): ScanPage {
     const { bucket, keys, bytes: most } = request;
     const records: StoredRecord[] = [];
     let [bytes, read] = [0, 0];
     for (; read < keys.length && bytes < most; read += 1) {
-      const record = this.recordAt(part, bucket, keys[read]!);
+      const key = keys[read]!;
+      const write = writes[beyond(writes, (one) => one.key >= key)];
+      const record = write?.key === key ? write.record : this.storedAt(part, bucket, key);
       if (record === null) continue;
       records.push(record);
       bytes += sizeOf([record]);
@@ -155,10 +162,7 @@ export class Snapshots {
     return { records, more: read < keys.length, ...(damage.length > 0 && { damage }) };
   }
 
-  private recordAt(part: Part, bucket: BucketId, key: Key): StoredRecord | null {
-    const { writes } = part.newer;
-    const write = writes[beyond(writes, (one) => one.key >= key)];
-    if (write?.key === key) return write.record;
+  private storedAt(part: Part, bucket: BucketId, key: Key): StoredRecord | null {
     const edition = part.editions.get(bucket);
     if (edition === undefined) return null;
     const rowKey = recordKey(bucket, edition, key);

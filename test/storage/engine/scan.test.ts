@@ -221,6 +221,41 @@ test('the newest writes are sorted in short turns, and a scan has those that cam
   await engine.close();
 });
 
+test.each<[string, (engine: Engine) => Promise<unknown>]>([
+  ['a digest', async (engine) => (await engine.digest(BUCKETS)).digests],
+  [
+    'a snapshot',
+    async (engine) => {
+      engine.keep('kept', BUCKETS);
+      const request = { ...ALL, records: Infinity, snapshot: 'kept', bucket: 0, keys: [] };
+      const found = await engine.scanKept(request);
+      engine.release('kept');
+      return plain(found!);
+    },
+  ],
+])('%s sorts the newest writes in short turns, and has them as they were', async (_, read) => {
+  const engine = await open(await temporaryDirectory());
+  const fill = (version: number): void => {
+    for (const name of MANY) engine.put(bucketFor(name), record(name, version));
+    engine.remove(bucketFor(MANY[7]!), MANY[7]!);
+    engine.put(bucketFor('long'), { key: 'long', value: bytes('x'.repeat(999)), version });
+  };
+  fill(1);
+  await engine.settled();
+  const ofTables = await read(engine);
+  fill(2);
+  fill(1);
+  const decoded = jest.spyOn(Buffer.prototype as Buffer, 'toString');
+  const reading = read(engine);
+  expect(decoded.mock.calls.length).toBeLessThanOrEqual(2048);
+  decoded.mockRestore();
+  fill(3);
+  engine.clear(BUCKETS[1]!);
+  await engine.settled();
+  expect(await reading).toEqual(ofTables);
+  await engine.close();
+});
+
 /** Returns the host of one walk at a time. Its clock is so fast that a step has one page. */
 function hostOf(engine: Engine): Parameters<typeof countStep>[0] {
   let complete: (completion: unknown) => unknown;
