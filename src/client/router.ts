@@ -61,7 +61,7 @@ export interface ResultReceiver {
   readonly onConflict?: ((place: CallPlace) => void) | undefined;
 }
 
-/** The time in which a server answers nothing, although calls to it are late. */
+/** The time in which a server answers no read, or no write, although such calls are late. */
 interface Silence {
   /** When the last probe was sent, monotonic ms. */
   probedMs: number;
@@ -182,8 +182,9 @@ export class Router implements CallKeeper, CallSender<Call> {
   private readonly home = Math.floor(Math.random() * 2 ** 16);
   /** Unreachable servers with the reason, and until when others are preferred. */
   private readonly broken = new Map<string, { readonly untilMs: number; readonly why: string }>();
-  /** Servers that have not answered since a late call to them was sent again. */
-  private readonly silences = new Map<string, Silence>();
+  /** Servers that have answered no read, or no write, since such a call was sent as a probe. */
+  private readonly silentReads = new Map<string, Silence>();
+  private readonly silentWrites = new Map<string, Silence>();
   /** The server whose answer is being reported; otherwise ''. */
   private answering = '';
   private closed = false;
@@ -388,7 +389,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (result.epoch > (this.views.view?.epoch ?? 0)) {
       this.views.newer(result.epoch, address);
     }
-    if (this.silences.size > 0) this.silences.delete(address);
+    this.silencesOf(call).delete(address);
     // An answer shows that the own cluster is back.
     if (this.views.replaced !== undefined) this.views.doubt();
     if (call.finished) return;
@@ -513,22 +514,32 @@ export class Router implements CallKeeper, CallSender<Call> {
 
   /**
    * True if a late call gets another attempt now. One for each server and sweep does, as a probe.
-   * All do if a probe has succeeded while that server answered nothing. An overloaded cluster would
+   * All do if a probe has succeeded while that server was silent. An overloaded cluster would
    * otherwise spend its time on copies, until no call is answered in time (retry amplification).
    */
   private mayCopy(call: Call, now: number): boolean {
     const { operation, address } = call;
     const { view } = this.views;
     if (call.open === 0 || call.isLongPoll || needsProgress(call)) return true;
+    // Such a call is not sent, but waits for those before it.
+    if (operation.after !== null && (call.place?.blockers ?? 0) > 0) return true;
     // The replica may only lack what the session has seen.
     if (view !== null && !isWrite(operation) && isCausal(operation, view)) return true;
-    const silence = this.silences.get(address) ?? { probedMs: -Infinity, isBypassed: false };
+    const silence = this.silencesOf(call).get(address) ?? {
+      probedMs: -Infinity,
+      isBypassed: false,
+    };
     if (silence.isBypassed) return true;
     if (silence.probedMs === now || call.refusal !== null) return false;
     silence.probedMs = now;
-    this.silences.set(address, silence);
+    this.silencesOf(call).set(address, silence);
     call.probed = silence;
     return true;
+  }
+
+  /** A server whose disk stalls still answers reads. */
+  private silencesOf({ operation }: Call): Map<string, Silence> {
+    return isWrite(operation) ? this.silentWrites : this.silentReads;
   }
 
   private timeOut(call: Call): void {

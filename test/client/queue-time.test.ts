@@ -222,3 +222,32 @@ describe('500 calls that are late at one server', () => {
     expect(copied).toBeGreaterThanOrEqual(CALLS);
   });
 });
+
+test('writes of one key that a slow server takes in turn outlast the default timeout', async () => {
+  const { kvs, machines, ended } = start();
+  let left = 0;
+  machines.fate = () => (left-- > 0 ? 'served' : 'late');
+  const calls = Array.from({ length: 200 }, () => kvs.set(A, 'x'));
+  const { codes, ms } = await ended(calls, () => (left = 4));
+  expect([codes, ms > TIMEOUT_MS]).toEqual([['OK'], true]);
+});
+
+test('late causal writes all go to another replica, although theirs answers reads', async () => {
+  const { kvs, machines, ended } = start();
+  const causal = kvs.namespace('causal');
+  let stalled: string | undefined;
+  machines.fate = ({ operation }, address) => {
+    if (operation.value === null) return 'served';
+    stalled ??= address;
+    return address === stalled ? 'late' : 'served';
+  };
+  let open = 300;
+  const writes = Array.from({ length: open }, (_, at) =>
+    causal.set(`k${at}`, 'x').finally(() => (open -= 1)),
+  );
+  const read = async (): Promise<void> => {
+    await causal.get('other');
+    if (open > 0) await read();
+  };
+  expect((await ended([...writes, read()])).codes).toEqual(['OK']);
+});

@@ -13,6 +13,8 @@ const MOST_MERGED = 16_384;
 export const SORTED_AT_ONCE = 2048;
 /** Rows that are merged before the clock is read again. */
 const MERGED_AT_ONCE = 256;
+/** Lists that one merge reads. It compares the first rows of all of them for each row. */
+const MERGED_LISTS = 6;
 
 interface Keyed {
   readonly key: Key;
@@ -230,18 +232,31 @@ export async function inKeyOrder(
   start: Key,
   pace: Pace,
 ): Promise<KeptWrite[]> {
-  const lists: KeptWrite[][] = [];
+  let lists: KeptWrite[][] = [];
+  let read = 0;
   for (const source of sources) {
     let list: KeptWrite[] = [];
     for (const write of source) {
-      if (list.push(write) < SORTED_AT_ONCE) continue;
+      if (write.key >= start) list.push(write);
+      if (++read % SORTED_AT_ONCE > 0) continue;
       lists.push(list.sort(byKey));
       list = [];
       await pace.rest();
     }
     lists.push(list.sort(byKey));
   }
-  const next = lists.map((list) => beyond(list, ({ key }) => key >= start));
+  do {
+    const longer: KeptWrite[][] = [];
+    for (let at = 0; at < lists.length; at += MERGED_LISTS) {
+      longer.push(await mergedInTurns(lists.slice(at, at + MERGED_LISTS), pace));
+    }
+    lists = longer;
+  } while (lists.length > 1);
+  return lists[0] ?? [];
+}
+
+async function mergedInTurns(lists: readonly KeptWrite[][], pace: Pace): Promise<KeptWrite[]> {
+  const next = lists.map(() => 0);
   const writes: KeptWrite[] = [];
   for (let taken = 1; ; taken += 1) {
     const first = takeFirst(lists, next, false);

@@ -30,8 +30,8 @@ export interface State {
 /** The records of one log in a snapshot. */
 interface Part {
   readonly editions: Source['editions'];
-  /** The writes that `rows` may lack, in key order. */
-  readonly writes: Promise<readonly KeptWrite[]>;
+  /** The writes that `rows` may lack, in key order. The first call sorts them. */
+  readonly writes: () => Promise<readonly KeptWrite[]>;
   readonly buckets: readonly BucketId[];
   readonly rows: ReturnType<Database['snapshot']>;
   readonly releaseFiles: () => void;
@@ -98,10 +98,11 @@ export class Snapshots {
   /** Adds a part to a snapshot. `more` replaces records of `state`. */
   keep(id: string, buckets: readonly BucketId[], state: State, more: readonly KeptWrite[]): void {
     const snapshot = this.kept.get(id) ?? new Snapshot(() => this.release(id));
+    let sorted: Promise<KeptWrite[]> | undefined;
     snapshot.parts.push({
       buckets,
       editions: state.editions,
-      writes: inKeyOrder([more, state.copy.writes], '', new Pace(() => 0)),
+      writes: () => (sorted ??= inKeyOrder([more, state.copy.writes], '', new Pace(() => 0))),
       rows: this.database.snapshot(),
       releaseFiles: this.values.hold(),
     });
@@ -121,7 +122,7 @@ export class Snapshots {
     if (snapshot === undefined || part === undefined) return null;
     this.use(id, snapshot);
     const release = snapshot.hold();
-    const writes = await part.writes;
+    const writes = await part.writes();
     if (keys.length > 0) {
       try {
         return this.recordsAt(part, writes, request);

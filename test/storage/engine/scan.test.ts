@@ -9,6 +9,7 @@ import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
 import { countStep, restOf, walk, WALK_PAGE } from '../../../src/core/records/scan-pages.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
+import { inKeyOrder } from '../../../src/storage/engine/layer.js';
 import { Pace } from '../../../src/storage/engine/pace.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
@@ -254,6 +255,17 @@ test.each<[string, (engine: Engine) => Promise<unknown>]>([
   await engine.settled();
   expect(await reading).toEqual(ofTables);
   await engine.close();
+});
+
+test('writes of many lists are sorted from a key on, and the first source wins', async () => {
+  const keyAt = (at: number): string => String((at * 7919) % 30_000).padStart(5, '0');
+  const writes = (bucket: number, length: number) =>
+    Array.from({ length }, (_, at) => ({ key: keyAt(at), bucket, record: null }));
+  const [first, second] = [writes(1, 3000), writes(2, 60_000)];
+  const sorted = await inKeyOrder([first, second], '00100', new Pace(() => 0));
+  const buckets = new Map([...second, ...first].map((one) => [one.key, one.bucket]));
+  const expected = Array.from(buckets, (pair) => pair.join()).toSorted();
+  expect(sorted.map((one) => `${one.key},${one.bucket}`)).toEqual(expected.slice(100));
 });
 
 /** Returns the host of one walk at a time. Its clock is so fast that a step has one page. */
