@@ -7,7 +7,7 @@ const NAMED_SPANS = 8;
 /** The logs of one primary in which entries or writes wait, and nothing is committed (U4). */
 export interface CommitStall {
   readonly buckets: readonly BucketId[];
-  /** Replicas that have not made the next entry durable, maybe the primary itself. */
+  /** Replicas that lack the next entry, maybe the primary itself, and silent coordinators. */
   readonly awaited: readonly Ordinal[];
   /** Longest wait of these logs, ms. */
   readonly ms: number;

@@ -25,7 +25,8 @@ interface Wait {
 
 /**
  * Finds the logs of this primary in which entries or writes wait while the commit point stands
- * still, whatever the cause (U4). It only observes: no decision of the protocol may depend on it.
+ * still, whatever the cause, and the keys that stuck transactions lock (U4). It only observes: no
+ * decision of the protocol may depend on it.
  */
 export class CommitStalls {
   /** All stalled logs together, as of the last check; null if there is none. */
@@ -52,13 +53,22 @@ export class CommitStalls {
     this.checkedMs = now;
     const before = this.waits;
     this.waits = new Map();
-    const buckets: (readonly BucketId[])[] = [];
+    const buckets = new Set<BucketId>();
     const awaited = new Set<Ordinal>();
     let longestMs = 0;
     for (const row of replicas.running.logs.values()) {
       if (row.replicas[0] !== self) continue;
       // `primaryOf` would wake the primary.
       const replica = replicas.get(row.log);
+      // The commit point does not show these, because the aborts of waiting transactions move it.
+      for (const held of replica?.primary?.serving.participant.countSilence(stepMs) ?? []) {
+        if (held.silentMs < STALLED_MS) continue;
+        const { writes, coordinatorBucket } = held.intent.transaction!;
+        for (const { key } of writes) buckets.add(replica!.state.bucketOf(key));
+        for (const one of view.rows[coordinatorBucket]?.replicas.slice(0, 1) ?? [])
+          awaited.add(one);
+        longestMs = Math.max(longestMs, Math.round(held.silentMs));
+      }
       const { commitPoint = 0, last = 0 } = replica?.state ?? {};
       const known = before.get(row.log);
       const hasEntries = last > commitPoint;
@@ -79,11 +89,11 @@ export class CommitStalls {
       // Earlier writes do not count if they were answered in time, as with an unmet condition.
       if (now - wait.timedOutMs >= RETRY_MS) wait.ms = Math.min(wait.ms, ageMs);
       if (ageMs === 0 || wait.ms < STALLED_MS) continue;
-      buckets.push(row.buckets);
+      for (const bucket of row.buckets) buckets.add(bucket);
       for (const one of replica?.primary?.awaitedReplicas ?? []) awaited.add(one);
       longestMs = Math.max(longestMs, Math.round(wait.ms));
     }
-    this.present =
-      longestMs === 0 ? null : { buckets: buckets.flat(), awaited: [...awaited], ms: longestMs };
+    const all = Array.from(buckets).toSorted((a, b) => a - b);
+    this.present = longestMs === 0 ? null : { buckets: all, awaited: [...awaited], ms: longestMs };
   }
 }

@@ -80,6 +80,8 @@ interface Transaction {
 
 /** Longest silence of the participants, ms. An unreachable one must not keep the others' locks. */
 const SILENCE_MS = 5000;
+/** From this age on, a query is answered before the decision, well before it is a stall, ms. */
+const LONG_MS = 4000;
 /** Limit of the growing pause between two vote requests, in multiples of `resendMs`. */
 const MOST_RESENDS = 4;
 /** Most transactions of one Forget entry, and how long it waits for more, ms. */
@@ -194,7 +196,8 @@ export class Coordinator {
     const transaction = this.find(message);
     if (transaction?.phase !== 'voting') return;
     const part = transaction.parts.get(message.bucket);
-    if (part === undefined) return;
+    // A repeated yes is no progress, and must not hide the silence of another participant.
+    if (part === undefined || (message.yes && transaction.votes.has(message.bucket))) return;
     // A yes may be for the intent of an earlier coordinator, which grouped the writes by other
     // logs. Intents of different logs share no key, so equal numbers show that none is missing.
     const isRegrouped = message.writes !== part.writes.length;
@@ -206,10 +209,8 @@ export class Coordinator {
       this.decide(transaction, false);
       return;
     }
-    if (!transaction.votes.has(message.bucket)) {
-      transaction.deleted += message.deleted;
-      transaction.isAlive = true;
-    }
+    transaction.deleted += message.deleted;
+    transaction.isAlive = true;
     transaction.votes.add(message.bucket);
     transaction.version = Math.max(transaction.version, message.version);
     transaction.heardMs = this.host.now;
@@ -255,9 +256,12 @@ export class Coordinator {
     if (transaction !== undefined) {
       const { phase, participants, asked, isWaiting } = transaction;
       if (phase === 'decided') this.tellOne(transaction, message.bucket);
+      if (phase !== 'voting') return;
+      const at = participants.slice(0, asked).indexOf(message.bucket);
       // The intent is from an earlier coordinator.
-      const isAhead = !participants.slice(0, asked).includes(message.bucket);
-      if (phase === 'voting' && isWaiting && isAhead) this.abortUnordered(transaction);
+      if (at < 0 && isWaiting) this.abortUnordered(transaction);
+      // The repeated request shows that the transaction waits in another log, and is not stuck.
+      if (at >= 0 && this.host.now - transaction.beganMs >= LONG_MS) this.askVote(transaction, at);
       return;
     }
     const { client, clientSequence } = message;

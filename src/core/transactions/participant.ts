@@ -42,6 +42,8 @@ interface Held {
   decided: Decide | null;
   resolving: boolean;
   askedMs: number;
+  /** Time without a decision or a request of the coordinator, ms. Only `countSilence` reads it. */
+  silentMs: number;
 }
 
 /**
@@ -118,6 +120,7 @@ export class Participant {
     const { client, clientSequence } = message;
     const held = this.held.get(key);
     if (held !== undefined) {
+      held.silentMs = 0;
       if (held.durable) this.voteYes(held.intent, held.batch);
       return true;
     }
@@ -282,6 +285,13 @@ export class Participant {
     });
   }
 
+  /** Adds `stepMs` to the silence of the coordinators that have not decided, and returns it (U4). */
+  countSilence(stepMs: number): Pick<Held, 'intent' | 'silentMs'>[] {
+    const open = Array.from(this.held.values()).filter((one) => one.durable && !one.decided);
+    for (const held of open) held.silentMs += stepMs;
+    return open;
+  }
+
   get quiet(): boolean {
     return this.held.size === 0 && this.waiting.size === 0;
   }
@@ -299,7 +309,8 @@ export class Participant {
 
   private hold(key: string, intent: Entry, batch: string, durable: boolean): void {
     const askedMs = durable ? -Infinity : this.host.now;
-    this.held.set(key, { intent, batch, durable, decided: null, resolving: false, askedMs });
+    const open = { decided: null, resolving: false, silentMs: 0 };
+    this.held.set(key, { intent, batch, durable, askedMs, ...open });
     this.prepared.add(ownerOf(intent.client), entryBytes(intent));
   }
 

@@ -2,9 +2,11 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
 import type { CommitStall } from '../../../src/core/protocol/commit-stall.js';
+import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Cluster, threeServers } from '../cluster.js';
+import { two, write } from '../transactions/two-logs.js';
 import { following, rowOf, viewOf, withBuckets } from '../views.js';
 
 const ALL = [1, 2, 3];
@@ -116,6 +118,73 @@ describe('a stall is reported', () => {
     cluster.run(1, cluster.set('k', 'v'));
     cluster.pass(1000);
     expect(cluster.node(1).machine.stalls.present).toBeNull();
+  });
+});
+
+describe('behind a transaction', () => {
+  function stalls(cluster: Cluster): (CommitStall | null)[] {
+    return ALL.map((server) => cluster.node(server).machine.stalls.present);
+  }
+
+  /** `a` is in the log of server 1, `b` in that of server 2. The first key selects the coordinator. */
+  function submit(cluster: Cluster, keys: string, timeoutMs = 3000): number {
+    const operation = cluster.setr(Array.from(keys, (key) => write(key)));
+    return cluster.submit(1, Object.assign(operation, { timeoutMs }));
+  }
+
+  // With `ba`, the stalled log commits the aborts.
+  test.each(['ab', 'ba'])('that is stuck, commits of %s that time out are a stall', (keys) => {
+    const cluster = two();
+    cluster.lost = ({ message }) => message.type === 'decide' && message.clientSequence === 1;
+    submit(cluster, 'ab');
+    for (let round = 0; round < 3; round += 1) {
+      expect(stalls(cluster)).toEqual([null, null, null]);
+      const request = submit(cluster, keys);
+      cluster.pass(4000);
+      expect(cluster.results.get(request)?.code).toBe(Code.Unavailable);
+    }
+    expect(stalls(cluster)).toMatchObject([null, { buckets: [1], awaited: [1] }, null]);
+    cluster.lost = () => false;
+    cluster.pass(1000);
+    expect(stalls(cluster)).toEqual([null, null, null]);
+  });
+
+  test('that waits in a queue of another log which moves, there is no stall', () => {
+    const cluster = two();
+    const own = Array.from('cdefghijklmnopqrstuvwxyz').filter((key) => {
+      return bucketOf(key, cluster.node(1).machine.view) === 0;
+    });
+    // Each holds `b` for 3 s, until its decision arrives.
+    let decided = 0;
+    cluster.lost = ({ message }) => message.type === 'decide' && message.clientSequence > decided;
+    const queue = own.slice(0, 6).map((key) => {
+      // The condition keeps them from sharing the lock.
+      const operation = cluster.setr([write(key, ConditionKind.IfAbsent), write('b')]);
+      return cluster.submit(1, Object.assign(operation, { timeoutMs: 60_000 }));
+    });
+    cluster.pass(100);
+    // The first has an intent for `a` all the time, and the second waits for that.
+    const behind = [submit(cluster, 'ba', 60_000), submit(cluster, 'ab', 60_000)];
+    while (decided < 9) {
+      if (decided === 5) expect(behind.filter((one) => cluster.results.has(one))).toEqual([]);
+      for (let step = 0; step < 15; step += 1) {
+        cluster.pass(200);
+        expect(stalls(cluster)).toEqual([null, null, null]);
+      }
+      decided += 1;
+    }
+    const codes = [...queue, ...behind].map((request) => cluster.results.get(request)?.code);
+    expect(new Set(codes)).toEqual(new Set([Code.Ok]));
+  });
+
+  test('a pause of the participant is no stall', () => {
+    const cluster = two();
+    cluster.lost = ({ message }) => message.type === 'decide';
+    submit(cluster, 'ab');
+    cluster.pass(1000);
+    cluster.now += 60_000;
+    cluster.pass(1000);
+    expect(stalls(cluster)).toEqual([null, null, null]);
   });
 });
 
