@@ -285,7 +285,7 @@ export class Participant {
     });
   }
 
-  /** Adds `stepMs` to the silence of the coordinators that have not decided, and returns it (U4). */
+  /** Adds `stepMs` to the silence of each coordinator that has not decided, and returns it. */
   countSilence(stepMs: number): Pick<Held, 'intent' | 'silentMs'>[] {
     const open = Array.from(this.held.values()).filter((one) => one.durable && !one.decided);
     for (const held of open) held.silentMs += stepMs;

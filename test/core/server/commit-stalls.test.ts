@@ -84,7 +84,7 @@ describe('a stall is reported', () => {
       log: 7 + bucket,
     }));
     cluster.adopt(viewOf(2, following(whole, halves), ALL));
-    for (let write = 0; write < 4; write += 1) {
+    for (let round = 0; round < 4; round += 1) {
       cluster.submit(1, cluster.set('b', 'v'));
       cluster.pass(4000);
     }
@@ -101,7 +101,7 @@ describe('a stall is reported', () => {
 
   test('while writes time out one after the other before they are logged', () => {
     const cluster = closed();
-    for (let write = 0; write < 3; write += 1) {
+    for (let round = 0; round < 3; round += 1) {
       // Each times out after 5 s, so none waits during a part of this time.
       cluster.pass(4000);
       expect(hasReported(cluster)).toBe(false);
@@ -164,7 +164,9 @@ describe('behind a transaction', () => {
     });
     cluster.pass(100);
     // The first has an intent for `a` all the time, and the second waits for that.
-    const behind = [submit(cluster, 'ba', 60_000), submit(cluster, 'ab', 60_000)];
+    const behind = [submit(cluster, 'ba', 60_000)];
+    cluster.pass(100);
+    behind.push(submit(cluster, 'ab', 60_000));
     while (decided < 9) {
       if (decided === 5) expect(behind.filter((one) => cluster.results.has(one))).toEqual([]);
       for (let step = 0; step < 15; step += 1) {
@@ -209,7 +211,7 @@ describe('no stall is reported', () => {
       const { message } = packet;
       return message.type === 'prepareAck' && message.upTo >= state.last && held.push(packet) > 0;
     };
-    for (let write = 0; write < 10; write += 1) {
+    for (let round = 0; round < 10; round += 1) {
       cluster.submit(1, cluster.set('k', 'v'));
       cluster.packets.push(...held);
       held = [];

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import type { Cluster } from '../cluster.js';
 import { viewOfTwo } from '../views.js';
@@ -66,13 +66,24 @@ describe.each([
   });
 });
 
-describe('a queued setr of two logs reports no progress', () => {
+describe('a setr of two logs reports no progress', () => {
   test('after its participant has fallen silent', () => {
     const cluster = locked();
     const operation = setr(cluster, 'ab');
     attempts(cluster, operation, 1);
     cluster.lost = ({ message }) => message.type === 'decide' || message.type === 'voteProgress';
     expect(progress(cluster, attempts(cluster, operation, 3))).toBe(1);
+  });
+
+  test('while its participant waits for a lease instead of a key', () => {
+    const cluster = two();
+    cluster.lost = ({ message, to }) => message.type === 'beaconAnswer' && to === 2;
+    cluster.pass(2000);
+    const writes = [write('a'), write('b', ConditionKind.IfVersion, 5)];
+    const operation = Operation.of({ ...setr(cluster, 'ab'), writes });
+    const [first] = attempts(cluster, operation, 2);
+    expect(progress(cluster, attempts(cluster, operation, 2))).toBe(0);
+    expect(cluster.results.has(first!)).toBe(false);
   });
 
   test('while the primary of a participant is down', () => {
