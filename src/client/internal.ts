@@ -28,7 +28,7 @@ import type { HandleFormat } from './handle-format.js';
 import type { Binding } from './store/binding.js';
 import type { HashedStore } from './store/hashed-store.js';
 import type { OrderedStore } from './ordered/ordered-store.js';
-import type { Committed, Store } from './store/store.js';
+import type { Committed, KeyOptions, Store } from './store/store.js';
 
 /**
  * What our own command line, tools and tests need beside the public interface. It is no part of the
@@ -129,6 +129,8 @@ export interface Internals {
    * that has transactions of its own.
    */
   restore(part: RestorePart): Promise<boolean>;
+  /** Sets a key, with options that the public interface lacks, such as `NO_TTL`. */
+  write(key: Bytes, value: Uint8Array, options: KeyOptions): Promise<void>;
   /** Ends the client, whose calls then fail with the code and the text of `failure`. */
   fail(failure: KvsError): void;
 }
@@ -194,6 +196,8 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
         'gone counts for 10 minutes';
       return views.askLeader('finalizeUpgrade', {}, { hint });
     },
+    write: async (key, value, options) =>
+      (await store()).write(format.key(key), value, options, () => undefined),
     restore: async (part) => {
       const request = { ...part, type: 'restore' } as const;
       // A part may wait until the keys of a large delete are swept.

@@ -2,7 +2,7 @@ import { causalHalf } from '../core/protocol/causal-record.js';
 import { MOST_SIZES } from '../core/protocol/namespace-sizes.js';
 import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import { MAX_EPOCH, MAX_INCARNATION, MAX_ORDINAL } from '../core/common/ids.js';
-import { KEPT_TTL } from '../core/common/operation.js';
+import { KEPT_TTL, NO_TTL } from '../core/common/operation.js';
 import { MOST_NAMESPACES } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { MOST_USAGES } from '../core/common/shares.js';
@@ -273,7 +273,7 @@ const OPERATIONS = {
     hops: whole(0, LIMITS.hops),
     keys: KEYS,
     holdMs: WAIT,
-    ttlMs: TTL,
+    ttlMs: whole(0, NO_TTL),
     clock: CLOCK,
     prefix: KEY,
     end: KEY,

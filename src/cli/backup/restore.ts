@@ -3,8 +3,9 @@ import { createHash } from 'node:crypto';
 import { type KvsClient, KvsError } from '../../client/index.js';
 import { type DetailedEntry, type Internals, internals } from '../../client/internal.js';
 import { int64Of } from '../../core/common/int64.js';
-import { LIMITS } from '../../core/common/limits.js';
-import { type KeyVersion, RAISE, type RestorePart } from '../../core/common/ordered.js';
+import { NO_TTL } from '../../core/common/operation.js';
+import { type KeyVersion, PROBE, RAISE, type RestorePart } from '../../core/common/ordered.js';
+import { STEPS } from '../../core/common/session-context.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import { deletionOf } from '../../core/records/range-lists.js';
 import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
@@ -36,13 +37,6 @@ import {
 import type { BackupSource } from './storage.js';
 
 /**
- * No write can omit the default time to live of its namespace. So a record that must not expire is
- * written with the longest one, which a second request removes. A record of the backup that has
- * more than this left was interrupted between the two.
- */
-const UNFINISHED_TTL_MS = 0.9 * LIMITS.ttlMs;
-
-/**
  * Writes a backup into a cluster (B1). It keeps no state of its own: each step completes what an
  * earlier attempt has begun, and succeeds if that attempt has finished it or any later step.
  */
@@ -68,6 +62,8 @@ export class Restore {
   private readonly spaces = new Map<number, Keys>();
   /** The ordered namespaces that get their history. */
   private readonly histories = new Map<number, Internals>();
+  /** The clock of causal records, so that the writes of applications from now on win. */
+  private readonly startClock = Date.now() * STEPS;
   private readonly writes = new WritePool();
   private failure: unknown = null;
 
@@ -114,14 +110,14 @@ export class Restore {
   /** Returns what the namespaces that count have already, or ''. */
   private async useOf(view: View): Promise<string> {
     const isTarget = (name: string): boolean => this.targets.some((one) => one.name === name);
-    for (const { name, history, firstRevision = 1 } of liveNamespaces(view)) {
+    for (const { name, history } of liveNamespaces(view)) {
       if (this.options.namespace !== undefined && !isTarget(name)) continue;
-      const { keys } = await keysIn(this.client, name);
+      const { keys, inside } = await keysIn(this.client, name);
       const records = await keys.count().catch(nullIfDamaged);
       if (records === null) return `namespace ${name} has damaged records`;
       if (records > 0) return `namespace ${name} has ${plural(records, 'record')} already`;
       if (history === undefined || !isTarget(name) || this.options.existing !== undefined) continue;
-      if ((await keys.revision()) > firstRevision) return `namespace ${name} has revisions already`;
+      if (!(await inside.restore(PROBE))) return `namespace ${name} has revisions already`;
     }
     return '';
   }
@@ -166,6 +162,7 @@ export class Restore {
     }
     this.spaces.set(number, keys);
     if (history !== undefined) {
+      if (this.options.existing === undefined) throw usedMeanwhile(name);
       // Otherwise it would repeat fencing tokens of a cluster that an earlier restore has filled.
       await keys.inside.restore(RAISE);
       this.callbacks.note(
@@ -234,44 +231,37 @@ export class Restore {
     this.callbacks.onProgress();
   }
 
-  /** Writes a record. `ttlMs`: 0 if it does not expire. Returns false if the cluster had it. */
+  /**
+   * Writes a record in one step, so no write of an application comes in between. `ttlMs`: 0 if it
+   * does not expire. Returns false if the cluster had it.
+   */
   private async write(space: Keys, record: SavedRecord, ttlMs: number): Promise<boolean> {
-    if (ttlMs > 0 || space.space.ttlMs === 0) return this.set(space, record, ttlMs);
-    const { keys } = space;
-    if (!(await this.set(space, record, LIMITS.ttlMs))) {
-      const present = await keys.get(record.key);
-      if (!hasValueOf(present, record) || present.ttlMs < UNFINISHED_TTL_MS) return false;
-    }
-    await keys.expire(record.key, null);
-    return true;
-  }
-
-  /** Like `write`, but 0 stands for the default of the namespace. */
-  private async set(space: Keys, record: SavedRecord, ttlMs: number): Promise<boolean> {
-    const { keys, isOrdered } = space;
+    const { keys, inside, isOrdered } = space;
     const { key, value } = record;
     const replaces = this.options.existing === 'replace';
-    const options = ttlMs > 0 ? { ttlMs } : {};
+    const options = {
+      ttlMs: ttlMs || (space.space.ttlMs > 0 ? NO_TTL : undefined),
+      ...(!replaces && { ifMissing: this.startClock }),
+    };
     const isThere = async (): Promise<boolean> => {
       const present = await keys.get(key).catch(nullIfDamaged);
       if (!replaces) return present !== null;
       const expires = record.ttlMs > 0;
       return hasValueOf(present, record) && present.lease === 0 && present.ttlMs > 0 === expires;
     };
-    // Causal namespaces support no conditions. In ordered ones, each attempt would add revisions.
+    // A causal write does not report that it yielded. Each ordered one would add a revision.
     const readsFirst = replaces ? isOrdered : space.space.mode === Mode.Causal;
     if (readsFirst && (await isThere())) return false;
+    const send = (): Promise<void> => inside.write(key, value, options);
     try {
-      await keys.set(key, value, replaces || readsFirst ? options : { ...options, ifAbsent: true });
+      // The first attempt may be what finds the record damaged. The second then replaces it (D7).
+      await send().catch((error: unknown) => nullIfDamaged(error) ?? send());
     } catch (error) {
       const { code = '' } = error instanceof KvsError ? error : {};
-      // A condition does not read a large value, which may be damaged.
-      if (code === 'CONDITION_NOT_MET' && !(await isDamaged(keys.get(key)))) return false;
+      if (code === 'CONDITION_NOT_MET') return false;
       // An earlier attempt may have filled the namespace, and set its quota.
       if (code === 'QUOTA_EXCEEDED' && (await isThere())) return false;
-      // The cluster has only a damaged record, which a write replaces (D7).
-      if (code !== 'DAMAGED' && code !== 'CONDITION_NOT_MET') throw error;
-      await keys.set(key, value, options);
+      throw error;
     }
     return true;
   }
@@ -327,14 +317,13 @@ function nullIfDamaged(error: unknown): null {
   throw error;
 }
 
-function isDamaged(read: Promise<unknown>): Promise<boolean> {
-  return read.then(
-    () => false,
-    (error: unknown) => nullIfDamaged(error) === null,
-  );
-}
+const ADD_EXISTING = 'add `--existing keep` to write only what is missing, or `--existing replace`';
 
 function notEmpty(use: string): CommandError {
-  const hint = 'add `--existing keep` to write only what is missing, or `--existing replace`';
-  return new CommandError('NOT_EMPTY', `${use}; nothing was written`, hint, Exit.Refused);
+  return new CommandError('NOT_EMPTY', `${use}; nothing was written`, ADD_EXISTING, Exit.Refused);
+}
+
+function usedMeanwhile(name: string): CommandError {
+  const what = `namespace ${name} got revisions while the restore began; no record was written`;
+  return new CommandError('NOT_EMPTY', what, ADD_EXISTING, Exit.Refused);
 }

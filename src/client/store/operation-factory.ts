@@ -16,8 +16,13 @@ import type { CallOptions } from '../api/calls.js';
 import type { Conditions, Expiry } from '../api/namespace.js';
 import type { StoreConnection } from './store-connection.js';
 
+export interface AllConditions extends Conditions {
+  /** The `ifVersion` of a set with `ConditionKind.IfMissing`. */
+  readonly ifMissing?: Version;
+}
+
 /** Fields that only some kinds of operations have. */
-export interface OperationParts extends CallOptions, Conditions, Expiry {
+export interface OperationParts extends CallOptions, AllConditions, Expiry {
   readonly writes?: readonly ConditionalWrite[];
   readonly bucket?: BucketId;
   readonly reads?: ReadSet;
@@ -86,7 +91,9 @@ export class OperationFactory {
   }
 }
 
-export function conditionOf({ ifAbsent, ifVersion }: Conditions): [ConditionKind, Version] {
+export function conditionOf(conditions: AllConditions): [ConditionKind, Version] {
+  const { ifAbsent, ifVersion, ifMissing } = conditions;
+  if (ifMissing !== undefined) return [ConditionKind.IfMissing, ifMissing];
   if (ifAbsent === true) return [ConditionKind.IfAbsent, 0];
   return ifVersion === undefined ? [ConditionKind.None, 0] : [ConditionKind.IfVersion, ifVersion];
 }

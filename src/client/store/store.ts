@@ -10,8 +10,9 @@ import type {
 import type { Namespace } from '../../core/view/namespace.js';
 import type { CallOptions, NamespaceKind } from '../api/calls.js';
 import type { Origin, ScanOptions, WatchOptions } from '../api/entries.js';
-import type { Conditions, Expiry, GetOptions, Sum } from '../api/namespace.js';
+import type { Expiry, GetOptions, Sum } from '../api/namespace.js';
 import type { AfterRevision, AtRevision } from '../api/ordered.js';
+import type { AllConditions } from './operation-factory.js';
 import type { StoreConnection } from './store-connection.js';
 import type { ScanPosition } from '../scan/position.js';
 import type { TokenScope } from '../token-scope.js';
@@ -79,7 +80,7 @@ export interface KeyReadOptions extends GetOptions, AtRevision {
 }
 
 /** What a write may ask for beside its value. */
-interface WriteFields extends Conditions, Expiry {
+interface WriteFields extends AllConditions, Expiry {
   readonly lease?: LeaseId | { readonly id: LeaseId };
 }
 

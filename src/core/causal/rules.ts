@@ -1,10 +1,16 @@
 import type { Key } from '../common/ids.js';
 import { isNamed, Mode, namespaceOf } from '../view/namespace.js';
-import { ConditionKind, keysOf, type Operation, OperationKind } from '../common/operation.js';
+import {
+  ConditionKind,
+  keysOf,
+  NO_TTL,
+  type Operation,
+  OperationKind,
+} from '../common/operation.js';
 import type { View } from '../view/view.js';
 
 /** Returns why a causal namespace refuses the operation, or null. */
-export function objectionTo({ kind, condition, after }: Operation): string | null {
+export function objectionTo({ kind, condition, after, ttlMs }: Operation): string | null {
   const { SetR, GetR, ConfirmedGet, Add, Follow, Expire, Clear } = OperationKind;
   if (kind === Follow) {
     const why = 'because its writes have no committed order';
@@ -17,7 +23,8 @@ export function objectionTo({ kind, condition, after }: Operation): string | nul
   if (kind === OperationKind.Get && after !== null) {
     return 'a causal get names the writes that it must see in its context, not in `after`';
   }
-  if (condition === ConditionKind.None) return null;
+  if (ttlMs === NO_TTL) return 'a causal value cannot omit the time to live of its namespace';
+  if (condition === ConditionKind.None || condition === ConditionKind.IfMissing) return null;
   return 'a causal namespace takes no condition: another replica may write at the same time';
 }
 

@@ -16,7 +16,13 @@ import { murmur3 } from '../common/hash.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
-import { type Operation, OperationKind, OUT_OF_ORDER, Result } from '../common/operation.js';
+import {
+  ConditionKind,
+  type Operation,
+  OperationKind,
+  OUT_OF_ORDER,
+  Result,
+} from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
 import { including, provisional } from '../common/version-vector.js';
@@ -111,6 +117,10 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
       return;
     }
+    if (operation.condition === ConditionKind.IfMissing && isLive(latest, this.clock.time)) {
+      this.answerWith(latest, request, bucket, context, latest.clock);
+      return;
+    }
     if (stamp === null) {
       const clock = this.clock.next(Math.max(context.clock, latest?.clock ?? 0, bucket.horizon));
       this.log(request, operation, bucket, { clock, origin, context }, latest);
@@ -128,13 +138,16 @@ export class CausalWrites {
     } else if (latest === null || isLost(latest)) {
       // The clock of a lost record is unknown, but not later than any that was seen here.
       const least = latest === null ? bucket.horizon : this.clock.latest;
-      if (clock > least) this.log(request, operation, bucket, { clock, origin, context }, latest);
-      else {
+      if (clock > least) {
+        const kept = storedClock(operation, clock, Math.max(least, context.clock));
+        this.log(request, operation, bucket, { clock: kept, origin, context }, latest);
+      } else {
         const why = 'the write may be a late copy: what had its clock may have been deleted since';
         this.refuse(request, bucket, least, why);
       }
     } else if (isLater({ clock, origin }, latest)) {
-      this.log(request, operation, bucket, { clock, origin, context }, latest);
+      const kept = storedClock(operation, clock, Math.max(latest.clock, context.clock));
+      this.log(request, operation, bucket, { clock: kept, origin, context }, latest);
     } else if (isFirm || this.isOpen(latest) || isSameWrite({ clock, origin }, latest)) {
       this.answerWith(latest, request, bucket, context, clock);
     } else {
@@ -259,6 +272,16 @@ export class CausalWrites {
   private answer({ request, bucket, found, context }: Pending): void {
     this.ports.answer(request, bucket, found, context);
   }
+}
+
+/**
+ * Returns the clock of the record for an accepted write. That of a restore counts as written when
+ * the restore began, so it loses to later writes that this replica has not received yet (B1).
+ * `least`: the clock that the record must exceed.
+ */
+function storedClock({ condition, ifVersion }: Operation, clock: number, least: number): number {
+  if (condition !== ConditionKind.IfMissing) return clock;
+  return Math.min(clock, Math.max(ifVersion, least + 1));
 }
 
 /** False unless the write in `after` is the latest of the key, with an earlier clock (D8). */

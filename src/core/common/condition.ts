@@ -18,6 +18,7 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
     case ConditionKind.None:
       return true;
     case ConditionKind.IfAbsent:
+    case ConditionKind.IfMissing:
       return !current.exists;
     case ConditionKind.IfVersion:
       return current.exists ? current.version === ifVersion : ifVersion === 0;

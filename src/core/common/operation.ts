@@ -42,6 +42,11 @@ export const ConditionKind = {
   IfHeld: 3,
   /** Only for the single write of a `setr`: the key exists, and only its time to live changes. */
   KeepsValue: 4,
+  /**
+   * Only for a set of a restore: the key has no intact value. In a causal namespace the write also
+   * yields to all writes whose clock is later than `ifVersion`.
+   */
+  IfMissing: 5,
 } as const;
 export type ConditionKind = (typeof ConditionKind)[keyof typeof ConditionKind];
 
@@ -62,6 +67,8 @@ export interface ConditionalWrite {
 }
 
 export const KEPT_TTL = LIMITS.ttlMs + 1;
+/** `Operation.ttlMs` of a set whose value never expires, whatever the default of its namespace. */
+export const NO_TTL = LIMITS.ttlMs + 2;
 
 /**
  * Returns the lock that a `setr` depends on, or null. It is the first write, and changes nothing:

@@ -230,7 +230,7 @@ export interface RestoredLease extends LeaseGrant {
 
 /** A part of a backup: see `OrderedRestore` in `ordered.proto`. */
 export interface RestorePart {
-  /** Identifies the backup. 0: see `RAISE`. */
+  /** Identifies the backup. 0: see `RAISE` and `PROBE`. */
   readonly backup: number;
   /** The oldest revision that can be read. */
   readonly oldest: Revision;
@@ -254,6 +254,9 @@ export const RAISE: RestorePart = {
   leases: [],
   isLast: true,
 };
+
+/** The part that changes nothing, and succeeds if the namespace can begin a restore. */
+export const PROBE: RestorePart = { ...RAISE, isLast: false };
 
 /** Returns all versions of keys that a part of a backup has. */
 export function versionsOf({ keys, changes }: RestorePart): KeyVersion[] {

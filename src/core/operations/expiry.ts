@@ -3,7 +3,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Key } from '../common/ids.js';
 import type { KeyRange } from '../common/ordered.js';
 import { isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
-import type { StoredRecord } from '../common/operation.js';
+import { NO_TTL, type StoredRecord } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { walk } from '../records/scan-pages.js';
 import { expiryOf, withExpiry } from '../records/stored-value.js';
@@ -49,6 +49,7 @@ export class Expiry {
 
   /** Returns the stored form of a value. `ttlMs`: 0 for the default of the namespace. */
   stamped(key: Key, value: Uint8Array, ttlMs = 0): Uint8Array {
+    if (ttlMs === NO_TTL) return this.livingFor(key, value, 0);
     if (ttlMs > 0 || !isNamed(key)) return this.livingFor(key, value, ttlMs);
     return this.livingFor(key, value, this.host.view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
   }

@@ -270,15 +270,16 @@ export class Serving {
       this.host.guarded(() => this.endWhatIsDue([operation.key]));
     }
     const deletes = operation.kind === OperationKind.Delete;
-    const isPlain = operation.condition === ConditionKind.None;
+    const condition = this.conditionOf(operation);
+    const isPlain = condition === ConditionKind.None;
     const current = isPlain
       ? deletes
         ? this.deleted(operation.key)
         : UNKNOWN
       : this.current(operation.key);
-    if (!met(operation.condition, operation.ifVersion, current)) {
+    if (!met(condition, operation.ifVersion, current)) {
       const why =
-        operation.condition === ConditionKind.IfAbsent
+        condition === ConditionKind.IfAbsent
           ? 'the key exists'
           : `the key's version is ${current.version}, not ${operation.ifVersion}`;
       this.refuseFor(request, operation, Code.ConditionNotMet, why, current);
@@ -290,6 +291,15 @@ export class Serving {
     const { key, ttlMs } = operation;
     const value = deletes ? null : this.expiry.stamped(key, operation.value ?? EMPTY, ttlMs);
     this.logWrite(request, operation, kind, value, previous);
+  }
+
+  /** Replaces `IfMissing` by the condition that it amounts to for the present record. */
+  private conditionOf({ key, condition }: Operation): ConditionKind {
+    if (condition !== ConditionKind.IfMissing) return condition;
+    if (this.isLost(key, false)) return ConditionKind.None;
+    // Throws if a large value is damaged, which a condition does not read.
+    this.newest(key);
+    return ConditionKind.IfAbsent;
   }
 
   /**

@@ -15,7 +15,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import { type Former, keyWithin, newestRow } from './rows.js';
+import { type Former, keyWithin, newestRow, valueRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -58,9 +58,9 @@ export class KeyOperations {
       return;
     }
     const key = keyWithin(space.prefix, operation.key);
-    const { condition, ifVersion } = operation;
     const { revision, sweep } = spaces.rows.stateOf(space, false);
     if (sweep !== null) spaces.sweep(space, [key]);
+    const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
     const isLost = former === null && spaces.rows.isLostKey(space, key);
@@ -68,7 +68,7 @@ export class KeyOperations {
     if (isLost && condition !== ConditionKind.None) spaces.rows.newest(space, name);
     const exists = former !== null && former.created > 0;
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
-    if (!met(condition, ifVersion, current)) {
+    if (!met(condition, operation.ifVersion, current)) {
       this.refuse(request, operation, space, current.version);
       return;
     }
@@ -87,6 +87,19 @@ export class KeyOperations {
           )
         : spaces.logRows(operation, space, [], answerAt(revision));
     log.awaits(entry.sequence, request, operation, 'written');
+  }
+
+  /** Replaces `IfMissing` by the condition that it amounts to for the present rows. */
+  private conditionOf({ condition }: Operation, space: Space, key: Key): ConditionKind {
+    if (condition !== ConditionKind.IfMissing) return condition;
+    const { rows } = this.spaces;
+    if (rows.isLostKey(space, key)) return ConditionKind.None;
+    const { apartBytes = 0, revision = 0 } = rows.formerOf(space, newestRow(key)) ?? {};
+    if (apartBytes === 0) return ConditionKind.IfAbsent;
+    if (rows.isLost(space, valueRow(key, revision))) return ConditionKind.None;
+    // Throws if the large value is damaged, which a condition does not read.
+    rows.newest(space, valueRow(key, revision));
+    return ConditionKind.IfAbsent;
   }
 
   /** Returns the answer to a write whose entry is committed. */

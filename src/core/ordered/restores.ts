@@ -79,10 +79,11 @@ export class Restores {
     if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
     const state = spaces.rows.stateOf(space, true);
     const isUnderWay = this.isUnderWay(space);
-    if (part.backup === RAISE.backup || (!isUnused(state) && !isUnderWay)) {
+    const mayBegin = isUnused(state) && !isUnderWay;
+    if (part.backup === RAISE.backup || !(mayBegin || isUnderWay)) {
       // The end of a restore that is under way raises the revision.
       if (part.isLast && !isUnderWay) this.raise(request, operation, space);
-      else spaces.answer(request, space, answerAt(state.revision, { succeeded: false }));
+      else spaces.answer(request, space, answerAt(state.revision, { succeeded: mayBegin }));
       return;
     }
     // All parts are committed before the last one lets clients read.

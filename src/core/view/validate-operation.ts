@@ -7,6 +7,7 @@ import {
   KEPT_TTL,
   keysOf,
   lockOf,
+  NO_TTL,
   type Operation,
   OperationKind,
   sizeOf,
@@ -42,7 +43,7 @@ export function objection(
   if (context === null && namesAny(operation)) {
     return invalid('keys that begin with the bytes ff ff are reserved for namespaces');
   }
-  if (ttlMs !== 0) {
+  if (ttlMs !== 0 && !(ttlMs === NO_TTL && kind === OperationKind.Set)) {
     const { Add, Expire, Set } = OperationKind;
     const problem = ttlObjection(kind === Set || kind === Add || kind === Expire, ttlMs);
     if (problem !== null) return problem;
@@ -62,8 +63,8 @@ export function objection(
       return keyObjection(operation.key);
     case OperationKind.Delete:
     case OperationKind.Set:
-      if (operation.condition > ConditionKind.IfVersion) {
-        return invalid('only a setr has this condition');
+      if (operation.condition > ConditionKind.IfVersion && !isIfMissing(operation)) {
+        return invalid('this kind of operation does not take this condition');
       }
       return (
         keyObjection(operation.key) ??
@@ -107,6 +108,10 @@ export function objection(
       }
       return null;
   }
+}
+
+function isIfMissing({ kind, condition }: Operation): boolean {
+  return kind === OperationKind.Set && condition === ConditionKind.IfMissing;
 }
 
 /** True for a part that the checks of this kind do not look at, such as the writes of a read. */
@@ -270,9 +275,8 @@ function grantObjection({ lease, ttlMs }: LeaseGrant): { code: Code; detail: str
 
 function restoreObjection(part: RestorePart): { code: Code; detail: string } | null {
   const { oldest, keys, changes, leases, isLast } = part;
-  if (part.backup === 0 && !isLast) return invalid('only a last part may name no backup');
-  if (isLast && keys.length + changes.length + leases.length > 0) {
-    return invalid('the last part of a backup has no keys, changes or leases');
+  if ((isLast || part.backup === 0) && keys.length + changes.length + leases.length > 0) {
+    return invalid('a last part, or one without a backup, has no keys, changes or leases');
   }
   if (!arePossible(keys) || keys.some((one) => one.value === null || one.modified > oldest)) {
     return invalid(`the backup has keys that revision ${oldest} cannot have left`);
@@ -365,6 +369,7 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   const keys = new Set<string>();
   for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
     if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
+    if (condition === ConditionKind.IfMissing) return invalid('only a set has this condition');
     const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
     if (condition === ConditionKind.KeepsValue && !isExpire) {
       return invalid('a write that keeps its value is the only one of its setr, and no delete');

@@ -57,7 +57,9 @@ const KINDS = {
     IfVersion: 'plain',
     IfHeld: 'ordered',
     KeepsValue: 'plain',
-  } satisfies Record<Exclude<keyof typeof ConditionKind, 'None'>, Senders>,
+    // Only the command `restore` sends it.
+    IfMissing: null,
+  } satisfies Record<Exclude<keyof typeof ConditionKind, 'None'>, Senders | null>,
   snapshot: {
     Prepare: 'plain',
     Take: 'plain',

@@ -1604,7 +1604,7 @@ export const ENUMS = {
   ConsistencyMode: [0, 1, 2],
   AccessRight: [0, 1, 2],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
-  ConditionKind: [0, 1, 2, 3, 4],
+  ConditionKind: [0, 1, 2, 3, 4, 5],
   ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 30, 31, 32, 40, 45, 46, 47, 60],
   SnapshotStep: [0, 1, 2, 3, 4, 5, 6, 7],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],

@@ -3,6 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
+import { PROBE, type RestorePart } from '../../../src/core/common/ordered.js';
 import { floorAfterLoss, versionsUntil } from '../../../src/core/view/version-floor.js';
 import { DEDUP_AGE_MS, LOST_REQUESTS } from '../../../src/core/protocol/request-results.js';
 import { type Cluster, Node, text } from '../cluster.js';
@@ -96,6 +97,22 @@ describe.each([
       for (const kind of [0, 1]) expect(all[at]![kind]).toBeGreaterThan(all[at - 1]![kind]!);
     }
   });
+});
+
+test.each([
+  ['an older copy', 2, false],
+  ['nothing', 4, true],
+])('the probe of a restore is right for an emptied namespace with %s left', (_, to, isUnused) => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('k', 'v')])));
+  cluster.run(1, asked(transaction([{ type: 'delete', range: ALL }])));
+  leaveAlone(cluster);
+  lose(cluster, 1, to, 4);
+  const succeeds = (part: RestorePart) =>
+    cluster.run(to, sentIn(4, asked({ type: 'restore', ...part })))?.ordered?.succeeded;
+  expect(succeeds(PROBE)).toBe(isUnused);
+  expect(succeeds({ ...PROBE, backup: 1, oldest: 5 })).toBe(isUnused);
+  expect(succeeds(PROBE)).toBe(false);
 });
 
 describe('the floor after a loss', () => {

@@ -2,8 +2,13 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
-import { blockRow, leaseRow } from '../../../src/core/ordered/rows.js';
+import {
+  ConditionKind,
+  type Operation,
+  OperationKind,
+  type Result,
+} from '../../../src/core/common/operation.js';
+import { blockRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
 import { DamagedBucket, damageMark, isDamageMark } from '../../../src/core/protocol/outbox.js';
 import { repairOf } from '../../../src/core/server/readiness.js';
 import { type Cluster, Node, text, threeServers } from '../cluster.js';
@@ -174,6 +179,29 @@ describe('a record without an intact copy', () => {
     for (const server of ALL) {
       expect(held(cluster, server)).toBe(values);
       expect(cluster.node(server).machine.repair.damaged).toEqual([]);
+    }
+  });
+
+  test.each([
+    ['a hashed key', 'k', 'k'],
+    ['an ordered key', `${PREFIX}k`, `${PREFIX}k`],
+    ['a large ordered value', `${PREFIX}k`, PREFIX + valueRow('k', 2)],
+  ])('of %s is replaced by a restore, unless an application was first (B1)', (_, key, row) => {
+    for (const isHealed of [false, true]) {
+      const cluster = ordered();
+      const { context } = asked(transaction([]));
+      const send = (operation: Operation, condition: ConditionKind = ConditionKind.None) =>
+        answer(cluster, Object.assign(operation, { context, condition }));
+      const restore = (value: string) => send(cluster.set(key, value), ConditionKind.IfMissing);
+      expect(restore('v'.repeat(2000))?.code).toBe(Code.Ok);
+      expect(restore('saved')?.code).toBe(Code.ConditionNotMet);
+      for (const server of ALL) cluster.node(server).store.damaged.add(row);
+      if (isHealed) {
+        expect(send(cluster.get(key))?.code).toBe(Code.Damaged);
+        send(cluster.set(key, 'own'));
+      }
+      expect(restore('saved')?.code).toBe(isHealed ? Code.ConditionNotMet : Code.Ok);
+      expect(text(send(cluster.get(key)))).toBe(isHealed ? 'own' : 'saved');
     }
   });
 

@@ -1,6 +1,9 @@
 // A restore that is interrupted at any request and repeated equals one that ran through (B1).
 import { expect, test } from '@jest/globals';
 
+import { internals } from '../../../src/client/internal.js';
+import { LIMITS } from '../../../src/core/common/limits.js';
+import { RAISE } from '../../../src/core/common/ordered.js';
 import {
   type Case,
   empty,
@@ -10,6 +13,7 @@ import {
   renew,
   restore,
   restoreIntoOwnCluster,
+  stateOf,
   TITLE,
   use,
 } from './interruptions.js';
@@ -28,6 +32,32 @@ test('a record without expiry stays so, and a kept one keeps its expiry', async 
   await use();
   await restore({ existing: 'keep' });
   expect(await kvs.namespace('sessions').ttl('a')).toBeGreaterThan(0);
+});
+
+test('a value that an application writes after any request keeps its time to live', async () => {
+  const sessions = kvs.namespace.bind(kvs, 'sessions');
+  for (let [requests, isComplete] = [1, false]; !isComplete; requests += 1) {
+    await use();
+    await sessions().delete('a');
+    isComplete = await restore({ namespace: 'sessions', existing: 'keep' }, requests);
+    await kvs.admin.namespaces.change('sessions', { maxBytes: 0 });
+    await sessions().set('a', 'saved', { ttlMs: LIMITS.ttlMs });
+    await restore({ namespace: 'sessions', existing: 'keep' });
+    expect(await sessions().ttl('a')).toBeGreaterThan(0);
+  }
+});
+
+test('an ordered namespace without keys is refused only if it has had a transaction', async () => {
+  await empty();
+  await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
+  await kvs.namespace('jobs').withLock('next', () => undefined);
+  await expect(restore({})).rejects.toMatchObject({ code: 'NOT_EMPTY' });
+  await empty();
+  await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
+  await restore({ namespace: 'carts' });
+  await internals(kvs.namespace('jobs')).restore(RAISE);
+  await restore({ namespace: 'jobs' });
+  expect((await stateOf()).records).toContainEqual(expect.stringMatching(/^jobs lease/));
 });
 
 test('an ordered namespace that is in use repeats no fencing token', async () => {

@@ -98,6 +98,12 @@ export enum ConditionKind {
    * live `ttl_ms`, or with 0 none.
    */
   CONDITION_KIND_KEEPS_VALUE = 4,
+  /**
+   * CONDITION_KIND_IF_MISSING - Only for a set in an Operation: the key is absent, or no replica has an intact copy of it. In a
+   * causal namespace the set yields to all writes whose clock is later than `if_version`, and
+   * succeeds in either case.
+   */
+  CONDITION_KIND_IF_MISSING = 5,
 }
 
 export enum ResultCode {
@@ -286,6 +292,7 @@ export interface Operation {
   /**
    * Time to live of the value of a set, in milliseconds; 0: the default of the
    * namespace. An add uses it only if it creates the key, and otherwise keeps the expiry.
+   * Ten years plus 2 ms, for a set in a hashed namespace: the value never expires.
    */
   ttlMs: number;
   snapshot?:

@@ -276,7 +276,8 @@ export interface RestoredLease {
 export interface OrderedRestore {
   /**
    * Identifies the backup. 0, in a last part: only raises the revision above those of the lost
-   * cluster, unless the namespace is being restored.
+   * cluster, unless the namespace is being restored. 0, in another part: changes nothing, and
+   * `succeeded` is true if the namespace has had no transaction and is not being restored.
    */
   backup: number;
   /**
