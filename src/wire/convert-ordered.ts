@@ -47,21 +47,23 @@ function readToWire(range: KeyRange, options: ReadOptions): wire.OrderedRead {
   const {
     isReverse: reverse,
     withTotal = false,
+    namesOnly = false,
     sortBy = 0,
     filter,
     after = '',
     ...more
   } = options;
   const sorting = { sortBy: sortBy as number, filter, after: fromBinary(after) };
-  return { range: rangeToWire(range), reverse, withTotal, ...sorting, ...more };
+  return { range: rangeToWire(range), reverse, withTotal, namesOnly, ...sorting, ...more };
 }
 
 function readFromWire(read: wire.OrderedRead): Extract<OrderedRequest, { type: 'read' }> {
-  const { range, reverse: isReverse, withTotal, sortBy, filter, after, ...more } = read;
+  const { range, reverse: isReverse, withTotal, namesOnly, sortBy, filter, after, ...more } = read;
   const options = {
     ...more,
     isReverse,
     ...(withTotal && { withTotal }),
+    ...(namesOnly && { namesOnly }),
     ...((sortBy as number) !== 0 && { sortBy: known(Field, sortBy) }),
     ...(filter && { filter }),
     ...(after.length > 0 && { after: toBinary(after) }),

@@ -299,7 +299,8 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
 
 /** True for a request that `writeOrdered` can write. */
 export function isHotRequest(request: OrderedRequest): boolean {
-  return request.type === 'changes' || (request.type === 'read' && isUnsorted(request.options));
+  if (request.type !== 'read') return request.type === 'changes';
+  return isUnsorted(request.options) && request.options.namesOnly !== true;
 }
 
 /** Writes a read or a watch. Returns false if the generated code must write the request. */

@@ -349,6 +349,22 @@ test('a backup says that it may have the keys of a large delete whose row is dam
   expect(notes).toContainEqual(expect.stringMatching(/last large delete .*may have its keys/));
 });
 
+test('the history in a backup begins where a lost key was replaced', async () => {
+  const from = source(14);
+  for (const { store } of from.nodes.values()) store.put(0, damageMark(`${PREFIX}held`));
+  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', `${PREFIX}held`));
+  from.pass(100);
+  const healing = transaction([{ ...put('held', 'new'), countOnly: true } as never]);
+  const { version } = from.run(1, asked(healing))!;
+  from.run(1, asked(transaction([put('often', 'later')])));
+  expect(await verify(sourceOf(await save(from)))).toMatchObject({ damaged: 0 });
+  const to = await restored(from, FLOOR);
+  expect(answerOf(to, 1, asked(read(ALL, version - 1)))?.code).toBe(Code.Compacted);
+  const [before, after] = [from, to].map((one) => answerOf(one, 1, asked(read(ALL, version))));
+  expect(keysOf(after)).toEqual(keysOf(before));
+  expect(keysOf(after)).toContain('held');
+});
+
 test('a backup takes a lost state from its spare', async () => {
   const from = source();
   const whole = await partsOf(await save(from));

@@ -21,6 +21,7 @@ const read = fc.record({
       keysOnly: fc.boolean(),
       countOnly: fc.boolean(),
       withTotal: yes,
+      namesOnly: yes,
       sortBy: fc.constantFrom(...Object.values(Field)),
       filter: fc.record({
         minCreated: whole,

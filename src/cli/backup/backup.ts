@@ -23,7 +23,7 @@ import { CommandError, Exit } from '../exit-code.js';
 import { printable } from '../output.js';
 import { ClusterSnapshot, SnapshotGone } from './cluster-snapshot.js';
 import { recordsIn } from './contents.js';
-import { BrokenHistory, HistoryReader } from './history-reader.js';
+import { BrokenHistory, HealedHistory, HistoryReader } from './history-reader.js';
 import type { BackupSink } from './storage.js';
 
 /** Limits of one page of a causal namespace: records, and bytes of their keys and values. */
@@ -50,6 +50,8 @@ export class Backup {
   private readonly writer: BlockWriter;
   /** Ordered namespaces whose history is damaged. */
   private readonly broken = new Set<number>();
+  /** By namespace: see `HealedHistory`. */
+  private readonly wholeFrom = new Map<number, number>();
 
   constructor(
     private readonly client: KvsClient,
@@ -71,9 +73,10 @@ export class Backup {
         await this.attempt();
         break;
       } catch (error) {
-        if (error instanceof BrokenHistory) this.broken.add(error.namespace);
+        if (error instanceof HealedHistory) this.wholeFrom.set(error.namespace, error.oldest);
+        else if (error instanceof BrokenHistory) this.broken.add(error.namespace);
         else if (!isPassing(error)) throw error;
-        else if (attempt >= ATTEMPTS + this.broken.size) {
+        else if (attempt >= ATTEMPTS + this.broken.size + this.wholeFrom.size) {
           const what = `${ATTEMPTS} attempts have failed, the last one because ${error.message}`;
           throw new CommandError('UNAVAILABLE', what, 'see `kvs-client status`', Exit.Unavailable);
         }
@@ -103,7 +106,8 @@ export class Backup {
       const omitted: number[] = [];
       for (const { number, name, history } of spaces) {
         if (history === undefined) continue;
-        const reader = new HistoryReader(snapshot, view, number, this.broken.has(number));
+        const [isBroken, wholeFrom] = [this.broken.has(number), this.wholeFrom.get(number)];
+        const reader = new HistoryReader(snapshot, view, number, isBroken, wholeFrom);
         if (await reader.open()) {
           for await (const part of reader.parts()) await this.write({ history: part });
         } else {

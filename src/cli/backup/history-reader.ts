@@ -6,6 +6,7 @@ import {
   firstIn,
   hasValue,
   isHidden,
+  isStandIn,
   keyOfNewest,
   leaseIn,
   newestRow,
@@ -50,6 +51,17 @@ export class BrokenHistory extends Error {
   }
 }
 
+/** The history has stand-ins for lost versions. It is whole from revision `oldest` on. */
+export class HealedHistory extends BrokenHistory {
+  constructor(
+    namespace: number,
+    readonly oldest: Revision,
+  ) {
+    super(namespace);
+    this.message = `the history of namespace ${namespace} lacks versions before revision ${oldest}`;
+  }
+}
+
 /** A version whose value may still be `APART`. */
 interface Found extends KeyVersion {
   readonly loggedBytes: number;
@@ -81,6 +93,8 @@ export class HistoryReader {
     private readonly namespace: number,
     /** True after a BrokenHistory: only the present keys and the leases are read. */
     private readonly isBroken: boolean,
+    /** See `HealedHistory`. */
+    private readonly wholeFrom: Revision = 0,
   ) {
     this.prefix = keyIn(namespace, '');
     this.bucket = bucketOf(this.prefix, view);
@@ -95,7 +109,7 @@ export class HistoryReader {
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;
     // The transactions of a backup follow each other without a gap.
-    this.oldest = Math.max(compacted, gaps.at(-1)?.end ?? 0);
+    this.oldest = Math.max(compacted, gaps.at(-1)?.end ?? 0, this.wholeFrom);
     if (this.isBroken) {
       this.oldest = Math.max(revision, this.sweep?.revision ?? 0);
       for await (const { modified } of this.newestKeys())
@@ -133,12 +147,18 @@ export class HistoryReader {
   /** Yields the keys of the oldest revision that were replaced since, and then the present ones. */
   private async *keys(): AsyncGenerator<Found> {
     const { oldest } = this;
+    let wholeFrom = oldest;
+    // A history from the first transaction on has every version, also the lost ones.
     for await (const changed of oldest === 0 ? [] : this.laterChanges()) {
       for (const { name, former } of changed) {
-        const found = former.length === 0 ? null : foundIn(name, former, false);
-        if (found !== null && found.created > 0 && found.modified <= oldest) yield found;
+        if (former.length === 0) continue;
+        const version = unpackFormer(former);
+        const { revision, created } = version;
+        if (isStandIn(version)) wholeFrom = Math.max(wholeFrom, revision + Math.sign(created));
+        else if (created > 0 && revision <= oldest) yield foundIn(name, former, false);
       }
     }
+    if (wholeFrom > oldest) throw new HealedHistory(this.namespace, wholeFrom);
     for await (const found of this.newestKeys()) {
       if (this.state === null && !this.isBroken) throw new BrokenHistory(this.namespace);
       const isOldest = found.modified <= oldest && !isHidden(this.sweep, found, oldest);

@@ -22,6 +22,7 @@ export async function* deletedKeysOf(
     revision: revision - 1,
     limit: PAGE_KEYS,
     keysOnly: !wantsPrevious,
+    ...(!wantsPrevious && { namesOnly: true }),
   };
   for (const range of deleted) {
     let after: Key | undefined;

@@ -148,6 +148,8 @@ export interface ReadOptions {
   readonly limit: number;
   readonly isReverse: boolean;
   readonly keysOnly: boolean;
+  /** With `keysOnly`: all numbers of the versions are 0, so that lost keys can be listed (D7). */
+  readonly namesOnly?: boolean;
   /** The result has no versions, and its count is that of `withTotal`. */
   readonly countOnly: boolean;
   /** The count is that of all keys in the range, whatever the other options leave out. */

@@ -2,15 +2,18 @@ import { type CacheBudget, CachedMap } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import type { KeyVersion, Revision, Space } from '../common/ordered.js';
 import { type ChangedRow, recordsIn } from '../records/history-block.js';
-import { DamagedBucket } from '../protocol/outbox.js';
+import { DamagedBucket, LostVersion } from '../protocol/outbox.js';
 import { deletionOf } from '../records/range-lists.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
+import { lostVersion } from './page.js';
 import {
   APART,
   beyondGaps,
   blockRow,
+  type Former,
   hasValue,
   isHidden,
+  isStandIn,
   newestRow,
   type BlockPosition,
   type SpaceState,
@@ -48,9 +51,7 @@ export class FormerVersions {
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
    * if that is not in the history any more. `row`: a committed row of the key, without its stamp.
    * `isBare`: a large value is not read, and left empty. Throws DamagedBucket.
-   * A key whose lost row was replaced counts as absent before that. `isRetry`: not if the next
-   * transaction has deleted it, because the retry of that one must count it again (D4). It then
-   * has revision 0.
+   * A key that has only a stand-in at that revision is returned as a `lostVersion`.
    */
   at(
     space: Space,
@@ -58,7 +59,6 @@ export class FormerVersions {
     revision: Revision,
     row = this.rowAt(space, key, revision),
     isBare = false,
-    isRetry = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
     const { sweep } = this.rows.stateOf(space, true);
@@ -66,6 +66,7 @@ export class FormerVersions {
     let later = Infinity;
     while (found !== null && found.length > 0) {
       const version = unpackFormer(found);
+      if (isStandIn(version)) return this.standInAt(space, key, revision, version);
       if (version.revision >= later) {
         const why = `the history of a key is damaged at revision ${later}`;
         throw new DamagedBucket(space.bucket, why);
@@ -79,32 +80,40 @@ export class FormerVersions {
       const skip = version.skips.findLast((one) => one.revision > revision);
       const change = this.changesOf(space, skip ?? version).get(name);
       if (change === undefined) return undefined;
-      if (
-        isRetry &&
-        later === revision + 1 &&
-        version.created === 0 &&
-        change.former.length === 0
-      ) {
-        return { ...deletionOf(key, 0), value: APART };
-      }
       found = skip === undefined ? change.former : change.row.subarray(STAMP_BYTES);
     }
     return undefined;
   }
 
+  private standInAt(
+    space: Space,
+    key: Key,
+    revision: Revision,
+    { revision: modified, created }: Former,
+  ): KeyVersion | undefined {
+    const { sweep } = this.rows.stateOf(space, true);
+    const isKnown = modified <= revision;
+    if (isKnown && (created === 0 || isHidden(sweep, { key, modified }, revision)))
+      return undefined;
+    const loss = new LostVersion(space.bucket, space.prefix + newestRow(key));
+    if (!isKnown) throw loss;
+    return lostVersion(key, loss);
+  }
+
   /** Returns the committed row of a key. That of a deletion only matters before it. */
   private rowAt(space: Space, key: Key, revision: Revision): Uint8Array | null {
     const { rows } = this;
-    if (rows.hidesLost(space, key, true, revision)) return null;
+    if (rows.hidesLost(space, key, true)) return rows.standInOf(space, key, true);
     const isLater = revision >= rows.stateOf(space, true).deleted;
     return isLater ? rows.committed(space, newestRow(key)) : rows.rowOf(space, newestRow(key));
   }
 
-  /** Returns the version that a transaction replaced, or undefined. */
+  /** Returns the version that a transaction replaced, or undefined. It has no value if lost. */
   replacedBy(space: Space, place: BlockPosition, key: Key): KeyVersion | undefined {
     const { former } = this.changesOf(space, place).get(newestRow(key)) ?? {};
-    return former === undefined || former.length === 0
-      ? undefined
+    if (former === undefined || !hasValue(former)) return undefined;
+    return isStandIn(unpackFormer(former))
+      ? deletionOf(key, 0)
       : this.versionIn(space, key, former);
   }
 

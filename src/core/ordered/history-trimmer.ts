@@ -3,6 +3,7 @@ import type { Operation } from '../common/operation.js';
 import { answerAt, type Revision, type Space } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { changesWith, Effect, summaryOf } from '../records/history-block.js';
+import { packed } from '../records/packing.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { namespaceOf } from '../view/namespace.js';
@@ -11,12 +12,14 @@ import {
   beyondGaps,
   blockRow,
   deletedRow,
+  isStandIn,
   keyOfNewest,
   packState,
   readableFrom,
   revisionOfPart,
   Row,
   type SpaceState,
+  standInRow,
   unpackFormer,
   unpackSweep,
   unpackVersion,
@@ -222,12 +225,15 @@ export class HistoryTrimmer {
     for (const { effects, name, former, row } of changesWith(block, Deletes | ReplacesLarge)) {
       const key = keyOfNewest(name);
       if ((effects & Deletes) !== 0) {
-        const isLost = rows.isLost(space, deletedRow(name));
-        const newest = isLost ? null : rows.newest(space, deletedRow(name));
         const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
-        if (isLost || (newest !== null && unpackVersion(key, newest).modified === modified)) {
+        const { deleted, compacted } = rows.stateOf(space, false);
+        const isLost = rows.isLost(space, deletedRow(name));
+        const newest = isLost ? standInRow(deleted, false) : rows.newest(space, deletedRow(name));
+        const last = newest && unpackFormer(newest);
+        // A lost row may be that of a later deletion, before which the key is not absent (O1).
+        if (last?.revision === modified || (isStandIn(last) && last!.revision <= compacted)) {
           removed.push({ key: deletedRow(name), value: null });
-        }
+        } else if (isLost) removed.push({ key: deletedRow(name), value: packed([], newest!) });
       }
       if ((effects & ReplacesLarge) === 0) continue;
       const { apartBytes, revision } = unpackFormer(former);

@@ -173,8 +173,7 @@ export class KeyCounts {
       const isWhole = segment.start === start && segment.end === end;
       const kept = segment.changedAt <= revision ? segment.count : segment.former?.get(revision);
       if (!isWhole || kept === undefined) {
-        const isKept = isWhole && counting.isRetry !== true;
-        walkTo(end, isKept ? (count) => keep(segment, revision, count) : undefined);
+        walkTo(end, isWhole ? (count) => keep(segment, revision, count) : undefined);
         return;
       }
       total += kept;
@@ -257,7 +256,7 @@ export class KeyCounts {
     this.reader.names(space, start === '' ? BEFORE_KEYS : newestRow(start), onPage, SEGMENT_KEYS);
   }
 
-  /** Throws DamagedBucket if a key is lost, because replacing it would count as creating it. */
+  /** Throws DamagedBucket if a key is lost, because the revision of its creation is unknown. */
   private segmentOf(
     space: Space,
     range: KeyRange,

@@ -15,7 +15,8 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import { type Former, keyWithin, newestRow } from './rows.js';
+import { isLostVersion } from './page.js';
+import { type Former, isStandIn, keyWithin, newestRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -63,10 +64,10 @@ export class KeyOperations {
     if (sweep !== null) spaces.sweep(space, [key]);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
-    const isLost = former === null && spaces.rows.isLostKey(space, key);
+    const exists = former !== null && former.created > 0;
+    const isLost = exists && isStandIn(former);
     // Throws, because a condition needs the row.
     if (isLost && condition !== ConditionKind.None) spaces.rows.newest(space, name);
-    const exists = former !== null && former.created > 0;
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, ifVersion, current)) {
       this.refuse(request, operation, space, current.version);
@@ -76,11 +77,11 @@ export class KeyOperations {
     const isSet = operation.kind === OperationKind.Set;
     const value = isSet ? (operation.value ?? NO_BYTES) : null;
     const entry =
-      isSet || exists || isLost
+      isSet || exists
         ? spaces.write(
             operation,
             space,
-            [versionAfter(former, key, value, revision + 1)],
+            [versionAfter(isLost ? null : former, key, value, revision + 1)],
             {},
             [],
             former,
@@ -95,8 +96,9 @@ export class KeyOperations {
     space: Space,
     { revision }: OrderedAnswer,
     previous: Revision,
+    hasChanged: boolean,
   ): Result {
-    const isDeleted = kind === OperationKind.Delete && previous > 0;
+    const isDeleted = kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }
 
@@ -111,7 +113,7 @@ export class KeyOperations {
     const before = hasChanged
       ? this.former.at(space, key, revision - 1, undefined, true)
       : undefined;
-    const { modified: previous = 0 } = before ?? {};
+    const previous = isLostVersion(before) ? 0 : (before?.modified ?? 0);
     const isDeleted = operation.kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }

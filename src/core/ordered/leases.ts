@@ -589,7 +589,7 @@ export class Leases {
     const { rows } = this.spaces;
     const modified = rows.stateOf(space, false).revision + 1;
     const held = keys.filter((key) => {
-      if (rows.isLost(space, newestRow(key))) return true;
+      if (rows.isLostKey(space, key)) return true;
       return rows.bareVersionOf(space, key, false)?.lease === lease;
     });
     // A write that replaces a lost key does not know its lease.

@@ -46,6 +46,7 @@ import type { SpaceWriter } from './space-writer.js';
 import {
   type BareOf,
   type Former,
+  isStandIn,
   newestRow,
   packState,
   Row,
@@ -116,14 +117,14 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
-    const isRestored = (space: Space): boolean => this.restores.isUnderWay(space);
     this.leftovers = new Leftovers(this, log, this.reader, this.history);
     this.sweeps = new Sweeps(this, log, host, this.reader, {
-      isRestored,
       isDelayed: (space) => this.history.delaysSweep(space),
       onEnded: (space) => this.leftovers.lookAgain(space),
     });
-    this.counts = new KeyCounts(this.rows, this.reader, host, isRestored);
+    this.counts = new KeyCounts(this.rows, this.reader, host, (space) =>
+      this.restores.isUnderWay(space),
+    );
     const { newest, former, counts } = this;
     const readings = new Readings(this, host, this.reader, { newest, former, counts });
     this.keys = new KeyOperations(this, log, host, this.former, this.leases);
@@ -265,7 +266,7 @@ export class OrderedSpaces implements SpaceWriter {
     const space = spaceOf(operation, bucket);
     const { answer } = logged;
     if (operation.ordered === null)
-      return this.keys.written(operation, space, answer, logged.replaced);
+      return this.keys.written(operation, space, answer, logged.replaced, logged.change !== null);
     const isEmpty = transaction?.commit === false;
     const refusal = isEmpty ? this.refusalOf(space, operation.ordered, answer.revision) : null;
     if (refusal !== null) return refusal;
@@ -447,7 +448,7 @@ export class OrderedSpaces implements SpaceWriter {
     for (const { key, value } of more) written.push({ key: prefix + key, value });
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision: before.state.revision + 1, versions, block };
-    const replaced = former && former.created > 0 ? former.revision : 0;
+    const replaced = former && former.created > 0 && !isStandIn(former) ? former.revision : 0;
     const whole = answerAt(change.revision, answer);
     return this.logStored(operation, space, written, whole, change, replaced);
   }
@@ -506,12 +507,7 @@ export class OrderedSpaces implements SpaceWriter {
     return {
       prefix: space.prefix,
       state: rows.stateOf(space, false),
-      formerOf: (name) => {
-        const found = former === undefined ? rows.formerOf(space, name) : former;
-        // The counts may have the key, which the history now shows as new.
-        if (found === null && rows.isLost(space, name)) this.counts.forget(space.prefix);
-        return found;
-      },
+      formerOf: (name) => (former === undefined ? rows.formerOf(space, name) : former),
       leaseOf: (lease) => rows.intactLeaseOf(space, lease),
     };
   }

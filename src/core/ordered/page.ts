@@ -1,3 +1,4 @@
+import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import {
   Field,
@@ -6,6 +7,8 @@ import {
   type RevisionFilter,
   type StepResult,
 } from '../common/ordered.js';
+import type { DamagedBucket } from '../protocol/outbox.js';
+import { deletionOf } from '../records/range-lists.js';
 
 const NO_BYTES = new Uint8Array(0);
 /** Least size that a version counts as, because its numbers take room in the message, too. */
@@ -20,6 +23,23 @@ export class Room {
   constructor(readonly keys: number = LIMITS.rangeKeys) {}
 }
 
+/**
+ * Returns a version of which only the key can be read; all other fields throw. So counts and
+ * deletes pass a lost key, and no reader can take a made-up value for a real one (D7).
+ */
+export function lostVersion(key: Key, damage: DamagedBucket): KeyVersion {
+  const get = (): never => {
+    throw damage;
+  };
+  const fields = ['value', 'created', 'modified', 'writes', 'lease'];
+  const lost = Object.fromEntries(fields.map((field) => [field, { get, enumerable: true }]));
+  return Object.defineProperties({ key, damage }, lost) as unknown as KeyVersion;
+}
+
+export function isLostVersion(version: KeyVersion | undefined): boolean {
+  return version !== undefined && 'damage' in version;
+}
+
 /** Gathers what a read returns. */
 export class Page {
   readonly versions: KeyVersion[] = [];
@@ -27,7 +47,7 @@ export class Page {
 
   /** `whole`: returns a version with its value, if that has not been read yet. */
   constructor(
-    private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly'>,
+    private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly' | 'namesOnly'>,
     private readonly room = new Room(),
     private readonly whole: (version: KeyVersion) => KeyVersion = same,
   ) {}
@@ -36,7 +56,8 @@ export class Page {
   take(version: KeyVersion): boolean {
     const { options, room, versions } = this;
     if (versions.length < mostOf(options.limit, room.keys)) {
-      const shown = options.keysOnly ? withoutValue(version) : this.whole(version);
+      const named = options.namesOnly === true ? deletionOf(version.key, 0) : version;
+      const shown = options.keysOnly ? withoutValue(named) : this.whole(version);
       const bytes = bytesOf(shown);
       if (bytes <= room.bytes) {
         room.bytes -= bytes;

@@ -1,4 +1,3 @@
-import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type KeyRange, type KeyVersion, type Revision, type Space } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
@@ -12,6 +11,7 @@ import {
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
+import { isLostVersion, lostVersion } from './page.js';
 import {
   type BareOf,
   BEFORE_KEYS,
@@ -45,8 +45,6 @@ export interface NamedRow {
 export interface Vantage {
   /** A committed state. A lost row that no later transaction has written belongs to it. */
   readonly since?: SpaceState;
-  /** See `FormerVersions.at`. */
-  readonly isRetry?: boolean;
 }
 
 /** `rows`: null if they are damaged. */
@@ -83,7 +81,7 @@ export class RangeReader {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'outbox' | 'expect' | 'settings' | 'areLost' | 'noteDamage'
+      'outbox' | 'expect' | 'settings' | 'areLost' | 'isLost' | 'noteDamage'
     >,
     private readonly bareOf: BareOf,
     private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf' | 'hidesLost'>,
@@ -183,23 +181,23 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
-    { isReverse = false, since, isRetry }: Vantage & { readonly isReverse?: boolean } = {},
+    { isReverse = false, since }: Vantage & { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
     const { sweep } = this.rows.stateOf(space, true);
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       if (key < start || (end !== '' && key >= end)) return true;
-      if (damage !== undefined) {
-        // The retry of a large delete has its count, and need not see its keys.
-        if (this.rows.hidesLost(space, key, true, isRetry ? revision + 1 : revision)) return true;
+      // A write or the sweep may have replaced the row since the page was read.
+      const isLost = damage !== undefined && this.host.isLost(damage.key!);
+      if (isLost && !this.rows.hidesLost(space, key, true)) {
         if (since?.revision !== revision || this.isChanged(space, name, since)) throw damage;
         // Otherwise it is the row of a deletion.
         return damage.key !== space.prefix + name || visit(lostVersion(key, damage));
       }
-      const version = this.former.at(space, key, revision, bytes, true, isRetry);
+      const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
       if (version === undefined) return true;
-      return (version.modified > 0 && isHidden(sweep, version, revision)) || visit(version);
+      return (!isLostVersion(version) && isHidden(sweep, version, revision)) || visit(version);
     };
     const isBeyond = ({ name }: NamedRow): boolean => {
       const key = keyOfNewest(name);
@@ -314,19 +312,6 @@ function rowsAfter({ prefix }: Space, after: string, isReverse: boolean, until: 
   const start = isReverse && until !== '' ? prefix + until : rest.start;
   const end = !isReverse && until !== '' ? prefix + until : rest.end;
   return { start, end, isReverse };
-}
-
-/**
- * Returns a version of which only the key can be read; all other fields throw. So counts and
- * deletes pass a lost key, and no reader can take a made-up value for a real one (D7).
- */
-function lostVersion(key: Key, damage: DamagedBucket): KeyVersion {
-  const get = (): never => {
-    throw damage;
-  };
-  const fields = ['value', 'created', 'modified', 'writes', 'lease'];
-  const lost = Object.fromEntries(fields.map((field) => [field, { get, enumerable: true }]));
-  return Object.defineProperties({ key }, lost) as KeyVersion;
 }
 
 function isBefore(one: string, other: string): boolean {

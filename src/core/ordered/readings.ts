@@ -6,6 +6,7 @@ import { restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
+import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
 import { APART, readableFrom, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
@@ -36,6 +37,8 @@ export interface Run extends Vantage {
   readonly untilMs: number;
   /** True if writes wait for it. Then it may pass at most `LIMITS.judgedKeys`. */
   readonly isBounded: boolean;
+  /** True if the next transaction is evaluated again. It may have replaced lost keys (D4). */
+  readonly isRetry?: boolean;
 }
 
 class MeteredBase implements Base {
@@ -47,6 +50,7 @@ class MeteredBase implements Base {
     private readonly space: Space,
     readonly revision: Revision,
     readonly get: Base['get'],
+    private readonly isRetry = false,
   ) {}
 
   get isUsedUp(): boolean {
@@ -54,7 +58,7 @@ class MeteredBase implements Base {
   }
 
   isLost(key: Key): boolean {
-    return this.rows.isLostKey(this.space, key);
+    return this.rows.isLostKey(this.space, key) || (this.isRetry && isLostVersion(this.get(key)));
   }
 
   spend(bytes: number): void {
@@ -150,9 +154,8 @@ export class Readings {
     const { rows } = this.spaces;
     const run = { ...asked, since: rows.stateOf(space, true) };
     const { former, counts } = this.sources;
-    const base = new MeteredBase(rows, space, newest, (key) => {
-      return former.at(space, key, newest, undefined, true, isRetry);
-    });
+    const get = (key: Key) => former.at(space, key, newest, undefined, true);
+    const base = new MeteredBase(rows, space, newest, get, isRetry);
     const reading = begin(base);
     let oldest = newest;
     const resume = (count: number | null): void => {
@@ -171,11 +174,9 @@ export class Readings {
       const revision = next.value.revision || newest;
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
-      // Only the revision before the transaction can have a lost key that it has replaced.
-      const step = revision === newest ? run : { ...run, isRetry: false };
       if (revision > newest || !isKept) done({ type: 'unreadable', revision });
-      else if (visit === null) counts.count(space, { ...step, range, revision }, resume);
-      else this.walk(step, base, { range, revision, isReverse, visit }, resume);
+      else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
+      else this.walk(run, base, { range, revision, isReverse, visit }, resume);
     };
     resume(0);
   }

@@ -146,7 +146,9 @@ export class Restores {
     const state = rows.stateOf(space, false);
     // An earlier attempt has sent all keys before its first transaction.
     if (state.revision > oldest) return null;
-    const missing = keys.filter(({ key }) => rows.formerOf(space, newestRow(key)) === null);
+    const missing = keys.filter(({ key }) => {
+      return rows.isLostKey(space, key) || rows.formerOf(space, newestRow(key)) === null;
+    });
     const why = this.overfullLease(space, missing);
     if (missing.length === 0 || why !== null) return why;
     const written = oldestRowsOf(missing, state, (lease) => rows.intactLeaseOf(space, lease));

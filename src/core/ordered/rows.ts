@@ -434,7 +434,7 @@ export interface BlockPosition {
 
 /** What leads from a version to former ones. */
 export interface Ancestry extends BlockPosition {
-  /** Number of this change of the key, counted from the oldest one that the history had. */
+  /** Number of this change of the key, counted from the oldest one in the history. 0: a stand-in. */
   readonly changes: number;
   /** The latest earlier changes whose numbers are multiples of 16, of 256, and so on. */
   readonly skips: readonly BlockPosition[];
@@ -517,6 +517,22 @@ export function unpackFormer(row: Uint8Array): Former {
   }
   const apartBytes = created > 0 ? from.number() : 0;
   return { row, revision, block, changes, skips, created, writes, lease, apartBytes };
+}
+
+/**
+ * Returns a *stand-in*: the row, without its stamp, that the history has in place of a lost one. It
+ * only shows whether the key exists from `revision` on. All else about the key is unknown (O1).
+ */
+export function standInRow(revision: Revision, exists: boolean): Uint8Array {
+  const row = new Packer();
+  const [value, created] = exists ? [APART, revision] : [null, 0];
+  const version = { key: '', value, created, modified: revision, writes: 0, lease: 0 };
+  packVersion(row, version, { revision, block: revision, changes: 0, skips: [] });
+  return row.take().slice(STAMP_BYTES);
+}
+
+export function isStandIn(former: Former | null): boolean {
+  return former?.changes === 0;
 }
 
 /** True if a former row of the history is neither missing nor a deletion. */

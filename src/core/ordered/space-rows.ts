@@ -22,6 +22,7 @@ import {
   EMPTY_ROW,
   type Former,
   isHidden,
+  keyOfNewest,
   type LeaseRow,
   leaseRow,
   newerRow,
@@ -33,6 +34,7 @@ import {
   type SpaceState,
   SPARED_ROWS,
   spareRow,
+  standInRow,
   storedKey,
   type Sweep,
   sweepRowsOf,
@@ -154,13 +156,13 @@ export class SpaceRows {
     return this.isLost(space, newestRow(key)) && !this.hidesLost(space, key, false);
   }
 
-  /** True if the row of the key is lost, and the open range tombstone deleted it by a revision. */
-  hidesLost(space: Space, key: Key, isCommitted: boolean, revision = Infinity): boolean {
+  /** True if the row of the key is lost, and the open range tombstone has deleted it. */
+  hidesLost(space: Space, key: Key, isCommitted: boolean): boolean {
     const name = newestRow(key);
     if (!this.isLostRecord(storedKey(space.prefix, name))) return false;
     if (!isCommitted && this.pendingAt(space, name) > 0) return false;
     const { sweep } = this.stateOf(space, isCommitted);
-    if (sweep === null || revision < sweep.revision || !covers(sweep.ranges, key)) return false;
+    if (sweep === null || !covers(sweep.ranges, key)) return false;
     const marker = newerRow(key, sweep.revision);
     if (!isCommitted) return !this.has(space, marker);
     return !this.isLostRecord(space.prefix + marker) && this.committed(space, marker) === null;
@@ -307,17 +309,26 @@ export class SpaceRows {
 
   /**
    * Returns what the newest row of a key has, even if hidden. It is valid until the next write.
-   * Null also if it is lost, so that a write replaces it as if the key were new.
+   * A lost row has a stand-in.
    */
   formerOf(space: Space, name: string): Former | null {
-    if (this.isLost(space, name)) return null;
-    const row = this.peekAt(space, name, false) ?? this.deletionOf(space, name);
+    const row = this.isLost(space, name)
+      ? this.standInOf(space, keyOfNewest(name), false)
+      : (this.peekAt(space, name, false) ?? this.deletionOf(space, name));
     return row === null ? null : unpackFormer(row);
+  }
+
+  /** Returns the stand-in for the lost row of a key. The key exists, or did until the tombstone. */
+  standInOf(space: Space, key: Key, isCommitted: boolean): Uint8Array {
+    const { revision, sweep } = this.stateOf(space, isCommitted);
+    const isDeleted = this.hidesLost(space, key, isCommitted);
+    return standInRow(isDeleted ? sweep!.revision - 1 : revision, true);
   }
 
   private deletionOf(space: Space, name: string): Uint8Array | null {
     const { deleted, trimmed } = this.stateOf(space, false);
-    if (deleted <= trimmed || this.isLost(space, deletedRow(name))) return null;
+    if (deleted <= trimmed) return null;
+    if (this.isLost(space, deletedRow(name))) return standInRow(deleted, false);
     return this.peekAt(space, deletedRow(name), false);
   }
 

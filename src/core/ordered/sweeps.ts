@@ -1,10 +1,9 @@
 import type { Key, Sequence } from '../common/ids.js';
 import { answerAt, isInRange, type Revision, type Space } from '../common/ordered.js';
-import { deletionOf } from '../records/range-lists.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, newestRow, Row, type Sweep, sweepRowsOf } from './rows.js';
+import { beforeNewest, keyOfNewest, Row, sweepRowsOf } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** How far this primary has come with the sweep of a namespace. */
@@ -21,8 +20,6 @@ interface Progress {
 }
 
 interface SweepCallbacks {
-  /** True while a backup is being restored into the namespace. */
-  isRestored(space: Space): boolean;
   /** See `HistoryTrimmer.delaysSweep`. */
   isDelayed(space: Space): boolean;
   onEnded(space: Space): void;
@@ -88,9 +85,7 @@ export class Sweeps {
       if (rows === null || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
       const own = keys.filter((key) => isInRange(key, range));
-      const lost = own.filter((key) => spaces.rows.hidesLost(space, key, false));
       progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
-      if (lost.length > 0) progress.sequence = this.deleteLost(space, sweep, lost);
       const isEnd = !hasMore || (range.end !== '' && keys.at(-1)! >= range.end);
       progress.after = isEnd ? null : rows.at(-1)!.name;
       if (isEnd) progress.range += 1;
@@ -99,32 +94,6 @@ export class Sweeps {
     progress.isReading = true;
     const after = progress.after ?? beforeNewest(range.start);
     this.reader.names(space, after, onPage, host.settings.deletedAtOnce);
-  }
-
-  /**
-   * Deletes hidden keys whose rows are lost. That is a transaction, because watchers cannot find
-   * such keys at the revision before the sweep. A restore must not add revisions.
-   */
-  private deleteLost(space: Space, { user }: Sweep, lost: readonly Key[]): Sequence {
-    const { spaces } = this;
-    const { revision: newest } = spaces.rows.stateOf(space, false);
-    if (this.callbacks.isRestored(space)) {
-      const removed = lost.map((key) => ({ key: newestRow(key), value: null }));
-      return spaces.logRows(null, space, removed, answerAt(newest)).sequence;
-    }
-    const revision = newest + 1;
-    const deletions = lost.map((key) => deletionOf(key, revision));
-    const { sequence } = spaces.write(null, space, deletions);
-    const keys = lost.map((key) => space.prefix + key);
-    this.host.outbox.deleted({
-      cause: 'DeleteRange',
-      user,
-      keys,
-      revision,
-      lease: 0,
-      isSwept: true,
-    });
-    return sequence;
   }
 
   /** False if the role has ended, the namespace was deleted, or the log takes no entries. */

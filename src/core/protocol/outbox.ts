@@ -126,6 +126,13 @@ export class DamagedBucket extends Error {
   }
 }
 
+/** A former version of a key is lost. A write has replaced its row, so no repair can find it. */
+export class LostVersion extends DamagedBucket {
+  constructor(bucket: BucketId, key: Key) {
+    super(bucket, 'a former version of a key is lost', key);
+  }
+}
+
 /**
  * The state of a damaged record. replaced: it can be read or written again · repairing: other
  * replicas are asked for it · lost: none has it

@@ -43,6 +43,7 @@ import {
 import {
   type Completion,
   DamagedBucket,
+  LostVersion,
   type Outbox,
   type Outlook,
   type SelfMessage,
@@ -492,7 +493,11 @@ export class StorageServer implements ReplicationContext {
     const key = error?.key;
     const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
     const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
-    this.refuse(request, at, Code.Damaged, lossOf(what));
+    const why =
+      error instanceof LostVersion
+        ? `${what} was lost to damage and replaced since; read it at a later revision`
+        : lossOf(what);
+    this.refuse(request, at, Code.Damaged, why);
   }
 
   get damaged(): BucketId[] {
@@ -722,7 +727,8 @@ export class StorageServer implements ReplicationContext {
   /** Records damage. The failed step has changed nothing, because it reads before it writes. */
   noteDamage(error: unknown): Outlook {
     if (!(error instanceof DamagedBucket)) throw error;
-    const outlook = (isCausalHalf(error.bucket) ? this.causal : this.repair).onDamage(error);
+    const repair = isCausalHalf(error.bucket) ? this.causal : this.repair;
+    const outlook = error instanceof LostVersion ? 'lost' : repair.onDamage(error);
     this.damage = { error, outlook };
     return outlook;
   }

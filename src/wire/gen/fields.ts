@@ -114,6 +114,7 @@ export const FIELDS = {
     sortBy: [8, 'ComparedField'],
     filter: [9, 'RevisionFilter'],
     after: [10, 'bytes'],
+    namesOnly: [11, 'bool'],
   },
   HeldLock: {
     key: [1, 'bytes'],

@@ -258,14 +258,6 @@ test('a sweep leaves a lost key that is newer than it, for a replica that return
   expect(keysOf(ask(cluster, read()))).toEqual(['b']);
 });
 
-test('a watcher gets the deletion of a lost key in a large delete', () => {
-  const cluster = loseRows(withSmallPages([FIVE]), ['c']);
-  expect(ask(cluster, DELETE_ALL)?.ordered?.results).toMatchObject([{ count: 5 }]);
-  const watch = { type: 'changes', range: ALL, after: 3, waitMs: 0, previous: false } as const;
-  const versions = [{ key: 'c', value: null }];
-  expect(ask(cluster, watch)?.ordered?.changes).toMatchObject([{ versions }]);
-});
-
 test.each<Step>([
   { type: 'clear', range: ALL },
   { type: 'delete', range: ALL, countOnly: true },

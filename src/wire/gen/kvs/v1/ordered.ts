@@ -161,6 +161,8 @@ export interface OrderedRead {
     | undefined;
   /** Continues after this key of the range, in the order of the read. */
   after: Buffer;
+  /** With `keys_only`: all numbers of the versions are 0, so that lost keys can be listed. */
+  namesOnly: boolean;
 }
 
 /** A lock is held as long as its key has this create revision. */
@@ -1315,6 +1317,7 @@ function createBaseOrderedRead(): OrderedRead {
     sortBy: 0,
     filter: undefined,
     after: Buffer.alloc(0),
+    namesOnly: false,
   };
 }
 
@@ -1349,6 +1352,9 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     }
     if (message.after.length !== 0) {
       writer.uint32(82).bytes(message.after);
+    }
+    if (message.namesOnly !== false) {
+      writer.uint32(88).bool(message.namesOnly);
     }
     return writer;
   },
@@ -1446,6 +1452,14 @@ export const OrderedRead: MessageFns<OrderedRead> = {
             message.after = Buffer.from(reader.bytes());
             continue;
           }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.namesOnly = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1477,6 +1491,7 @@ export const OrderedRead: MessageFns<OrderedRead> = {
       ? RevisionFilter.fromPartial(object.filter)
       : undefined;
     message.after = object.after ?? Buffer.alloc(0);
+    message.namesOnly = object.namesOnly ?? false;
     return message;
   },
 };
