@@ -15,7 +15,7 @@ import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { only, type OrderedRequest, RAISE } from '../../src/core/common/ordered.js';
 import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
-import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
+import { blockRow, doubtRowOf, Row, valueRow } from '../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../src/core/ordered/space-rows.js';
 import { DamagedBucket, damageMark } from '../../src/core/protocol/outbox.js';
 import { Right, type User } from '../../src/core/view/access.js';
@@ -339,15 +339,28 @@ test.each([blockRow(2), blockRow(14), blockRow(42), Row.state, valueRow('often',
   },
 );
 
-test('a backup says that it may have the keys of a large delete whose row is damaged', async () => {
-  const from = source();
-  for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + Row.sweep));
-  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + Row.sweep));
-  from.pass(100);
-  const notes: string[] = [];
-  await save(from, undefined, notes);
-  expect(notes).toContainEqual(expect.stringMatching(/last large delete .*may have its keys/));
-});
+test.each([true, false])(
+  'a backup says that it may have the keys of a lost delete: %j',
+  async (isEarly) => {
+    const from = source();
+    const whole = await verify(sourceOf(await save(from)));
+    for (const { store } of from.nodes.values()) {
+      if (isEarly)
+        for (const row of [Row.sweep, Row.openSweep]) store.put(0, damageMark(PREFIX + row));
+      else store.put(0, { key: PREFIX + Row.doubt, value: doubtRowOf(9).value!, version: 1 });
+    }
+    // The snapshot comes before the primary writes the rows again.
+    const held = jest.spyOn(SpaceRows.prototype, 'replacements').mockReturnValue([]);
+    for (const row of isEarly ? [Row.sweep, Row.openSweep] : []) {
+      from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + row));
+    }
+    from.pass(100);
+    const notes: string[] = [];
+    const bytes = await save(from, undefined, notes).finally(() => held.mockRestore());
+    expect(notes).toContainEqual(expect.stringMatching(/last large delete .*may have its keys/));
+    expect((await verify(sourceOf(bytes))).records).toBe(whole.records);
+  },
+);
 
 test('the history in a backup begins where a lost key was replaced', async () => {
   const from = source(14);

@@ -7,6 +7,7 @@ import {
   hasValue,
   isHidden,
   isStandIn,
+  isUnknown,
   keyOfNewest,
   leaseIn,
   newestRow,
@@ -16,6 +17,7 @@ import {
   type SpaceState,
   spareRow,
   type Sweep,
+  unpackDoubt,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -51,7 +53,7 @@ export class BrokenHistory extends Error {
   }
 }
 
-/** The history has stand-ins for lost versions. It is whole from revision `oldest` on. */
+/** The history has versions that are lost or in doubt. It is whole from revision `oldest` on. */
 export class HealedHistory extends BrokenHistory {
   constructor(
     namespace: number,
@@ -86,6 +88,7 @@ export class HistoryReader {
   private state: SpaceState | null = null;
   private sweep: Sweep | null = null;
   private oldest: Revision = 0;
+  private doubted: Revision = 0;
 
   constructor(
     private readonly snapshot: ClusterSnapshot,
@@ -102,9 +105,13 @@ export class HistoryReader {
 
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
-    const names = [Row.state, Row.sweep, Row.restore];
-    const [row, last, restore] = await Promise.all(names.map((name) => this.sparedRow(name)));
-    const sweep = last ?? (await this.rowsNamed([Row.openSweep])).get(Row.openSweep);
+    const [row, sweep, doubt, restore] = await Promise.all([
+      this.sparedRow(Row.state),
+      this.sparedRow(Row.openSweep, Row.sweep),
+      this.sparedRow(Row.doubt),
+      this.sparedRow(Row.restore),
+    ]);
+    this.doubted = doubt === undefined ? 0 : unpackDoubt(doubt);
     this.sweep = sweep === undefined ? null : unpackSweep(sweep);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;
@@ -150,18 +157,23 @@ export class HistoryReader {
     let wholeFrom = oldest;
     // A history from the first transaction on has every version, also the lost ones.
     for await (const changed of oldest === 0 ? [] : this.laterChanges()) {
-      for (const { name, former } of changed) {
+      for (const { name, former, row } of changed) {
         if (former.length === 0) continue;
         const version = unpackFormer(former);
         const { revision, created } = version;
-        if (isStandIn(version)) wholeFrom = Math.max(wholeFrom, revision + Math.sign(created));
-        else if (created > 0 && revision <= oldest) yield foundIn(name, former, false);
+        if (isStandIn(version) || isUnknown(version, { doubted: this.doubted })) {
+          wholeFrom = Math.max(wholeFrom, unpackFormer(row.subarray(STAMP_BYTES)).revision);
+        } else if (created > 0 && revision <= oldest) yield foundIn(name, former, false);
       }
     }
     if (wholeFrom > oldest) throw new HealedHistory(this.namespace, wholeFrom);
     for await (const found of this.newestKeys()) {
       if (this.state === null && !this.isBroken) throw new BrokenHistory(this.namespace);
       const isOldest = found.modified <= oldest && !isHidden(this.sweep, found, oldest);
+      // A key that is in doubt is saved, because nothing else can read its value.
+      if (found.modified < this.doubted && (found.present || isOldest)) {
+        this.snapshot.onLost(this.prefix + Row.openSweep);
+      }
       if (found.present ? !this.isInChange(found) : isOldest) yield found;
     }
   }
@@ -248,9 +260,9 @@ export class HistoryReader {
     };
   }
 
-  private async sparedRow(name: string): Promise<Uint8Array | undefined> {
+  private async sparedRow(name: string, spare = spareRow(name)): Promise<Uint8Array | undefined> {
     const { snapshot, bucket, prefix } = this;
-    const record = await snapshot.recordOrSpare(bucket, prefix + name, prefix + spareRow(name));
+    const record = await snapshot.recordOrSpare(bucket, prefix + name, prefix + spare);
     return record && bare(record);
   }
 

@@ -33,6 +33,7 @@ import {
   usersOf,
   versionFloorOf,
 } from './restore-plan.js';
+import { startOver } from './start-over.js';
 import type { BackupSource } from './storage.js';
 
 /**
@@ -160,7 +161,15 @@ export class Restore {
     const keys = await keysIn(this.client, name);
     // The first part closes the namespace to clients, and adds nothing to it.
     const first = { backup: this.id, oldest: saved.oldest, keys: [], changes: [], leases: [] };
-    if (history !== undefined && (await keys.inside.restore({ ...first, isLast: false }))) {
+    const isClosed =
+      history !== undefined &&
+      (await keys.inside.restore({ ...first, isLast: false }).catch(nullIf('COMPACTED')));
+    if (isClosed === null) {
+      this.callbacks.note(`what namespace ${name} has of this backup is damaged: starting over`);
+      const later = await this.inside.wholeView(await startOver(this.client, keys.space));
+      return this.open({ saved, name }, later);
+    }
+    if (isClosed) {
       this.histories.set(number, keys.inside);
       return epoch;
     }
@@ -322,10 +331,14 @@ function hasValueOf(entry: DetailedEntry | null, { value }: SavedRecord): entry 
   return entry?.value.equals(value) === true;
 }
 
-function nullIfDamaged(error: unknown): null {
-  if (error instanceof KvsError && error.code === 'DAMAGED') return null;
-  throw error;
+function nullIf(code: KvsError['code']): (error: unknown) => null {
+  return (error) => {
+    if (error instanceof KvsError && error.code === code) return null;
+    throw error;
+  };
 }
+
+const nullIfDamaged = nullIf('DAMAGED');
 
 function isDamaged(read: Promise<unknown>): Promise<boolean> {
   return read.then(

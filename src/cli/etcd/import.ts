@@ -5,10 +5,11 @@ import { type Internals, internals } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { FIRST_REVISION, type KeyVersion, type RestorePart } from '../../core/common/ordered.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
-import { type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import { namespaceNamed } from '../../core/view/namespace.js';
 import { batchesOf } from '../../wire/backup-blocks.js';
 import { fromBinary } from '../../wire/binary.js';
-import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { startOver } from '../backup/start-over.js';
+import { CommandError, Exit } from '../exit-code.js';
 import { printable, size } from '../output.js';
 import type { EtcdSource } from './source.js';
 
@@ -51,8 +52,8 @@ export class EtcdImport {
       if (!(error instanceof KvsError) || known === undefined) throw error;
       if (error.code === 'INVALID') throw this.refusal('NOT_EMPTY', 'has a part of other data');
       if (error.code !== 'COMPACTED') throw error;
-      note(`etcd has changed since the import of revision ${error.oldestRevision}: starting over`);
-      await this.replace(known);
+      note('etcd has changed since the last import, or its remains are damaged: starting over');
+      await startOver(this.client, known);
       await this.close();
     }
   }
@@ -108,24 +109,6 @@ export class EtcdImport {
   private async send(part: Partial<RestorePart>): Promise<void> {
     if (await this.target.restore({ ...this.empty, ...part })) return;
     throw this.refusal('NOT_EMPTY', 'has revisions of its own');
-  }
-
-  /** Puts an empty namespace with the same settings and permissions in the place of this one. */
-  private async replace({ name, replicas, history, maxBytes }: Namespace): Promise<void> {
-    const { namespaces, users } = this.client.admin;
-    const before = await users.list();
-    await namespaces.delete(name);
-    try {
-      await namespaces.create(name, { kind: 'ordered', replicas, history, maxBytes });
-      for (const user of before) {
-        const grants = user.grants.filter(({ namespace }) => namespace === name);
-        for (const grant of grants) await users.grant(user.name, grant);
-      }
-    } catch (error) {
-      const { code, message } = failureOf(error);
-      const hint = `namespace ${name} was deleted: create it, grant its permissions, and try again`;
-      throw new CommandError(code, message, hint, Exit.Unknown);
-    }
   }
 
   private refusal(code: string, why: string): CommandError {

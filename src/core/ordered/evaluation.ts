@@ -246,7 +246,7 @@ export class Evaluation {
   private *deleteLarge(step: StepOf<'delete'>): Reading<StepResult | null> {
     const { range, countOnly } = step;
     const { changed, grown, now, steps } = this;
-    const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range));
+    const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range, true));
     const page = new Page(
       this.isBare(step) ? WITHOUT_VALUES : PLAIN_READ,
       this.room,

@@ -14,12 +14,13 @@ import {
   hasValue,
   isHidden,
   isStandIn,
+  isUnknown,
   newestRow,
   type BlockPosition,
   type SpaceState,
   unpackFormer,
 } from './rows.js';
-import { type SpaceRows, versionFrom } from './space-rows.js';
+import { doubtOf, type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Approximate memory of a change beside its name and its rows. */
 const CHANGE_BYTES = 300;
@@ -51,7 +52,7 @@ export class FormerVersions {
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
    * if that is not in the history any more. `row`: a committed row of the key, without its stamp.
    * `isBare`: a large value is not read, and left empty. Throws DamagedBucket.
-   * A key that has only a stand-in at that revision is returned as a `lostVersion`.
+   * A key that is in doubt at that revision, or has only a stand-in, is a `lostVersion`.
    */
   at(
     space: Space,
@@ -61,7 +62,7 @@ export class FormerVersions {
     isBare = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
-    const { sweep } = this.rows.stateOf(space, true);
+    const { sweep, doubted } = this.rows.stateOf(space, true);
     let found = row;
     let later = Infinity;
     while (found !== null && found.length > 0) {
@@ -74,6 +75,7 @@ export class FormerVersions {
       later = version.revision;
       if (version.revision <= revision) {
         if (sweep !== null && isHidden(sweep, { key, modified: later }, revision)) return undefined;
+        if (later < doubted && version.created > 0) return lostVersion(key, doubtOf(space, key));
         return isBare ? versionFrom(key, found, () => APART) : this.versionIn(space, key, found);
       }
       // The oldest of them is the last one.
@@ -95,7 +97,8 @@ export class FormerVersions {
     const isKnown = modified <= revision;
     if (isKnown && (created === 0 || isHidden(sweep, { key, modified }, revision)))
       return undefined;
-    const loss = new LostVersion(space.bucket, space.prefix + newestRow(key));
+    const why = 'was lost to damage and replaced since; read it at a later revision';
+    const loss = new LostVersion(space.bucket, why, space.prefix + newestRow(key));
     if (!isKnown) throw loss;
     return lostVersion(key, loss);
   }
@@ -112,9 +115,8 @@ export class FormerVersions {
   replacedBy(space: Space, place: BlockPosition, key: Key): KeyVersion | undefined {
     const { former } = this.changesOf(space, place).get(newestRow(key)) ?? {};
     if (former === undefined || !hasValue(former)) return undefined;
-    return isStandIn(unpackFormer(former))
-      ? deletionOf(key, 0)
-      : this.versionIn(space, key, former);
+    const isLost = isUnknown(unpackFormer(former), this.rows.stateOf(space, true));
+    return isLost ? deletionOf(key, 0) : this.versionIn(space, key, former);
   }
 
   /** False if the history shows that a transaction changed a key that did not exist before. */

@@ -1,9 +1,16 @@
 import type { Cache, CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
-import { isInRange, type KeyRange, type Revision, type Space } from '../common/ordered.js';
+import {
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+  type Revision,
+  type Space,
+} from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { changesIn, Effect, isTransaction } from '../records/history-block.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { isLostVersion } from './page.js';
 import type { NamedRow, RangeReader, Vantage } from './range-reader.js';
 import {
   BEFORE_KEYS,
@@ -13,7 +20,7 @@ import {
   type Sweep,
   unpackVersion,
 } from './rows.js';
-import type { SpaceRows } from './space-rows.js';
+import { doubtOf, type SpaceRows } from './space-rows.js';
 
 /** Keys of a new segment. */
 const SEGMENT_KEYS = 256;
@@ -50,6 +57,8 @@ export interface Counting extends Vantage {
   readonly revision: Revision;
   /** The count ends early after this time, monotonic ms. */
   readonly untilMs: number;
+  /** See `Need`. */
+  readonly isForDelete?: boolean;
 }
 
 /** The segments of one namespace. */
@@ -173,7 +182,8 @@ export class KeyCounts {
       const isWhole = segment.start === start && segment.end === end;
       const kept = segment.changedAt <= revision ? segment.count : segment.former?.get(revision);
       if (!isWhole || kept === undefined) {
-        walkTo(end, isWhole ? (count) => keep(segment, revision, count) : undefined);
+        const isKept = isWhole && counting.isForDelete !== true;
+        walkTo(end, isKept ? (count) => keep(segment, revision, count) : undefined);
         return;
       }
       total += kept;
@@ -212,7 +222,9 @@ export class KeyCounts {
   private walk(space: Space, counting: Counting, done: (count: number | null) => void): void {
     const { range, revision, untilMs } = counting;
     let count = 0;
-    const visit = (): boolean => {
+    const isInDoubt = counting.isForDelete !== true && this.rows.stateOf(space, true).doubted > 0;
+    const visit = (version: KeyVersion): boolean => {
+      if (isInDoubt && isLostVersion(version)) throw version.damage;
       count += 1;
       return this.host.now <= untilMs;
     };
@@ -264,11 +276,13 @@ export class KeyCounts {
     { changed, sweep }: Load,
   ): Segment {
     let count = 0;
-    let changedAt = this.rows.stateOf(space, true).deleted;
+    const { deleted, doubted } = this.rows.stateOf(space, true);
+    let changedAt = deleted;
     const note = (key: Key, row: Uint8Array | null): void => {
       if (row === null || !isInRange(key, range)) return;
       const version = unpackVersion(key, row);
       if (isHidden(sweep, version)) return;
+      if (version.modified < doubted) throw doubtOf(space, key);
       count += 1;
       changedAt = Math.max(changedAt, version.created);
     };

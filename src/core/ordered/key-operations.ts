@@ -16,7 +16,7 @@ import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { isLostVersion } from './page.js';
-import { type Former, isStandIn, keyWithin, newestRow } from './rows.js';
+import { type Former, isUnknown, keyWithin, newestRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -60,14 +60,15 @@ export class KeyOperations {
     }
     const key = keyWithin(space.prefix, operation.key);
     const { condition, ifVersion } = operation;
-    const { revision, sweep } = spaces.rows.stateOf(space, false);
+    const state = spaces.rows.stateOf(space, false);
+    const { revision, sweep } = state;
     if (sweep !== null) spaces.sweep(space, [key]);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
     const exists = former !== null && former.created > 0;
-    const isLost = exists && isStandIn(former);
+    const isLost = isUnknown(former, state);
     // Throws, because a condition needs the row.
-    if (isLost && condition !== ConditionKind.None) spaces.rows.newest(space, name);
+    if (isLost && condition !== ConditionKind.None) spaces.rows.bareVersionOf(space, key, false);
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, ifVersion, current)) {
       this.refuse(request, operation, space, current.version);

@@ -321,7 +321,8 @@ export class Leases {
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
     this.readHeld(space, lease, LIMITS.scanRecords, '', [], (held) => {
       const { identity } = operation;
-      if (held === null) host.onDamaged(request, operation, log.id);
+      if (held === null || !this.areCertain(space, held))
+        host.onDamaged(request, operation, log.id);
       else if (!log.mayAnswer(request)) host.route(request, operation);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         this.report(request, operation, space, lease, held);
@@ -330,6 +331,17 @@ export class Leases {
         host.refuse(request, log.id, Code.NotAllowed, why);
       }
     });
+  }
+
+  /** False if one of the keys may have been deleted: see `SpaceState.doubted`. */
+  private areCertain(space: Space, keys: readonly Key[]): boolean {
+    const { rows } = this.spaces;
+    const check = (): boolean => {
+      if (rows.stateOf(space, true).doubted === 0) return true;
+      for (const key of keys) rows.bareVersionOf(space, key, true);
+      return true;
+    };
+    return this.reader.unlessDamaged(check) !== null;
   }
 
   private report(

@@ -17,6 +17,7 @@ import {
   Row,
   spareRow,
   sweepRowsOf,
+  unpackDoubt,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -27,15 +28,13 @@ import {
 } from './rows.js';
 import { leaseRowsOf } from './transaction-writes.js';
 
-const SPARE_SWEEP = spareRow(Row.sweep);
-
 /**
  * Makes the rows of one ordered namespace fit together, when they are of different ages or missing,
  * as in an unfinished copy (D6). The keys stay, the leases get the keys that name them, and the
  * history is removed. It writes to the store directly, and may be repeated after a crash.
  */
 export class MixedRows {
-  /** Highest revision of a key or a range tombstone. */
+  /** Highest revision of a key, a range tombstone or a doubt. */
   private modified: Revision = 0;
   /** Revision in the row of the state. */
   private stored: Revision = 0;
@@ -55,10 +54,12 @@ export class MixedRows {
     };
     if (isUserKey(record.key)) this.visitKey(name, row, record.version);
     else if (name === Row.state) this.stored = unpackState(row).revision;
-    else if (name === Row.sweep || (name === SPARE_SWEEP && this.read(Row.sweep) === 'damaged')) {
+    else if (name === Row.sweep || (name === Row.openSweep && this.read(Row.sweep) === 'damaged')) {
       const sweep = unpackSweep(row);
       this.modified = Math.max(this.modified, sweep.revision);
       for (const write of sweepRowsOf(sweep)) this.write(write, record.version);
+    } else if (name === Row.doubt || name === spareRow(Row.doubt)) {
+      this.modified = Math.max(this.modified, unpackDoubt(row));
     } else if (name.startsWith(Row.lease)) {
       put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '' }));
     } else if (!this.stays(name)) put(null);

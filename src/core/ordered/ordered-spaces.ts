@@ -45,16 +45,19 @@ import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import {
   type BareOf,
+  doubtRowOf,
   type Former,
-  isStandIn,
+  isUnknown,
   newestRow,
   packState,
   Row,
   skippedTo,
+  type SpaceState,
   type Sweep,
   sweepRowsOf,
   withSpares,
 } from './rows.js';
+import { SweepSearch } from './sweep-search.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';
@@ -93,6 +96,8 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly restores: Restores;
   private readonly sweeps: Sweeps;
   private readonly leftovers: Leftovers;
+  /** By namespace, while its range tombstone is lost. */
+  private readonly searches = new Map<Key, SweepSearch>();
 
   constructor(
     private readonly log: OrderedLog,
@@ -146,10 +151,12 @@ export class OrderedSpaces implements SpaceWriter {
       // A state that this primary could not read yet may be replaced, which the request awaits.
       if (!(error instanceof DamagedBucket) || this.rows.knownRevision(space.prefix) > 0)
         throw error;
-      if (this.log.mayAct && !this.restores.isUnderWay(space)) this.replaceLostState(space);
+      if (this.log.mayAct) this.replaceLostState(space);
       const pending = this.rows.pendingAt(space, Row.state);
-      if (pending === 0) throw error;
-      this.log.awaits(pending, request, operation, 'again');
+      if (pending > 0) this.log.awaits(pending, request, operation, 'again');
+      else if (this.searches.get(space.prefix)?.isOver === false) {
+        this.awaitSweep(request, operation, space);
+      } else throw error;
     }
   }
 
@@ -310,8 +317,8 @@ export class OrderedSpaces implements SpaceWriter {
     // Damage stops only one kind of work in one namespace.
     for (const space of this.log.spaces) {
       this.host.guarded(() => {
-        if (this.restores.isUnderWay(space)) return;
         this.replaceLostState(space);
+        if (this.restores.isUnderWay(space)) return;
         this.skipLostRevisions(space);
         this.host.guarded(() => this.leases.tick(space));
         this.host.guarded(() => this.leftovers.tick(space));
@@ -324,10 +331,33 @@ export class OrderedSpaces implements SpaceWriter {
 
   private replaceLostState(space: Space): void {
     const state = this.rows.afterLoss(space, this.log.version + 1);
-    if (state === null) return;
-    const written = [{ key: Row.state, value: packState(state) }];
+    const isSweepLost = state !== null && this.rows.isSweepLost(space);
+    if (!isSweepLost) this.searches.delete(space.prefix);
+    const written = isSweepLost ? this.foundSweep(space, state) : [];
+    if (state === null || written === null) return;
+    written.push({ key: Row.state, value: packState(state) });
+    // It is unknown which parts a restore has written, if its revisions are skipped.
+    const isSkipped = state.compacted === state.revision && this.restores.isUnderWay(space);
+    if (isSkipped) written.push(doubtRowOf(state.revision + 1));
     this.logRows(null, space, written, answerAt(state.revision));
     this.leftovers.lookAgain(space);
+  }
+
+  /** Returns the writes that replace a lost range tombstone, or null if they are not known yet. */
+  private foundSweep(space: Space, state: SpaceState): EntryWrite[] | null {
+    const { epoch, replicas, target } = this.host.running.rows[space.bucket]!;
+    const known = this.searches.get(space.prefix);
+    const search =
+      known?.epoch === epoch ? known : new SweepSearch(this.reader, space, state, epoch);
+    this.searches.set(space.prefix, search);
+    search.advance();
+    if (!search.isOver) return null;
+    const { revision, ranges } = search;
+    const written = sweepRowsOf({ revision, ranges, counts: new Map(), user: '' });
+    if (ranges.length > 0) return written;
+    // A doubt is final, and a replica that is away may have the tombstone.
+    if (!target.every((server) => replicas.includes(server))) return null;
+    return [...written, doubtRowOf(Math.max(revision, state.doubted))];
   }
 
   private replaceLostRows(space: Space): void {
@@ -342,6 +372,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.restores.end();
     this.sweeps.end();
     this.leftovers.end();
+    this.searches.clear();
     this.rows.clear();
     this.former.forget();
     this.newest.end();
@@ -362,7 +393,12 @@ export class OrderedSpaces implements SpaceWriter {
     const space = spaceOf(operation, bucket);
     const { ordered } = operation;
     if (ordered === null) {
-      this.host.answer(request, this.keys.recalled(operation, space, known));
+      try {
+        this.host.answer(request, this.keys.recalled(operation, space, known));
+      } catch (error) {
+        this.host.noteDamage(error);
+        this.host.onDamaged(request, operation, this.log.id, true);
+      }
       return;
     }
     if (ordered.type === 'transact') {
@@ -448,7 +484,8 @@ export class OrderedSpaces implements SpaceWriter {
     for (const { key, value } of more) written.push({ key: prefix + key, value });
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision: before.state.revision + 1, versions, block };
-    const replaced = former && former.created > 0 && !isStandIn(former) ? former.revision : 0;
+    const replaced =
+      former && former.created > 0 && !isUnknown(former, before.state) ? former.revision : 0;
     const whole = answerAt(change.revision, answer);
     return this.logStored(operation, space, written, whole, change, replaced);
   }

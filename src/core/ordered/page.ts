@@ -36,7 +36,9 @@ export function lostVersion(key: Key, damage: DamagedBucket): KeyVersion {
   return Object.defineProperties({ key, damage }, lost) as unknown as KeyVersion;
 }
 
-export function isLostVersion(version: KeyVersion | undefined): boolean {
+export function isLostVersion(
+  version: KeyVersion | undefined,
+): version is KeyVersion & { readonly damage: DamagedBucket } {
   return version !== undefined && 'damage' in version;
 }
 

@@ -23,6 +23,7 @@ import {
   newestRow,
   Row,
   type SpaceState,
+  unpackVersion,
 } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
@@ -197,7 +198,8 @@ export class RangeReader {
       }
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
       if (version === undefined) return true;
-      return (!isLostVersion(version) && isHidden(sweep, version, revision)) || visit(version);
+      const stored = isLostVersion(version) ? !damage && unpackVersion(key, bytes) : version;
+      return (stored !== false && isHidden(sweep, stored, revision)) || visit(version);
     };
     const isBeyond = ({ name }: NamedRow): boolean => {
       const key = keyOfNewest(name);

@@ -170,12 +170,13 @@ export class Readings {
         done(next === null ? { type: 'damaged' } : { type: 'read', value: next.value });
         return;
       }
-      const { range, visit, isReverse } = next.value;
+      const { range, visit, isReverse, isForDelete = false } = next.value;
       const revision = next.value.revision || newest;
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
       if (revision > newest || !isKept) done({ type: 'unreadable', revision });
-      else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
+      else if (visit === null)
+        counts.count(space, { ...run, range, revision, isForDelete }, resume);
       else this.walk(run, base, { range, revision, isReverse, visit }, resume);
     };
     resume(0);

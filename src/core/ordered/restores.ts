@@ -40,6 +40,10 @@ export const BEING_RESTORED =
 const OTHER_BACKUP =
   'the namespace has a part of another backup: finish that restore, or delete the namespace';
 
+const DAMAGED_PARTS =
+  'every copy of what was restored so far is damaged; run the command again, with ' +
+  '--existing keep for `kvs-client restore`, and it starts the namespace over';
+
 /** The rest of a part must wait for the end of a sweep. */
 const SWEEPING = Symbol('sweeping');
 
@@ -98,9 +102,10 @@ export class Restores {
     }
     if (!isUnderWay) this.begin(space, part);
     const isOurs = spaces.rows.has(space, backupRow(part.backup));
-    const { compacted } = spaces.rows.stateOf(space, false);
-    if (isOurs && compacted !== part.oldest) {
-      const why = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
+    const { compacted, doubted } = spaces.rows.stateOf(space, false);
+    if (isOurs && (doubted > 0 || compacted !== part.oldest)) {
+      const other = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
+      const why = doubted > 0 ? DAMAGED_PARTS : other;
       host.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }

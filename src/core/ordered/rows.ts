@@ -42,7 +42,8 @@ import { STAMP_BYTES } from '../records/stored-value.js';
  *   00 00 a LEASE KEY    a key that the lease holds
  *   00 00 r              exists while a backup is being restored: see `Restores`
  *   00 00 b NUMBER       that backup
- *   00 00 S, W, R        the spares of s, w and r: see `SPARED_ROWS`
+ *   00 00 u              exists after the loss of a range tombstone: see `SpaceState.doubted`
+ *   00 00 S, U, R        the spares of s, u and r: see `SPARED_ROWS`
  */
 export const Row = {
   state: '\0\0s',
@@ -51,6 +52,7 @@ export const Row = {
   sweep: '\0\0w',
   openSweep: '\0\0o',
   newer: '\0\0n',
+  doubt: '\0\0u',
   deleted: DELETED,
   value: '\0\0v',
   lease: '\0\0l',
@@ -63,7 +65,7 @@ export const Row = {
  * The rows that every request needs. Each has a *spare*: a row that the same entry gives the same
  * value, and that is read if the row is lost (D7). The history lies between the two.
  */
-export const SPARED_ROWS: readonly string[] = [Row.state, Row.sweep, Row.restore];
+export const SPARED_ROWS: readonly string[] = [Row.state, Row.doubt, Row.restore];
 
 export function spareRow(name: string): string {
   return name.toUpperCase();
@@ -126,6 +128,15 @@ export function sweepRowsOf(sweep: Sweep): EntryWrite[] {
   ];
 }
 
+/** Returns the write, without the prefix, that stores `SpaceState.doubted`. */
+export function doubtRowOf(doubted: Revision): EntryWrite {
+  return { key: Row.doubt, value: packed([doubted]) };
+}
+
+export function unpackDoubt(bytes: Uint8Array): Revision {
+  return new Unpacker(bytes).number();
+}
+
 export function unpackSweep(bytes: Uint8Array): Sweep {
   const from = new Unpacker(bytes);
   const [revision, ranges, user] = [from.number(), unpackRanges(from), from.text()];
@@ -174,6 +185,11 @@ export interface SpaceState {
   readonly trimmedParts: number;
   /** Null unless rows are hidden. It is stored in a row of its own. */
   readonly sweep: Sweep | null;
+  /**
+   * Versions before this revision are *in doubt*: a range tombstone that is lost may have deleted
+   * them. They stay stored, and count as lost. It is in a row of its own, too.
+   */
+  readonly doubted: Revision;
 }
 
 export const NO_STATE: SpaceState = {
@@ -189,6 +205,7 @@ export const NO_STATE: SpaceState = {
   parts: 0,
   trimmedParts: 0,
   sweep: null,
+  doubted: 0,
 };
 
 /** Returns the state that continues at `revision`, if that is later. */
@@ -404,7 +421,7 @@ export function packState(state: SpaceState): Uint8Array {
   return packed([...numbers, state.parts, state.trimmedParts, state.gaps.length, ...gaps]);
 }
 
-/** Returns the state without its sweep, and without the transactions of the newest block. */
+/** Returns the state without what other rows have, such as the transactions of the newest block. */
 export function unpackState(bytes: Uint8Array): SpaceState {
   const from = new Unpacker(bytes);
   return {
@@ -423,6 +440,7 @@ export function unpackState(bytes: Uint8Array): SpaceState {
       end: from.number(),
     })),
     sweep: null,
+    doubted: 0,
   };
 }
 
@@ -434,7 +452,7 @@ export interface BlockPosition {
 
 /** What leads from a version to former ones. */
 export interface Ancestry extends BlockPosition {
-  /** Number of this change of the key, counted from the oldest one in the history. 0: a stand-in. */
+  /** Number of this change of the key, from the oldest one in the history on. 0: a stand-in. */
   readonly changes: number;
   /** The latest earlier changes whose numbers are multiples of 16, of 256, and so on. */
   readonly skips: readonly BlockPosition[];
@@ -535,6 +553,14 @@ export function isStandIn(former: Former | null): boolean {
   return former?.changes === 0;
 }
 
+/** True if the row has a key that exists, but whose version is lost or in doubt. */
+export function isUnknown(
+  former: Former | null,
+  { doubted }: Pick<SpaceState, 'doubted'>,
+): boolean {
+  return former !== null && former.created > 0 && (isStandIn(former) || former.revision < doubted);
+}
+
 /** True if a former row of the history is neither missing nor a deletion. */
 export function hasValue(former: Uint8Array): boolean {
   return former.length > 0 && unpackFormer(former).created > 0;
@@ -564,6 +590,6 @@ function describeRow(stored: Key, show: (key: Key) => string): string {
   if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
   if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
   if (row.startsWith(Row.deleted)) return `the deletion of key ${show(keyOfNewest(nameIn(row)))}`;
-  if ([Row.sweep, spareRow(Row.sweep), Row.openSweep].includes(row)) return 'the last large delete';
+  if (row === Row.sweep || row === Row.openSweep) return 'the last large delete';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

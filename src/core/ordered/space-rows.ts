@@ -10,7 +10,7 @@ import {
   summaryOf,
   visitRows,
 } from '../records/history-block.js';
-import type { StateStore } from '../protocol/outbox.js';
+import { LostVersion, type StateStore } from '../protocol/outbox.js';
 import { covers, NO_RANGES } from '../records/range-lists.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
@@ -19,9 +19,11 @@ import {
   type BareOf,
   blockRow,
   deletedRow,
+  doubtRowOf,
   EMPTY_ROW,
   type Former,
   isHidden,
+  isUnknown,
   keyOfNewest,
   type LeaseRow,
   leaseRow,
@@ -38,6 +40,7 @@ import {
   storedKey,
   type Sweep,
   sweepRowsOf,
+  unpackDoubt,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -151,9 +154,13 @@ export class SpaceRows {
     return this.isLostRecord(storedKey(space.prefix, name)) && this.pendingAt(space, name) === 0;
   }
 
-  /** True if the row of the key is lost, and no range tombstone has deleted the key. */
+  /** True if the key is lost or in doubt, and no range tombstone has deleted it. */
   isLostKey(space: Space, key: Key): boolean {
-    return this.isLost(space, newestRow(key)) && !this.hidesLost(space, key, false);
+    const name = newestRow(key);
+    const state = this.stateOf(space, false);
+    if (state.doubted === 0 && !this.isLost(space, name)) return false;
+    const former = this.formerOf(space, name);
+    return isUnknown(former, state) && !isHidden(state.sweep, { key, modified: former!.revision });
   }
 
   /** True if the row of the key is lost, and the open range tombstone has deleted it. */
@@ -174,36 +181,64 @@ export class SpaceRows {
   }
 
   /**
-   * Returns null, unless the newest revision is unknown because its block is lost, or the state and
-   * its spare. The namespace then continues in this state, after all revisions that it can have
-   * had, without history. `unused`: a version that the log has not assigned, which is higher than
-   * every revision and every number of a part.
+   * Returns null, unless the state cannot be read. It then continues as the returned one:
+   * - If the newest block is lost, or the state and its spare: after all revisions that it can have
+   *   had, without history. `unused`: a version that the log has not assigned, which is higher than
+   *   every revision and every number of a part.
+   * - If the range tombstone is lost: without it. The same entry must replace it.
    */
   afterLoss(space: Space, unused: Version): SpaceState | null {
     if (this.committedStates.has(space.prefix) || this.pendingIn(space) > 0) return null;
+    const isSweepLost = this.isSweepLost(space);
+    const skipped = this.skippedState(space, unused);
+    if (skipped === null && !isSweepLost) return null;
+    return this.completed(space, skipped ?? this.storedState(space), !isSweepLost);
+  }
+
+  private skippedState(space: Space, unused: Version): SpaceState | null {
     if (this.isPairLost(space, Row.state)) {
       const numbers = { revision: unused, compacted: unused, trimmed: unused, deleted: unused };
-      const sweep = openSweep(this.committed(space, Row.sweep));
-      return { ...NO_STATE, ...numbers, parts: unused, trimmedParts: unused, sweep };
+      return { ...NO_STATE, ...numbers, parts: unused, trimmedParts: unused };
     }
     const row = this.committed(space, Row.state);
     const stored = row === null ? NO_STATE : unpackState(row);
     if (stored.block === 0 || !this.isLost(space, blockRow(stored.block))) return null;
     const revision = stored.block + MOST_IN_BLOCK;
-    const sweep = openSweep(this.committed(space, Row.sweep));
-    return { ...stored, revision, compacted: revision, deleted: revision, block: 0, sweep };
+    return { ...stored, revision, compacted: revision, deleted: revision, block: 0 };
   }
 
-  /** Returns the writes that replace the lost ones of `SPARED_ROWS` and of their copies. */
+  private storedState(space: Space): SpaceState {
+    const row = this.committed(space, Row.state);
+    const stored =
+      row === null ? skippedTo(NO_STATE, this.firstRevision(space.prefix)) : unpackState(row);
+    const block = stored.block === 0 ? null : this.committed(space, blockRow(stored.block));
+    return block === null ? stored : withBlock(stored, block);
+  }
+
+  /** Adds the parts of the state that have rows of their own. */
+  private completed(space: Space, state: SpaceState, withSweep = true): SpaceState {
+    const sweep = withSweep ? openSweep(this.committed(space, Row.sweep)) : null;
+    if (this.isPairLost(space, Row.doubt)) return { ...state, sweep, doubted: state.revision + 1 };
+    const doubt = this.committed(space, Row.doubt);
+    return { ...state, sweep, doubted: doubt === null ? 0 : unpackDoubt(doubt) };
+  }
+
+  /** True if a range tombstone hides rows, and both of its own rows are lost. */
+  isSweepLost({ prefix }: Space): boolean {
+    return this.isLostRecord(prefix + Row.sweep) && this.isLostRecord(prefix + Row.openSweep);
+  }
+
+  /** Returns the writes that replace lost rows of which the state has a copy. */
   replacements(space: Space): EntryWrite[] {
-    const isHurt = (name: string): boolean =>
-      this.isLost(space, name) || this.isLost(space, spareRow(name));
+    const isHurt = (name: string, copy = spareRow(name)): boolean =>
+      this.isLost(space, name) || this.isLost(space, copy);
     const written: EntryWrite[] = [];
     if (isHurt(Row.restore)) written.push({ key: Row.restore, value: EMPTY_ROW });
     if (isHurt(Row.state)) {
       written.push({ key: Row.state, value: packState(this.stateOf(space, false)) });
     }
-    if (isHurt(Row.sweep) || this.isLost(space, Row.openSweep)) {
+    if (isHurt(Row.doubt)) written.push(doubtRowOf(this.stateOf(space, false).doubted));
+    if (isHurt(Row.sweep, Row.openSweep)) {
       const { sweep, revision } = this.stateOf(space, false);
       const row = sweep === null ? this.newest(space, Row.sweep) : null;
       const ended = { revision, ranges: NO_RANGES, counts: new Map(), user: '' };
@@ -219,10 +254,9 @@ export class SpaceRows {
   committed(space: Space, name: string): Uint8Array | null {
     const { bucket, prefix } = space;
     const key = prefix + name;
-    const isSpared = this.isLostRecord(key) && SPARED_ROWS.includes(name);
-    if (isSpared && name === Row.sweep && this.isPairLost(space, name)) {
-      return this.committed(space, Row.openSweep);
-    }
+    const isLost = this.isLostRecord(key);
+    if (isLost && name === Row.sweep) return this.committed(space, Row.openSweep);
+    const isSpared = isLost && SPARED_ROWS.includes(name);
     const spare = isSpared ? this.store().get(bucket, prefix + spareRow(name)) : undefined;
     const record = spare ?? this.store().get(bucket, key);
     return record === undefined ? null : this.bareOf(record);
@@ -240,12 +274,7 @@ export class SpaceRows {
     if (logged !== undefined && logged.sequence > this.commitPoint()) return logged.state;
     const known = this.committedStates.get(prefix);
     if (known !== undefined) return known;
-    const row = this.committed(space, Row.state);
-    const stored =
-      row === null ? skippedTo(NO_STATE, this.firstRevision(prefix)) : unpackState(row);
-    const block = stored.block === 0 ? null : this.committed(space, blockRow(stored.block));
-    const sweep = openSweep(this.committed(space, Row.sweep));
-    const state = { ...(block === null ? stored : withBlock(stored, block)), sweep };
+    const state = this.completed(space, this.storedState(space));
     this.committedStates.set(prefix, state);
     return state;
   }
@@ -273,29 +302,35 @@ export class SpaceRows {
     );
   }
 
-  /** Returns the version in the row of a key, unless a range tombstone has deleted it. */
+  /** Returns the version in the row of a key, unless it is hidden. Throws if it is in doubt. */
   unlessHidden(
     space: Space,
     version: KeyVersion | undefined,
     isCommitted: boolean,
   ): KeyVersion | undefined {
     if (version === undefined) return undefined;
-    return isHidden(this.stateOf(space, isCommitted).sweep, version) ? undefined : version;
+    const { sweep, doubted } = this.stateOf(space, isCommitted);
+    if (isHidden(sweep, version)) return undefined;
+    if (version.modified < doubted) throw doubtOf(space, version.key);
+    return version;
   }
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     // First, because it may read the store, which ends the validity of a value.
-    const { sweep } = this.stateOf(space, isCommitted);
+    const { sweep, doubted } = this.stateOf(space, isCommitted);
     if (sweep !== null) return this.versionOf(space, key, isCommitted);
     if (isCommitted) {
       // The way of every get, with as few objects as possible.
       const record = this.store().peek(space.bucket, storedKey(space.prefix, newestRow(key)));
       const version = record && unpackVersion(key, record.value, STAMP_BYTES);
-      if (version?.value !== APART) return version;
+      if (version === undefined) return undefined;
+      if (version.value !== APART && version.modified >= doubted) return version;
     }
     const rowOf = (name: string): Uint8Array | null => this.peekAt(space, name, isCommitted);
-    return versionFrom(key, rowOf(newestRow(key)), rowOf);
+    const version = versionFrom(key, rowOf(newestRow(key)), rowOf);
+    if (version !== undefined && version.modified < doubted) throw doubtOf(space, key);
+    return version;
   }
 
   /** Returns a row without its stamp. It is only valid until the next write. */
@@ -358,6 +393,14 @@ export class SpaceRows {
   }
 }
 
+/** Returns the failure of a read of a version that is in doubt. */
+export function doubtOf({ bucket, prefix }: Space, key: Key): LostVersion {
+  const why =
+    'may have been deleted by a large delete of which every copy was damaged; ' +
+    'write or delete the key; a backup still has its value';
+  return new LostVersion(bucket, why, prefix + newestRow(key));
+}
+
 /** Returns the state after a write to the namespace. */
 function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   const { key, value } = write;
@@ -365,7 +408,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
     const { block, effects } = headOf(write);
     if (block < 0) return state;
     const { length } = write.value;
-    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep } = state;
+    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep, doubted } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -380,14 +423,19 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       parts,
       trimmedParts,
       sweep,
+      doubted,
     };
   }
   if (value === null) return state;
   if (key.startsWith(Row.sweep, SPACE_BYTES)) {
     return { ...state, sweep: openSweep(value.subarray(STAMP_BYTES)) };
   }
+  if (key.startsWith(Row.doubt, SPACE_BYTES)) {
+    return { ...state, doubted: unpackDoubt(value.subarray(STAMP_BYTES)) };
+  }
   if (!key.startsWith(Row.state, SPACE_BYTES)) return state;
-  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep: state.sweep };
+  const { sweep, doubted } = state;
+  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep, doubted };
   if (stored.block === 0) return stored;
   const { revision, blockBytes, deleted } = state;
   const historyBytes = stored.historyBytes + blockBytes;

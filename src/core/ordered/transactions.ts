@@ -145,9 +145,9 @@ export class OrderedTransactions {
     const sweep = row && unpackSweep(row);
     const known = sweep?.revision === revision ? { counts: sweep.counts } : {};
     reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
-      if (outcome.type === 'damaged' || outcome.type === 'late') {
-        reads.onFailed(request, operation, space, outcome);
-      } else if (!log.mayAnswer(request)) {
+      if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id, true);
+      else if (outcome.type === 'late') reads.onFailed(request, operation, space, outcome);
+      else if (!log.mayAnswer(request)) {
         // A former primary may have dropped its records while they were read.
         host.route(request, operation);
       } else if (outcome.type === 'read' && outcome.value.refusal === null) {

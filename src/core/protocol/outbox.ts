@@ -126,12 +126,11 @@ export class DamagedBucket extends Error {
   }
 }
 
-/** A former version of a key is lost. A write has replaced its row, so no repair can find it. */
-export class LostVersion extends DamagedBucket {
-  constructor(bucket: BucketId, key: Key) {
-    super(bucket, 'a former version of a key is lost', key);
-  }
-}
+/**
+ * A version of a key is unknown because of damage to a row that was replaced since, so no repair
+ * can find it. The message is for users, and follows the name of the key.
+ */
+export class LostVersion extends DamagedBucket {}
 
 /**
  * The state of a damaged record. replaced: it can be read or written again · repairing: other

@@ -126,8 +126,11 @@ export interface ServerContext {
   isOpen(request: number): boolean;
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
-  /** The operation has met the damage that was noted last. It waits for the repair, or fails. */
-  onDamaged(request: number, operation: Operation, at: PlaceId): void;
+  /**
+   * The operation has met the damage that was noted last. It waits for the repair, or fails.
+   * `isLogged`: it is the retry of a write that took effect, so only its answer is lost (D4).
+   */
+  onDamaged(request: number, operation: Operation, at: PlaceId, isLogged?: boolean): void;
   /** Records damage, and begins its repair. Throws all other errors again. */
   noteDamage(error: unknown): Outlook;
   /** Returns true if all these records are lost. Otherwise one that is not was noted last. */

@@ -482,7 +482,7 @@ export class StorageServer implements ReplicationContext {
     }
   }
 
-  onDamaged(request: number, operation: Operation, at: PlaceId): void {
+  onDamaged(request: number, operation: Operation, at: PlaceId, isLogged = false): void {
     const { error, outlook = 'replaced' } = this.damage ?? {};
     if (outlook !== 'lost') {
       this.isRetryDue ||= outlook === 'replaced';
@@ -493,11 +493,10 @@ export class StorageServer implements ReplicationContext {
     const key = error?.key;
     const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
     const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
-    const why =
-      error instanceof LostVersion
-        ? `${what} was lost to damage and replaced since; read it at a later revision`
-        : lossOf(what);
-    this.refuse(request, at, Code.Damaged, why);
+    const why = error instanceof LostVersion ? `${what} ${error.message}` : lossOf(what);
+    if (isLogged)
+      this.refuse(request, at, Code.AlreadyResolved, `the write took effect, but ${why}`);
+    else this.refuse(request, at, Code.Damaged, why);
   }
 
   get damaged(): BucketId[] {

@@ -117,3 +117,14 @@ test.each([true, false])(
     }
   },
 );
+
+test.each([plain(OperationKind.Set), asked(transaction([put('c', '')]))])(
+  'the retry of a write whose key was lost since is not told that it has failed',
+  (write) => {
+    const before = withSmallPages([FIVE]);
+    before.run(1, write);
+    const cluster = loseRows(before, ['c']);
+    ask(cluster, plain(OperationKind.Delete));
+    expect(ask(cluster, write).code).toBe(Code.AlreadyResolved);
+  },
+);

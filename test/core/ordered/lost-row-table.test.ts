@@ -15,7 +15,6 @@ import {
   deletedRow,
   leaseRow,
   Row,
-  SPARED_ROWS,
   spareRow,
   valueRow,
 } from '../../../src/core/ordered/rows.js';
@@ -198,7 +197,10 @@ function run(lost: readonly string[]) {
 }
 
 const whole = run([]);
-const PAIRS = SPARED_ROWS.slice(0, 2).map((name) => [name, spareRow(name)]);
+const PAIRS = [
+  [Row.state, spareRow(Row.state)],
+  [Row.sweep, Row.openSweep],
+];
 const LOSSES = [...whole.rows.map((name) => [name]), ...PAIRS, PAIRS.flat()];
 
 test('without a loss, every request succeeds, and the namespace has every kind of row', () => {
@@ -206,7 +208,7 @@ test('without a loss, every request succeeds, and the namespace has every kind o
   const kinds = Object.values(Row).filter(
     (kind) => !whole.rows.some((name) => name.startsWith(kind)),
   );
-  expect(kinds).toEqual([Row.restore, Row.backup]);
+  expect(kinds).toEqual([Row.doubt, Row.restore, Row.backup]);
   expect(whole.left.filter((name) => name.startsWith(Row.newer))).toEqual([]);
 });
 

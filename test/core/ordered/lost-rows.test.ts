@@ -239,7 +239,7 @@ const DELETE_ALL = transaction([{ type: 'delete', range: ALL, countOnly: true }]
 
 test('the rows of a large delete that has ended are not needed', () => {
   const before = withSmallPages([FIVE, DELETE_ALL, transaction([put('a', '')])]);
-  const cluster = loseRows(before, [Row.sweep, spareRow(Row.sweep)]);
+  const cluster = loseRows(before, [Row.sweep]);
   expect(keysOf(ask(cluster, read()))).toEqual(['a']);
   expect(damageOf(cluster)).toEqual([]);
 });

@@ -10,6 +10,8 @@ import {
   renew,
   restore,
   restoreIntoOwnCluster,
+  restoreOverRemains,
+  stateOf,
   TITLE,
   use,
 } from './interruptions.js';
@@ -28,6 +30,16 @@ test('a record without expiry stays so, and a kept one keeps its expiry', async 
   await use();
   await restore({ existing: 'keep' });
   expect(await kvs.namespace('sessions').ttl('a')).toBeGreaterThan(0);
+});
+
+test('a restore starts an ordered namespace over if its remains cannot be continued', async () => {
+  await empty();
+  await restore({});
+  const expected = await stateOf();
+  await empty();
+  await restoreOverRemains();
+  expect(await stateOf()).toEqual(expected);
+  expect(await lowVersions()).toEqual([]);
 });
 
 test('an ordered namespace that is in use repeats no fencing token', async () => {

@@ -181,6 +181,15 @@ export async function restoreIntoOwnCluster(options: RestoreOptions): Promise<nu
   return lost.namespace('jobs', { kind: 'ordered' }).revision();
 }
 
+/** Restores `jobs` over remains that cannot be continued, as the server reports after a loss. */
+export async function restoreOverRemains(): Promise<void> {
+  const run = new Restore(kvs, await verify(backup), { existing: 'keep' }, CALLBACKS);
+  await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
+  const remains = { backup: run['id'], oldest: 4099, keys: [], changes: [], leases: [] };
+  await internals(kvs.namespace('jobs')).restore({ ...remains, isLast: false });
+  await run.run(backup);
+}
+
 export type Case = readonly [into: 'an empty' | 'a used', options: RestoreOptions];
 export const TITLE = 'a restore into %s cluster with %j is repeated after each request';
 
