@@ -35,10 +35,15 @@ test('a record without expiry stays so, and a kept one keeps its expiry', async 
 test('a restore starts an ordered namespace over if its remains cannot be continued', async () => {
   await empty();
   await restore({});
-  const expected = await stateOf();
+  const { records, view } = await stateOf();
   await empty();
   await restoreOverRemains();
-  expect(await stateOf()).toEqual(expected);
+  // The namespaces are listed in the order of their creation.
+  const [namespaces, ...rest] = view as unknown[][];
+  expect(await stateOf()).toEqual({
+    records,
+    view: [expect.arrayContaining(namespaces!), ...rest],
+  });
   expect(await lowVersions()).toEqual([]);
 });
 
