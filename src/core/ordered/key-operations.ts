@@ -15,7 +15,8 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import { type Former, keyWithin, newestRow, valueRow } from './rows.js';
+import { isLostVersion } from './page.js';
+import { type Former, isUnknown, keyWithin, newestRow, valueRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -58,15 +59,16 @@ export class KeyOperations {
       return;
     }
     const key = keyWithin(space.prefix, operation.key);
-    const { revision, sweep } = spaces.rows.stateOf(space, false);
+    const state = spaces.rows.stateOf(space, false);
+    const { revision, sweep } = state;
     if (sweep !== null) spaces.sweep(space, [key]);
     const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
-    const isLost = former === null && spaces.rows.isLostKey(space, key);
-    // Throws, because a condition needs the row.
-    if (isLost && condition !== ConditionKind.None) spaces.rows.newest(space, name);
     const exists = former !== null && former.created > 0;
+    const isLost = isUnknown(former, state);
+    // Throws, because a condition needs the row.
+    if (isLost && condition !== ConditionKind.None) spaces.rows.bareVersionOf(space, key, false);
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, operation.ifVersion, current)) {
       this.refuse(request, operation, space, current.version);
@@ -76,11 +78,11 @@ export class KeyOperations {
     const isSet = operation.kind === OperationKind.Set;
     const value = isSet ? (operation.value ?? NO_BYTES) : null;
     const entry =
-      isSet || exists || isLost
+      isSet || exists
         ? spaces.write(
             operation,
             space,
-            [versionAfter(former, key, value, revision + 1)],
+            [versionAfter(isLost ? null : former, key, value, revision + 1)],
             {},
             [],
             former,
@@ -108,8 +110,9 @@ export class KeyOperations {
     space: Space,
     { revision }: OrderedAnswer,
     previous: Revision,
+    hasChanged: boolean,
   ): Result {
-    const isDeleted = kind === OperationKind.Delete && previous > 0;
+    const isDeleted = kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }
 
@@ -124,7 +127,7 @@ export class KeyOperations {
     const before = hasChanged
       ? this.former.at(space, key, revision - 1, undefined, true)
       : undefined;
-    const { modified: previous = 0 } = before ?? {};
+    const previous = isLostVersion(before) ? 0 : (before?.modified ?? 0);
     const isDeleted = operation.kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }

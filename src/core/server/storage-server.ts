@@ -43,6 +43,7 @@ import {
 import {
   type Completion,
   DamagedBucket,
+  LostVersion,
   type Outbox,
   type Outlook,
   type SelfMessage,
@@ -481,7 +482,7 @@ export class StorageServer implements ReplicationContext {
     }
   }
 
-  onDamaged(request: number, operation: Operation, at: PlaceId): void {
+  onDamaged(request: number, operation: Operation, at: PlaceId, isLogged = false): void {
     const { error, outlook = 'replaced' } = this.damage ?? {};
     if (outlook !== 'lost') {
       this.isRetryDue ||= outlook === 'replaced';
@@ -492,7 +493,10 @@ export class StorageServer implements ReplicationContext {
     const key = error?.key;
     const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
     const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
-    this.refuse(request, at, Code.Damaged, lossOf(what));
+    const why = error instanceof LostVersion ? `${what} ${error.message}` : lossOf(what);
+    if (isLogged)
+      this.refuse(request, at, Code.AlreadyResolved, `the write took effect, but ${why}`);
+    else this.refuse(request, at, Code.Damaged, why);
   }
 
   get damaged(): BucketId[] {
@@ -722,7 +726,8 @@ export class StorageServer implements ReplicationContext {
   /** Records damage. The failed step has changed nothing, because it reads before it writes. */
   noteDamage(error: unknown): Outlook {
     if (!(error instanceof DamagedBucket)) throw error;
-    const outlook = (isCausalHalf(error.bucket) ? this.causal : this.repair).onDamage(error);
+    const repair = isCausalHalf(error.bucket) ? this.causal : this.repair;
+    const outlook = error instanceof LostVersion ? 'lost' : repair.onDamage(error);
     this.damage = { error, outlook };
     return outlook;
   }

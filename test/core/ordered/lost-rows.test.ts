@@ -239,7 +239,7 @@ const DELETE_ALL = transaction([{ type: 'delete', range: ALL, countOnly: true }]
 
 test('the rows of a large delete that has ended are not needed', () => {
   const before = withSmallPages([FIVE, DELETE_ALL, transaction([put('a', '')])]);
-  const cluster = loseRows(before, [Row.sweep, spareRow(Row.sweep)]);
+  const cluster = loseRows(before, [Row.sweep]);
   expect(keysOf(ask(cluster, read()))).toEqual(['a']);
   expect(damageOf(cluster)).toEqual([]);
 });
@@ -256,14 +256,6 @@ test('a sweep leaves a lost key that is newer than it, for a replica that return
   cluster.node(3).store.damaged.clear();
   cluster.pass(6000);
   expect(keysOf(ask(cluster, read()))).toEqual(['b']);
-});
-
-test('a watcher gets the deletion of a lost key in a large delete', () => {
-  const cluster = loseRows(withSmallPages([FIVE]), ['c']);
-  expect(ask(cluster, DELETE_ALL)?.ordered?.results).toMatchObject([{ count: 5 }]);
-  const watch = { type: 'changes', range: ALL, after: 3, waitMs: 0, previous: false } as const;
-  const versions = [{ key: 'c', value: null }];
-  expect(ask(cluster, watch)?.ordered?.changes).toMatchObject([{ versions }]);
 });
 
 test.each<Step>([

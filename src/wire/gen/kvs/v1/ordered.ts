@@ -161,6 +161,8 @@ export interface OrderedRead {
     | undefined;
   /** Continues after this key of the range, in the order of the read. */
   after: Buffer;
+  /** With `keys_only`: all numbers of the versions are 0, so that lost keys can be listed. */
+  namesOnly: boolean;
 }
 
 /** A lock is held as long as its key has this create revision. */
@@ -1316,6 +1318,7 @@ function createBaseOrderedRead(): OrderedRead {
     sortBy: 0,
     filter: undefined,
     after: Buffer.alloc(0),
+    namesOnly: false,
   };
 }
 
@@ -1350,6 +1353,9 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     }
     if (message.after.length !== 0) {
       writer.uint32(82).bytes(message.after);
+    }
+    if (message.namesOnly !== false) {
+      writer.uint32(88).bool(message.namesOnly);
     }
     return writer;
   },
@@ -1447,6 +1453,14 @@ export const OrderedRead: MessageFns<OrderedRead> = {
             message.after = Buffer.from(reader.bytes());
             continue;
           }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.namesOnly = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1478,6 +1492,7 @@ export const OrderedRead: MessageFns<OrderedRead> = {
       ? RevisionFilter.fromPartial(object.filter)
       : undefined;
     message.after = object.after ?? Buffer.alloc(0);
+    message.namesOnly = object.namesOnly ?? false;
     return message;
   },
 };
