@@ -73,8 +73,10 @@ export class Backup {
         await this.attempt();
         break;
       } catch (error) {
-        if (error instanceof HealedHistory) this.wholeFrom.set(error.namespace, error.oldest);
-        else if (error instanceof BrokenHistory) this.broken.add(error.namespace);
+        // Keys may be healed during every attempt, so the second time the history is left out.
+        if (error instanceof HealedHistory && !this.wholeFrom.has(error.namespace)) {
+          this.wholeFrom.set(error.namespace, error.oldest);
+        } else if (error instanceof BrokenHistory) this.broken.add(error.namespace);
         else if (!isPassing(error)) throw error;
         else if (attempt >= ATTEMPTS + this.broken.size + this.wholeFrom.size) {
           const what = `${ATTEMPTS} attempts have failed, the last one because ${error.message}`;

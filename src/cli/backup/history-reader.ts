@@ -161,9 +161,10 @@ export class HistoryReader {
         if (former.length === 0) continue;
         const version = unpackFormer(former);
         const { revision, created } = version;
+        if (created === 0 && revision <= oldest) continue;
         if (isStandIn(version) || isUnknown(version, { doubted: this.doubted })) {
           wholeFrom = Math.max(wholeFrom, unpackFormer(row.subarray(STAMP_BYTES)).revision);
-        } else if (created > 0 && revision <= oldest) yield foundIn(name, former, false);
+        } else if (revision <= oldest) yield foundIn(name, former, false);
       }
     }
     if (wholeFrom > oldest) throw new HealedHistory(this.namespace, wholeFrom);

@@ -57,8 +57,6 @@ export class Restore {
   hasBegun = false;
   readonly targets: readonly RestoreTarget[];
   private readonly inside: Internals;
-  /** Identifies the backup, so that no restore continues that of another one. */
-  private readonly id: number;
   /** The namespaces that get records one by one, by their numbers in the backup. */
   private readonly spaces = new Map<number, Keys>();
   /** The ordered namespaces that get their history. */
@@ -76,8 +74,12 @@ export class Restore {
   ) {
     this.inside = internals(client);
     this.targets = targetsOf(contents, options);
-    const name = `${contents.view.clusterId} ${contents.createdMs}`;
-    this.id = 1 + createHash('sha256').update(name).digest().readUIntBE(0, 6);
+  }
+
+  /** Identifies the history of one namespace of this backup. */
+  private idOf(number: number): number {
+    const name = `${this.contents.view.clusterId} ${this.contents.createdMs} ${number}`;
+    return 1 + createHash('sha256').update(name).digest().readUIntBE(0, 6);
   }
 
   /** Rejects with the first failure. */
@@ -156,14 +158,15 @@ export class Restore {
     const { epoch } = isThere ? view : await this.client.admin.namespaces.create(name, settings);
     const keys = await keysIn(this.client, name);
     // The first part closes the namespace to clients, and adds nothing to it.
-    const first = { backup: this.id, oldest: saved.oldest, keys: [], changes: [], leases: [] };
+    const backup = this.idOf(number);
+    const first = { backup, oldest: saved.oldest, keys: [], changes: [], leases: [] };
     const isClosed =
       history !== undefined &&
       (await keys.inside.restore({ ...first, isLast: false }).catch(nullIf('COMPACTED')));
     if (isClosed === null) {
       this.callbacks.note(`what namespace ${name} has of this backup is damaged: starting over`);
-      const later = await this.inside.wholeView(await startOver(this.client, keys.space));
-      return this.open({ saved, name }, later);
+      const later = await startOver(this.client, keys.space, (text) => this.callbacks.note(text));
+      return this.open({ saved, name }, await this.inside.wholeView(later));
     }
     if (isClosed) {
       this.histories.set(number, keys.inside);
@@ -209,7 +212,7 @@ export class Restore {
       return;
     }
     // False if another restore of this backup has finished the namespace.
-    const isWritten = await target.restore(partOf(history!, this.id));
+    const isWritten = await target.restore(partOf(history!, this.idOf(history!.namespace)));
     if (isWritten) this.transactions += history!.changes.length;
     for (const record of recordsIn(block)) this.count(record, isWritten);
   }

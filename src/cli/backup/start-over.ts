@@ -7,22 +7,27 @@ import { CommandError, Exit, failureOf } from '../exit-code.js';
  * settings and permissions. No client has used it, because it was closed from the first part on.
  * Resolves to an epoch that has the new one.
  */
-export async function startOver(client: KvsClient, space: Namespace): Promise<number> {
+export async function startOver(
+  client: KvsClient,
+  space: Namespace,
+  note: (text: string) => void,
+): Promise<number> {
   const { name, ttlMs, replicas, history, maxBytes } = space;
   const { namespaces, users } = client.admin;
-  const before = await users.list();
-  await namespaces.delete(name);
+  const settings = { kind: 'ordered', ttlMs, replicas, history, maxBytes } as const;
+  const granted = (await users.list()).flatMap(({ name: user, grants }) =>
+    grants.filter(({ namespace }) => namespace === name).map((grant) => ({ user, grant })),
+  );
+  // An interruption would otherwise leave no record of them.
+  note(`namespace ${name} is created again with ${JSON.stringify({ ...settings, granted })}`);
   try {
-    const settings = { kind: 'ordered', ttlMs, replicas, history, maxBytes } as const;
+    await namespaces.delete(name);
     const { epoch } = await namespaces.create(name, settings);
-    for (const user of before) {
-      const grants = user.grants.filter(({ namespace }) => namespace === name);
-      for (const grant of grants) await users.grant(user.name, grant);
-    }
+    for (const { user, grant } of granted) await users.grant(user, grant);
     return epoch;
   } catch (error) {
     const { code, message } = failureOf(error);
-    const hint = `namespace ${name} was deleted: create it, grant its permissions, and try again`;
+    const hint = `give namespace ${name} the settings and permissions above, and try again`;
     throw new CommandError(code, message, hint, Exit.Unknown);
   }
 }

@@ -53,7 +53,7 @@ export class EtcdImport {
       if (error.code === 'INVALID') throw this.refusal('NOT_EMPTY', 'has a part of other data');
       if (error.code !== 'COMPACTED') throw error;
       note('etcd has changed since the last import, or its remains are damaged: starting over');
-      await startOver(this.client, known);
+      await startOver(this.client, known, note);
       await this.close();
     }
   }

@@ -117,7 +117,7 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
       return;
     }
-    if (operation.condition === ConditionKind.IfMissing && isLive(latest, this.clock.time)) {
+    if (latest !== null && yieldsTo(operation, latest, this.clock.time)) {
       this.answerWith(latest, request, bucket, context, latest.clock);
       return;
     }
@@ -272,6 +272,16 @@ export class CausalWrites {
   private answer({ request, bucket, found, context }: Pending): void {
     this.ports.answer(request, bucket, found, context);
   }
+}
+
+/**
+ * True if the write of a restore leaves the record as it is. A retry also leaves what may be its
+ * own expired value, or the delete of it (D4).
+ */
+function yieldsTo(operation: Operation, latest: CausalRecord, time: number): boolean {
+  const { condition, ifVersion, stamp } = operation;
+  if (condition !== ConditionKind.IfMissing || isLost(latest)) return false;
+  return (stamp?.isFirm === true && latest.clock >= ifVersion) || isLive(latest, time);
 }
 
 /**

@@ -43,8 +43,8 @@ export const ConditionKind = {
   /** Only for the single write of a `setr`: the key exists, and only its time to live changes. */
   KeepsValue: 4,
   /**
-   * Only for a set of a restore: the key has no intact value. In a causal namespace the write also
-   * yields to all writes whose clock is later than `ifVersion`.
+   * Only for a set of a restore: the key has no intact value. In a causal namespace it counts
+   * as written at the clock `ifVersion`, or just after the delete that it replaces.
    */
   IfMissing: 5,
 } as const;

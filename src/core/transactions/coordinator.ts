@@ -72,6 +72,8 @@ interface Transaction {
   askedEpoch: Epoch;
   /** When it, or the oldest one of its batch, began. */
   beganMs: number;
+  /** When a query was last answered by a vote request, by the index of the participant. */
+  readonly remindedMs: number[];
   /** When a participant last reported progress. */
   heardMs: number;
   /** When the last of `requests` times out. */
@@ -80,7 +82,7 @@ interface Transaction {
 
 /** Longest silence of the participants, ms. An unreachable one must not keep the others' locks. */
 const SILENCE_MS = 5000;
-/** From this age on, a query is answered before the decision, well before it is a stall, ms. */
+/** Before the decision, one query in this time is answered, well before it is a stall, ms. */
 const LONG_MS = 4000;
 /** Limit of the growing pause between two vote requests, in multiples of `resendMs`. */
 const MOST_RESENDS = 4;
@@ -261,7 +263,10 @@ export class Coordinator {
       // The intent is from an earlier coordinator.
       if (at < 0 && isWaiting) this.abortUnordered(transaction);
       // The repeated request shows that the transaction waits in another log, and is not stuck.
-      if (at >= 0 && this.host.now - transaction.beganMs >= LONG_MS) this.askVote(transaction, at);
+      const { now } = this.host;
+      if (at < 0 || now - (transaction.remindedMs[at] ?? transaction.beganMs) < LONG_MS) return;
+      transaction.remindedMs[at] = now;
+      this.askVote(transaction, at);
       return;
     }
     const { client, clientSequence } = message;
@@ -409,6 +414,7 @@ export class Coordinator {
       askAgainMs: this.host.settings.resendMs,
       askedEpoch: this.host.view.epoch,
       beganMs: this.host.now,
+      remindedMs: [],
       heardMs: this.host.now,
       deadlineMs: Infinity,
     };

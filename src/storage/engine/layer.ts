@@ -194,7 +194,7 @@ export function recordsOf(
   layers: readonly Layer[],
   memory: RowMemory,
   { buckets, start, end, isReverse = false, records, bytes, isHead }: PageRequest,
-  mostDeletes: number,
+  mostDeletes = Infinity,
 ): NewerRecords {
   const lists = layers.flatMap((layer) => layer.ordered(buckets, memory));
   const next = lists.map((rows) => {

@@ -2,7 +2,12 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, NO_TTL, type Operation } from '../../../src/core/common/operation.js';
+import {
+  ConditionKind,
+  NO_TTL,
+  type Operation,
+  stamped,
+} from '../../../src/core/common/operation.js';
 import { STEPS } from '../../../src/core/common/session-context.js';
 import { Carts, Session } from './carts.js';
 
@@ -50,6 +55,16 @@ test.each([0, 60_000])('a key deleted %i ms ago is written, but not by a late co
   carts.cluster.run(2, first);
   carts.heal();
   expect(carts.held('k')).toEqual([null, null]);
+});
+
+test('a retry does not write a value again that has expired', () => {
+  const carts = new Carts([1, 2]);
+  const first = Object.assign(begin(carts)('k'), { ttlMs: 1000 });
+  carts.cluster.run(1, first);
+  carts.cluster.pass(1100);
+  const retry = stamped(first, { ...first.stamp!, isFirm: true });
+  expect(carts.cluster.run(1, retry)?.code).toBe(Code.Ok);
+  expect(new Session(carts, 'reader').ask(1, 'k')?.found).toBe(false);
 });
 
 test('no value omits the time to live of its namespace', () => {

@@ -12,6 +12,7 @@ import { Restore } from '../../../src/cli/backup/restore.js';
 import { type BackupSource, localSink, localSource } from '../../../src/cli/backup/storage.js';
 import type { KvsClient } from '../../../src/client/index.js';
 import { FAKE_INTERNALS, internals } from '../../../src/client/internal.js';
+import { namespaceNamed } from '../../../src/core/view/namespace.js';
 import { open } from '../../../src/embedded/index.js';
 
 jest.setTimeout(300_000);
@@ -183,9 +184,11 @@ export async function restoreIntoOwnCluster(options: RestoreOptions): Promise<nu
 
 /** Restores `jobs` over remains that cannot be continued, as the server reports after a loss. */
 export async function restoreOverRemains(): Promise<void> {
-  const run = new Restore(kvs, await verify(backup), { existing: 'keep' }, CALLBACKS);
+  const contents = await verify(backup);
+  const run = new Restore(kvs, contents, { existing: 'keep' }, CALLBACKS);
+  const { number } = namespaceNamed(contents.view, 'jobs')!;
   await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
-  const remains = { backup: run['id'], oldest: 4099, keys: [], changes: [], leases: [] };
+  const remains = { backup: run['idOf'](number), oldest: 4099, keys: [], changes: [], leases: [] };
   await internals(kvs.namespace('jobs')).restore({ ...remains, isLast: false });
   await run.run(backup);
 }

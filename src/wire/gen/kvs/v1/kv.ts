@@ -100,8 +100,8 @@ export enum ConditionKind {
   CONDITION_KIND_KEEPS_VALUE = 4,
   /**
    * CONDITION_KIND_IF_MISSING - Only for a set in an Operation: the key is absent, or no replica has an intact copy of it. In a
-   * causal namespace the set yields to all writes whose clock is later than `if_version`, and
-   * succeeds in either case.
+   * causal namespace it counts as written at the clock `if_version`, or just after the delete that
+   * it replaces, and succeeds also if the key has a value.
    */
   CONDITION_KIND_IF_MISSING = 5,
 }
