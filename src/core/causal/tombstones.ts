@@ -63,9 +63,11 @@ export class Tombstones {
   private readonly walks: SharedWalks;
   /** Records of the last sweep that the pause has not made up for. */
   private owed = 0;
+  /** True while a disk is full. Tombstones then replace expired values, as removals may wait. */
+  private isSaving = false;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect'>,
+    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect' | 'room'>,
     private readonly clock: Pick<CausalClock, 'time' | 'isConfirmed'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
@@ -105,17 +107,18 @@ export class Tombstones {
    * stands for an expired value, because no holder could remove that before all have its write.
    */
   standingFor(bucket: CausalBucket, key: Key): CausalRecord | null {
-    const { store } = this.host;
-    const stored = store.peek(causalHalf(bucket.id), key, true);
+    const stored = this.host.store.peek(causalHalf(bucket.id), key, true);
     const head = stored === undefined ? null : fromStored(stored);
     if (head === null || isLost(head) || (head.value !== null && !this.hasExpired(head)))
       return null;
-    const record = bucket.get(key, store)!;
-    return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
+    return tombstoneOf(head);
   }
 
   /** Call about once a second. */
   tick(): void {
+    const { isAnyFull } = this.host.room;
+    if (isAnyFull && !this.isSaving) for (const id of this.tombs.keys()) this.search(id);
+    this.isSaving = isAnyFull;
     this.owed -= RECORDS_PER_TICK;
     if (this.owed <= 0 && this.walks.isIdle) this.sweepDue();
     for (const bucket of this.buckets.values()) this.dropTombs(bucket);
@@ -169,6 +172,7 @@ export class Tombstones {
     const page = (stored: readonly StoredRecord[]): boolean => {
       const need = new Map(bucket.known);
       const gone: Gone[] = [];
+      const records: CausalRecord[] = [];
       for (const each of stored) {
         const record = fromStored(each);
         if (isLost(record)) {
@@ -177,9 +181,12 @@ export class Tombstones {
         }
         if (this.isDeleted(record.key)) gone.push(record);
         else if (record.value !== null && !this.hasExpired(record)) this.note(bucket.id, record);
-        else if (bucket.holds(record, host.store)) this.bury(bucket.id, record, need);
+        else if (bucket.holds(record, host.store)) {
+          this.bury(bucket.id, record, need);
+          if (this.isSaving && record.value !== null) records.push(tombstoneOf(record));
+        }
       }
-      if (gone.length > 0) callbacks.change(bucket, { gone });
+      if (gone.length + records.length > 0) callbacks.change(bucket, { records, gone });
       return true;
     };
     const done = (isIntact: boolean): void => {
@@ -228,4 +235,9 @@ export class Tombstones {
     this.tombs.delete(bucket.id);
     if (this.crowded.delete(bucket.id)) this.search(bucket.id);
   }
+}
+
+/** Returns a tombstone itself, or the one for an expired value. The head of a record suffices. */
+function tombstoneOf(record: CausalRecord): CausalRecord {
+  return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
 }

@@ -1,7 +1,9 @@
-// A holder whose disk is full stores a bounded amount of values, and all deletes.
+// A holder whose disk is full stores a bounded amount, all deletes of its keys, and all repairs.
 import { describe, expect, test } from '@jest/globals';
 
+import { Code } from '../../../src/core/common/codes.js';
 import { bytesOf, causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { keyIn } from '../../../src/core/view/namespace.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
 const MiB = 1024 * 1024;
@@ -20,6 +22,10 @@ const OLD = keysOf('old', 20);
 function storedBytes({ cluster }: Carts, server: number): number {
   const records = cluster.node(server).store.buckets.get(causalHalf(0))?.values() ?? [];
   return Array.from(records).reduce((sum, { value }) => sum + value.length, 0);
+}
+
+function storedKeys({ cluster }: Carts, server: number): string[] {
+  return Array.from(cluster.node(server).store.buckets.get(causalHalf(0))?.keys() ?? []);
 }
 
 function fill({ cluster }: Carts, server: number, isFull = true): void {
@@ -76,6 +82,18 @@ describe.each([
     for (const key of OLD) anna.delete(3, key);
     carts.cluster.pass(1000);
     expect([1, 2, 3].flatMap((server) => oldKeysAt(carts, server))).toEqual([]);
+  });
+
+  test('repairs a damaged value', () => {
+    const { carts } = farBehind(isRestarted);
+    const { cluster } = carts;
+    cluster.node(3).store.damaged.add(keyIn(1, OLD[0]!));
+    new Session(carts, 'reader').get(3, OLD[0]!);
+    cluster.pass(12_000);
+    expect(cluster.node(3).alarms.map(({ kind }) => kind)).toEqual(['damaged', 'repaired']);
+    carts.cut(3);
+    expect(oldKeysAt(carts, 3)).toEqual(OLD);
+    expect(storedBytes(carts, 3)).toBeLessThan(OLD.length * VALUE.length + MOST_BYTES);
   });
 
   test('is not sent the values again and again, and logs nothing', () => {
@@ -160,4 +178,153 @@ test('a full learner is admitted only when it has stored all values', () => {
   fill(carts, 2, false);
   cluster.pass(5000);
   expect(cluster.node(1).toLeaderMessages).toContainEqual(admission);
+});
+
+test.each([
+  ['before', 0],
+  ['after', 30_000],
+])('expired values free their space while a holder is behind; full %s the expiry', (_, waitMs) => {
+  const carts = new Carts([1, 2, 3]);
+  const anna = new Session(carts, 'anna');
+  carts.cut(3);
+  for (const key of NEW) anna.set(1, key, VALUE);
+  for (const key of OLD) anna.set(1, key, VALUE, 15_000);
+  carts.cluster.pass(waitMs);
+  fill(carts, 3);
+  carts.heal();
+  carts.cluster.pass(35_000);
+  const mostBytes = (NEW.length + 1) * VALUE.length;
+  for (const server of [1, 2]) expect(storedBytes(carts, server)).toBeLessThan(mostBytes);
+  carts.cluster.restart(1, 2);
+  expect(storedBytes(carts, 1)).toBeLessThan(mostBytes);
+  fill(carts, 3, false);
+  carts.cluster.pass(15_000);
+  expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([120, 120, 120]);
+});
+
+test('a tombstone stays until the vectors of all holders stand for it', () => {
+  const { carts, anna } = farBehind();
+  const { cluster } = carts;
+  const [key] = OLD as [string];
+  anna.delete(1, key);
+  // Server 3 gets the tombstone without a vector. All holders know what it knows.
+  cluster.pass(20_000);
+  expect(carts.held(key)).toEqual([null, null, null]);
+  for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).toContain(keyIn(1, key));
+  fill(carts, 3, false);
+  cluster.pass(10_000);
+  for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).not.toContain(keyIn(1, key));
+});
+
+test('a value that arrives after its tombstone, and before any vector, stays deleted', () => {
+  const { carts, anna } = farBehind();
+  const { cluster } = carts;
+  const between = (one: number, other: number): void => {
+    cluster.lost = ({ from, to, message }) =>
+      message.type.startsWith('causal') && from + to !== one + other;
+  };
+  // Server 2 accepts a value, and only server 1 learns of the later delete.
+  between(0, 0);
+  new Session(carts, 'ben').set(2, OLD[0]!, 'earlier');
+  cluster.pass(10);
+  anna.delete(1, OLD[0]!);
+  between(1, 3);
+  cluster.pass(20_000);
+  fill(carts, 3, false);
+  between(2, 3);
+  cluster.pass(10_000);
+  expect(new Session(carts, 'reader').get(3, OLD[0]!)).toBeNull();
+});
+
+describe('tombstones of keys that a full holder does not have', () => {
+  /** Their tombstones are twice the budget. */
+  const ABSENT = keysOf('a'.repeat(4000), 2000);
+  const LAST = ABSENT.at(-1)!;
+
+  /** Server 3 has the key `kept`, and returns with a full disk after many deletes. */
+  function afterDeletes(meanwhile: (carts: Carts, anna: Session) => void = () => undefined): Carts {
+    const carts = new Carts([1, 2, 3]);
+    const anna = new Session(carts, 'anna');
+    anna.set(1, 'kept', 'v');
+    carts.cluster.pass(1000);
+    carts.cut(3);
+    meanwhile(carts, anna);
+    for (const key of [...ABSENT, 'kept']) anna.delete(1, key);
+    fill(carts, 3);
+    return carts;
+  }
+
+  function loggedBytes({ cluster }: Carts): number {
+    const { log } = cluster.node(3);
+    const records = log.flatMap((one) => (one.type === 'causal' ? one.change.records : []));
+    return records.reduce((sum, one) => sum + (one.value === null ? bytesOf(one) : 0), 0);
+  }
+
+  test('are bounded while it lacks values, and deletes of its keys still arrive', () => {
+    const carts = afterDeletes((_, anna) => {
+      for (const key of NEW) anna.set(1, key, VALUE);
+    });
+    carts.heal();
+    carts.cluster.pass(20_000);
+    expect(loggedBytes(carts)).toBeLessThan(MOST_BYTES);
+    expect(carts.held('kept')).toEqual([null, null, null]);
+    fill(carts, 3, false);
+    carts.cluster.pass(15_000);
+    expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([120, 120, 120]);
+  });
+
+  test('are not needed to catch up, and a late copy is refused, also after a restart', () => {
+    let late!: ReturnType<Session['write']>;
+    let ben!: Session;
+    const carts = afterDeletes((all) => {
+      ben = new Session(all, 'ben');
+      late = ben.write(LAST, 'v');
+      new Session(all, 'relay').send(1, late);
+      all.cluster.pass(10);
+    });
+    carts.heal();
+    carts.cluster.pass(20_000);
+    expect(loggedBytes(carts)).toBeLessThan(MOST_BYTES);
+    expect([1, 2, 3].flatMap((server) => storedKeys(carts, server))).toEqual([]);
+    carts.cluster.restart(3);
+    carts.cluster.pass(3000);
+    expect(ben.send(3, late, true)?.code).toBe(Code.StaleClock);
+  });
+
+  test('are needed while another holder may have an earlier write', () => {
+    const carts = afterDeletes((all) => {
+      all.cut(2);
+      new Session(all, 'ben').set(2, LAST, 'earlier');
+      all.cluster.pass(10);
+    });
+    carts.reconnect(1, 3);
+    carts.cluster.pass(20_000);
+    fill(carts, 3, false);
+    carts.heal();
+    carts.cluster.pass(20_000);
+    expect(carts.held(LAST)).toEqual([null, null, null]);
+  });
+
+  test('come from clients within the same bound, and then go to another replica', () => {
+    const carts = new Carts([1, 2, 3]);
+    const anna = new Session(carts, 'anna');
+    anna.set(3, 'kept', 'v');
+    carts.cut(2);
+    fill(carts, 3);
+    // Server 2 is away, so no tombstone is removed.
+    expect(ABSENT.filter((key) => anna.delete(3, key)?.code !== Code.Ok)).toEqual([]);
+    carts.cluster.pass(8000);
+    expect(loggedBytes(carts)).toBeLessThan(MOST_BYTES);
+    expect(anna.delete(3, 'kept')?.code).toBe(Code.Ok);
+  });
+
+  test('are refused without another replica, until earlier ones are removed', () => {
+    const carts = new Carts([1]);
+    const anna = new Session(carts, 'anna');
+    fill(carts, 1);
+    const codes = ABSENT.map((key) => anna.delete(1, key)?.code);
+    expect(new Set(codes)).toEqual(new Set([Code.Ok, Code.DiskFull]));
+    carts.cluster.pass(3000);
+    expect(anna.delete(1, LAST)?.code).toBe(Code.Ok);
+  });
 });
