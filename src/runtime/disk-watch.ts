@@ -13,7 +13,10 @@ export type RoomLevel = 'enough' | 'scarce' | 'none';
 export class DiskWatch {
   /** The file system at the last look; null before the first. */
   space: { readonly freeBytes: number; readonly sizeBytes: number } | null = null;
-  /** Called with each measurement. */
+  /** Returns the space that must stay free now beyond the given limit. */
+  extraFor: (freeBytes: number) => number = () => 0;
+  private extraBytes = 0;
+  /** Called with each measurement, less the extra space. */
   onLook: (freeBytes: number) => void = () => undefined;
   private room: RoomLevel = 'enough';
   private looking = false;
@@ -22,10 +25,14 @@ export class DiskWatch {
   /** The level is `none` when less than `minFreeBytes` are free. The first level is a change. */
   constructor(
     private readonly directory: string,
-    readonly minFreeBytes: number,
+    private readonly limitBytes: number,
     private readonly onChange: (room: RoomLevel, freeBytes: number) => void,
   ) {
     void this.look();
+  }
+
+  get minFreeBytes(): number {
+    return this.limitBytes + this.extraBytes;
   }
 
   get isFull(): boolean {
@@ -46,9 +53,11 @@ export class DiskWatch {
       const isFirst = this.space === null;
       this.space = { freeBytes, sizeBytes: blocks * bsize };
       const { room } = this;
-      this.room = this.roomWith(freeBytes);
+      this.extraBytes = this.extraFor(freeBytes);
+      const spareBytes = freeBytes - this.extraBytes;
+      this.room = this.roomWith(spareBytes);
       if (isFirst || this.room !== room) this.onChange(this.room, freeBytes);
-      this.onLook(freeBytes);
+      this.onLook(Math.max(0, spareBytes));
     } catch {
       // If statfs fails, the next write to the disk reports the cause.
     }
@@ -56,9 +65,9 @@ export class DiskWatch {
   }
 
   private roomWith(freeBytes: number): RoomLevel {
-    const { room, minFreeBytes } = this;
-    if (freeBytes < minFreeBytes * (room === 'none' ? AGAIN : 1)) return 'none';
-    return freeBytes < SCARCE * minFreeBytes * (room === 'enough' ? 1 : AGAIN)
+    const { room, limitBytes } = this;
+    if (freeBytes < limitBytes * (room === 'none' ? AGAIN : 1)) return 'none';
+    return freeBytes < SCARCE * limitBytes * (room === 'enough' ? 1 : AGAIN)
       ? 'scarce'
       : 'enough';
   }

@@ -352,6 +352,7 @@ export class ServerProcess {
       driver.onRoom(room);
       this.onRoom(room, freeBytes);
     });
+    this.disk.extraFor = (freeBytes) => this.storage.extraFreeBytes(freeBytes, minFreeBytes);
     this.lookWithTicks(driver, this.disk);
     return driver;
   }

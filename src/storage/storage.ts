@@ -63,6 +63,9 @@ const LARGE_SHARE = 1 / 4;
  */
 const FOR_LEARNERS = { share: 1 / 2, mostBytes: 2 * 2 ** 30 } as const;
 
+/** With this free space, the engine is not asked for its tables, because that takes its mutex. */
+const AMPLE_BYTES = 8 * 2 ** 30;
+
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
@@ -223,6 +226,15 @@ export class Storage {
     this.saves = isShort;
     this.reclaimer.save(isShort);
     this.log.save(isShort);
+  }
+
+  /**
+   * Returns the space that must stay free beyond `minFreeBytes`. Half of that is for deletes, and
+   * the other half may be too little for the next compaction.
+   */
+  extraFreeBytes(freeBytes: number, minFreeBytes: number): number {
+    if (freeBytes > 2 * minFreeBytes + AMPLE_BYTES) return 0;
+    return Math.max(0, this.store.compactionBytes - minFreeBytes / 2);
   }
 
   /** Call it with each measurement of the free space: see `Reserve`. */

@@ -18,6 +18,7 @@ import {
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import {
+  compactionBytes,
   compactRows,
   type Database,
   flushRows,
@@ -520,6 +521,11 @@ export class Engine implements StateStore {
   /** See `removeReplacedTables`. */
   removeReplacedTables(): Promise<void> {
     return removeReplacedTables(this.database);
+  }
+
+  /** See `compactionBytes`. */
+  get compactionBytes(): number {
+    return compactionBytes(this.database, this.layeredBytes);
   }
 
   /** Total bytes of all records. */

@@ -27,6 +27,8 @@ const NEW_TABLE_BYTES = 16 * 1024 * 1024;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
 /** LevelDB begins a compaction at this number of new tables. */
 const COMPACTED_NEW_TABLES = 4;
+/** Most tables that a compaction below level 0 merges: LevelDB's limit of 25 with 4 MiB each. */
+const MERGED_BYTES = 100 * 2 ** 20;
 /** Tables whose keys one step of a compaction covers. */
 const TABLES_AT_ONCE = 8;
 
@@ -104,6 +106,25 @@ export function tablesOf(database: Database): [number, number][] {
 }
 
 /**
+ * Returns the most space that the next compaction takes before it frees any. LevelDB begins one by
+ * itself, and accepts no write after one has failed. `rowBytes`: at least the size of the rows
+ * that are in no table yet.
+ */
+export function compactionBytes(database: Database, rowBytes: number): number {
+  // Each line has a level, its number of tables, and their size, rounded to MiB.
+  const lines = database.getProperty('leveldb.stats').matchAll(/^ +(\d+) +\d+ +(\d+) /gm);
+  let [upperBytes, allBytes] = [0, 0];
+  for (const [, level, size] of lines) {
+    const bytes = (Number(size) + 0.5) * 2 ** 20;
+    allBytes += bytes;
+    // A compaction of level 0 may merge all of it with all of level 1.
+    if (Number(level) <= 1) upperBytes += bytes;
+  }
+  const mergedBytes = Math.max(upperBytes, Math.min(allBytes, MERGED_BYTES));
+  return mergedBytes + Math.min(rowBytes, NEW_TABLE_BYTES);
+}
+
+/**
  * Deletes the tables that a compaction has replaced. If a scan was reading at its end, LevelDB
  * keeps them until the next flush or compaction has ended, and a compaction may need their space.
  */
@@ -137,7 +158,8 @@ export async function compactRows(
   const hasRoom = async (): Promise<boolean> => {
     await removeReplacedTables(database);
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
-    return (await freeBytesAt(database.location)) >= tables * NEW_TABLE_BYTES;
+    const mostBytes = compactionBytes(database, await bytesIn(database.location, '.log'));
+    return (await freeBytesAt(database.location)) >= Math.min(mostBytes, tables * NEW_TABLE_BYTES);
   };
   if (!(await hasRoom())) return false;
   await flushRows(database);

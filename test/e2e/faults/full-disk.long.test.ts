@@ -101,6 +101,35 @@ testIfPossible(
   },
 );
 
+testIfPossible('writes leave the space for a compaction, however low --min-free is', async () => {
+  const disk = new SmallDisk(180 * MiB);
+  afterTest(() => disk.remove());
+  const cluster = newCluster(temporaryDirectory(), [], ['--min-free', '24MiB']);
+  await cluster.start(0);
+  const server = await cluster.addServer(['--data-dir', join(disk.path, 'data')]);
+  await cluster.settled(1);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const keys: string[] = [];
+  const write = async (): Promise<never> => {
+    for (;;) {
+      // Random keys and small values, so that all tables overlap.
+      const key = randomBytes(8).toString('hex');
+      await client.set(key, randomBytes(1900));
+      keys.push(key);
+    }
+  };
+  for (const end of await Promise.allSettled(Array.from({ length: 100 }, write))) {
+    expect(end).toMatchObject({ reason: { code: 'DISK_FULL' } });
+  }
+  // The start adds a table, and reads begin compactions, too.
+  await server.stop('SIGKILL');
+  server.spawn();
+  await server.ready();
+  for (const key of keys.slice(0, 2000)) expect(await client.get(key)).not.toBeNull();
+  await client.clear({ all: true });
+  expect(await server.stop('SIGTERM')).toBe(0);
+});
+
 testIfPossible(
   "a view leader's full disk: commands are refused, and nothing of them is done",
   async () => {
