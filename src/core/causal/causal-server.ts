@@ -187,6 +187,7 @@ export class CausalServer {
       allKnow: (bucket, vector) => this.gossip.allKnow(bucket, vector),
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
+      isDropping: (bucket) => this.dropping.has(bucket),
       onLost: (bucket, key) => {
         this.onDamage(new DamagedBucket(causalHalf(bucket), 'a record is still lost', key));
       },
@@ -499,6 +500,9 @@ export class CausalServer {
     const isHiding = (entry: Ordinal): boolean =>
       serverOf(entry) !== host.self && isProvisional(known, serverOf(entry));
     if (former.size > 0 || Array.from(known.keys()).some(isHiding)) return false;
+    // A newer view may have further holders.
+    const isAhead = (server: Ordinal): boolean => gossip.toldIn(id, server) > host.view.epoch;
+    if (!host.isKnown || Array.from(host.view.members.keys()).some(isAhead)) return false;
     return gossip.allKnow(id, known) && covers(known, gossip.knownByOthers(id));
   }
 

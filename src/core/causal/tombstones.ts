@@ -43,6 +43,8 @@ interface Callbacks {
   knownByOthers(bucket: BucketId): Vector;
   /** See `Confirmation.isConfirmed`. */
   isConfirmed(bucket: CausalBucket): boolean;
+  /** True if the bucket is dropped, but its records are still in the store. */
+  isDropping(bucket: BucketId): boolean;
   /** A damaged record has not been fetched, perhaps because the process ended. */
   onLost(bucket: BucketId, key: Key): void;
 }
@@ -186,6 +188,8 @@ export class Tombstones {
           if (this.isSaving && record.value !== null) records.push(tombstoneOf(record));
         }
       }
+      // A replay would store these records after the drop.
+      if (callbacks.isDropping(bucket.id)) return false;
       if (gone.length + records.length > 0) callbacks.change(bucket, { records, gone });
       return true;
     };

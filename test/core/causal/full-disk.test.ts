@@ -1,8 +1,9 @@
 // A holder whose disk is full stores a bounded amount, all deletes of its keys, and all repairs.
-import { describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { bytesOf, causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
@@ -237,9 +238,12 @@ test('a value that arrives after its tombstone, and before any vector, stays del
 });
 
 describe('tombstones of keys that a full holder does not have', () => {
-  /** Their tombstones are twice the budget. */
-  const ABSENT = keysOf('a'.repeat(4000), 2000);
+  const ABSENT = keysOf('absent', 2000);
   const LAST = ABSENT.at(-1)!;
+  /** The budget with these chunks, and one push. All tombstones are twice as large. */
+  const MOST_TOMBSTONE_BYTES = 60_000;
+  beforeAll(() => void jest.replaceProperty(DEFAULT_SERVER_SETTINGS, 'chunkBytes', 512));
+  afterAll(() => void jest.restoreAllMocks());
 
   /** Server 3 has the key `kept`, and returns with a full disk after many deletes. */
   function afterDeletes(meanwhile: (carts: Carts, anna: Session) => void = () => undefined): Carts {
@@ -251,6 +255,7 @@ describe('tombstones of keys that a full holder does not have', () => {
     meanwhile(carts, anna);
     for (const key of [...ABSENT, 'kept']) anna.delete(1, key);
     fill(carts, 3);
+    carts.cluster.register();
     return carts;
   }
 
@@ -266,7 +271,7 @@ describe('tombstones of keys that a full holder does not have', () => {
     });
     carts.heal();
     carts.cluster.pass(20_000);
-    expect(loggedBytes(carts)).toBeLessThan(MOST_BYTES);
+    expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
     expect(carts.held('kept')).toEqual([null, null, null]);
     fill(carts, 3, false);
     carts.cluster.pass(15_000);
@@ -284,7 +289,7 @@ describe('tombstones of keys that a full holder does not have', () => {
     });
     carts.heal();
     carts.cluster.pass(20_000);
-    expect(loggedBytes(carts)).toBeLessThan(MOST_BYTES);
+    expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
     expect([1, 2, 3].flatMap((server) => storedKeys(carts, server))).toEqual([]);
     carts.cluster.restart(3);
     carts.cluster.pass(3000);
@@ -314,7 +319,7 @@ describe('tombstones of keys that a full holder does not have', () => {
     // Server 2 is away, so no tombstone is removed.
     expect(ABSENT.filter((key) => anna.delete(3, key)?.code !== Code.Ok)).toEqual([]);
     carts.cluster.pass(8000);
-    expect(loggedBytes(carts)).toBeLessThan(MOST_BYTES);
+    expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
     expect(anna.delete(3, 'kept')?.code).toBe(Code.Ok);
   });
 
