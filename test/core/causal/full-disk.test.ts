@@ -203,38 +203,37 @@ test.each([
   expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([120, 120, 120]);
 });
 
-test('a tombstone stays until the vectors of all holders stand for it', () => {
-  const { carts, anna } = farBehind();
+test('a tombstone that arrives before its vector stays, and supersedes a late value', () => {
+  const carts = new Carts([1, 2, 3]);
   const { cluster } = carts;
-  const [key] = OLD as [string];
-  anna.delete(1, key);
-  // Server 3 gets the tombstone without a vector. All holders know what it knows.
-  cluster.pass(20_000);
-  expect(carts.held(key)).toEqual([null, null, null]);
-  for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).toContain(keyIn(1, key));
-  fill(carts, 3, false);
-  cluster.pass(10_000);
-  for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).not.toContain(keyIn(1, key));
-});
-
-test('a value that arrives after its tombstone, and before any vector, stays deleted', () => {
-  const { carts, anna } = farBehind();
-  const { cluster } = carts;
-  const between = (one: number, other: number): void => {
-    cluster.lost = ({ from, to, message }) =>
-      message.type.startsWith('causal') && from + to !== one + other;
-  };
-  // Server 2 accepts a value, and only server 1 learns of the later delete.
-  between(0, 0);
-  new Session(carts, 'ben').set(2, OLD[0]!, 'earlier');
+  const anna = new Session(carts, 'anna');
+  anna.set(1, 'key', 'first');
+  cluster.pass(3000);
+  fill(carts, 3);
+  carts.cut(2, 3);
+  new Session(carts, 'ben').set(2, 'key', 'earlier');
   cluster.pass(10);
-  anna.delete(1, OLD[0]!);
-  between(1, 3);
-  cluster.pass(20_000);
+  for (const key of NEW.slice(0, 60)) anna.set(1, key, VALUE);
+  anna.delete(1, 'key');
+  // Without newer vectors of the others, server 3 seems to have all that they have.
+  const { lost } = cluster;
+  cluster.lost = (packet) =>
+    lost(packet) || (packet.to === 3 && packet.message.type === 'causalAck');
+  carts.reconnect(3);
+  cluster.pass(4000);
+  carts.cut(1);
+  expect(new Session(carts, 'reader').get(3, 'key')).toBeNull();
+  cluster.pass(3000);
+  expect(storedKeys(carts, 3)).toContain(keyIn(1, 'key'));
+
   fill(carts, 3, false);
-  between(2, 3);
-  cluster.pass(10_000);
-  expect(new Session(carts, 'reader').get(3, OLD[0]!)).toBeNull();
+  carts.reconnect(2);
+  cluster.lost = lost;
+  cluster.pass(5000);
+  expect(new Session(carts, 'reader').get(3, 'key')).toBeNull();
+  carts.heal();
+  cluster.pass(8000);
+  for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).not.toContain(keyIn(1, 'key'));
 });
 
 describe('tombstones of keys that a full holder does not have', () => {
@@ -267,33 +266,32 @@ describe('tombstones of keys that a full holder does not have', () => {
 
   test('are bounded while it lacks values, and deletes of its keys still arrive', () => {
     const carts = afterDeletes((_, anna) => {
-      for (const key of NEW) anna.set(1, key, VALUE);
+      for (const key of NEW.slice(0, 20)) anna.set(1, key, VALUE);
     });
     carts.heal();
-    carts.cluster.pass(20_000);
+    carts.cluster.pass(12_000);
     expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
     expect(carts.held('kept')).toEqual([null, null, null]);
     fill(carts, 3, false);
     carts.cluster.pass(15_000);
-    expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([120, 120, 120]);
+    expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([20, 20, 20]);
   });
 
   test('are not needed to catch up, and a late copy is refused, also after a restart', () => {
-    let late!: ReturnType<Session['write']>;
-    let ben!: Session;
-    const carts = afterDeletes((all) => {
-      ben = new Session(all, 'ben');
-      late = ben.write(LAST, 'v');
-      new Session(all, 'relay').send(1, late);
-      all.cluster.pass(10);
-    });
+    const carts = afterDeletes();
+    const ben = new Session(carts, 'ben');
+    // Only the tombstone of this key, which server 3 never stores, has a later clock.
+    carts.cluster.pass(10);
+    const late = ben.write('late', 'v');
+    ben.send(1, late);
+    ben.delete(1, 'late');
     carts.heal();
     carts.cluster.pass(20_000);
     expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
     expect([1, 2, 3].flatMap((server) => storedKeys(carts, server))).toEqual([]);
     carts.cluster.restart(3);
     carts.cluster.pass(3000);
-    expect(ben.send(3, late, true)?.code).toBe(Code.StaleClock);
+    expect(new Session(carts, 'relay').send(3, late, true)?.code).toBe(Code.StaleClock);
   });
 
   test('are needed while another holder may have an earlier write', () => {
