@@ -67,8 +67,6 @@ export class DiskWatch {
   private roomWith(freeBytes: number): RoomLevel {
     const { room, limitBytes } = this;
     if (freeBytes < limitBytes * (room === 'none' ? AGAIN : 1)) return 'none';
-    return freeBytes < SCARCE * limitBytes * (room === 'enough' ? 1 : AGAIN)
-      ? 'scarce'
-      : 'enough';
+    return freeBytes < SCARCE * limitBytes * (room === 'enough' ? 1 : AGAIN) ? 'scarce' : 'enough';
   }
 }

@@ -4,6 +4,7 @@ import { Prng } from '../../../src/tools/checkers/prng.js';
 import { CausalBucket } from '../../../src/core/causal/bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../../../src/core/protocol/causal-change.js';
 import { Tombstones } from '../../../src/core/causal/tombstones.js';
+import { FullDisks } from '../../../src/core/common/full-disks.js';
 import type { CausalRecord } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import {
@@ -59,6 +60,7 @@ describe('a tombstone', () => {
       view: viewOf(1, rowOf(1, [1, 2]), [1, 2]),
       store,
       outbox: null as never,
+      room: new FullDisks(),
       expect: () => 0,
     };
     const clock = { time: 1, isConfirmed: true };
@@ -67,6 +69,7 @@ describe('a tombstone', () => {
       allKnow: (_, vector) => others.every(({ known }) => covers(known, vector)),
       knownByOthers: () => others.reduce((all, { known }) => joined(all, known), NOTHING_SEEN),
       isConfirmed: () => true,
+      isDropping: () => false,
       onLost: () => undefined,
     });
     const tombstone = recordOf({ clock: 90, writer: 1, number: 77 });

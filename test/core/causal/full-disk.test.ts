@@ -289,7 +289,7 @@ describe('tombstones of keys that a full holder does not have', () => {
     carts.cluster.pass(20_000);
     expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
     expect([1, 2, 3].flatMap((server) => storedKeys(carts, server))).toEqual([]);
-    carts.cluster.restart(3);
+    carts.cluster.restart(3, 2);
     carts.cluster.pass(3000);
     expect(new Session(carts, 'relay').send(3, late, true)?.code).toBe(Code.StaleClock);
   });
