@@ -16,8 +16,8 @@ export class DiskWatch {
   /** Returns the space that must stay free now beyond the given limit. */
   extraFor: (freeBytes: number) => number = () => 0;
   private extraBytes = 0;
-  /** Called with each measurement, less the extra space. */
-  onLook: (freeBytes: number) => void = () => undefined;
+  /** Called with each measurement. */
+  onLook: (freeBytes: number, extraBytes: number) => void = () => undefined;
   private room: RoomLevel = 'enough';
   private looking = false;
   private isStopped = false;
@@ -54,10 +54,9 @@ export class DiskWatch {
       this.space = { freeBytes, sizeBytes: blocks * bsize };
       const { room } = this;
       this.extraBytes = this.extraFor(freeBytes);
-      const spareBytes = freeBytes - this.extraBytes;
-      this.room = this.roomWith(spareBytes);
+      this.room = this.roomWith(freeBytes - this.extraBytes);
       if (isFirst || this.room !== room) this.onChange(this.room, freeBytes);
-      this.onLook(Math.max(0, spareBytes));
+      this.onLook(freeBytes, this.extraBytes);
     } catch {
       // If statfs fails, the next write to the disk reports the cause.
     }

@@ -361,11 +361,11 @@ export class ServerProcess {
     const { storage, listener } = this;
     const { machine } = driver;
     let [lookedMs, adjustedMs] = [machine.now, -Infinity];
-    disk.onLook = (freeBytes) => {
+    disk.onLook = (freeBytes, extraBytes) => {
       const mayWait = machine.ticks.isResting && !storage.isShort;
       if (mayWait && machine.now - adjustedMs < RESERVE_MS) return;
       adjustedMs = machine.now;
-      storage.adjustReserve(freeBytes);
+      storage.adjustReserve(freeBytes, extraBytes);
     };
     driver.onTick = () => {
       if (machine.now - lookedMs < LOOK_MS) return;

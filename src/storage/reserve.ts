@@ -42,9 +42,12 @@ export class Reserve {
     this.file = join(directory, RESERVE);
   }
 
-  /** Grows or shrinks the file. `usedBytes`: size of the engine and the log. Never rejects. */
-  adjust(freeBytes: number, usedBytes: number): Promise<void> {
-    this.adjusting ??= this.resize(freeBytes, usedBytes)
+  /**
+   * Grows or shrinks the file. `usedBytes`: size of the engine and the log. `extraBytes`: see
+   * `Storage.extraFreeBytes`. Never rejects.
+   */
+  adjust(freeBytes: number, usedBytes: number, extraBytes = 0): Promise<void> {
+    this.adjusting ??= this.resize(freeBytes, usedBytes, extraBytes)
       // The next call tries again, and a broken disk is reported by the writes that matter.
       .catch(() => undefined)
       .finally(() => (this.adjusting = null));
@@ -56,18 +59,20 @@ export class Reserve {
     await this.adjusting;
   }
 
-  private async resize(freeBytes: number, usedBytes: number): Promise<void> {
+  private async resize(freeBytes: number, usedBytes: number, extraBytes: number): Promise<void> {
     const { file, minFreeBytes } = this;
     if (this.isClosed) return;
     const { size } = await stat(file).catch(() => ({ size: 0 }));
     // A power of two, so that the file rarely changes.
     const needed = 2 ** Math.ceil(Math.log2(Math.max(LEAST_BYTES, usedBytes)));
     const share = Math.floor(Math.min(minFreeBytes / 4, needed));
+    const spareBytes = Math.max(0, freeBytes - extraBytes);
     // After a start on a full disk, at least half of the space stays free.
-    const least = Math.min(share, Math.max(size, Math.floor((freeBytes + size) / 2)));
-    const most = freeBytes < minFreeBytes / 2 ? least : 3 * share;
+    const least = Math.min(share, Math.max(size, Math.floor((spareBytes + size) / 2)));
+    const most = spareBytes < minFreeBytes / 2 ? least : 3 * share;
     // The reserve never makes a disk count as full.
-    const room = freeBytes < minFreeBytes ? Infinity : Math.floor(freeBytes - 1.25 * minFreeBytes);
+    const room =
+      spareBytes < minFreeBytes ? Infinity : Math.floor(spareBytes - 1.25 * minFreeBytes);
     const wanted = Math.min(freeBytes > 2 * minFreeBytes ? most : least, size + room);
     await (size > most ? truncate(file, most) : this.grow(size, wanted));
   }

@@ -238,10 +238,10 @@ export class Storage {
   }
 
   /** Call it with each measurement of the free space: see `Reserve`. */
-  adjustReserve(freeBytes: number): void {
+  adjustReserve(freeBytes: number, extraBytes: number): void {
     const { use, log } = this;
     if (use === null) return;
-    void this.guards.reserve.adjust(freeBytes, use.dataBytes + log.end - log.start);
+    void this.guards.reserve.adjust(freeBytes, use.dataBytes + log.end - log.start, extraBytes);
   }
 
   /** See `Log.onFlush`. */
