@@ -7,6 +7,8 @@ import { freeBytesAt } from './disk-space.js';
 export const RESERVE = 'reserve';
 /** What a start and some deletes need in a directory without data. */
 const LEAST_BYTES = 256 * 1024;
+/** What a start may need: a compaction of 116 MiB, which LevelDB begins, and replayed rows. */
+const START_BYTES = 160 * 1024 * 1024;
 const STEP_BYTES = 1024 * 1024;
 
 /**
@@ -29,6 +31,7 @@ export async function releaseReserve(path: string, minFreeBytes: number): Promis
  * - When less than half of `minFreeBytes` is free, two are freed for deletes. Then less than
  *   `minFreeBytes` is free, so other writes stay refused.
  * - Only a start frees the third, because the program that fills the disk may take the first two.
+ *   It may grow to `START_BYTES`, unless `minFreeBytes` is far less than that.
  */
 export class Reserve {
   private readonly file: string;
@@ -66,10 +69,11 @@ export class Reserve {
     // A power of two, so that the file rarely changes.
     const needed = 2 ** Math.ceil(Math.log2(Math.max(LEAST_BYTES, usedBytes)));
     const share = Math.floor(Math.min(minFreeBytes / 4, needed));
+    const last = Math.max(share, Math.floor(Math.min(START_BYTES, 1.25 * minFreeBytes, needed)));
     const spareBytes = Math.max(0, freeBytes - extraBytes);
     // After a start on a full disk, at least half of the space stays free.
-    const least = Math.min(share, Math.max(size, Math.floor((spareBytes + size) / 2)));
-    const most = spareBytes < minFreeBytes / 2 ? least : 3 * share;
+    const least = Math.min(last, Math.max(size, Math.floor((spareBytes + size) / 2)));
+    const most = spareBytes < minFreeBytes / 2 ? least : 2 * share + last;
     // The reserve never makes a disk count as full.
     const room =
       spareBytes < minFreeBytes ? Infinity : Math.floor(spareBytes - 1.25 * minFreeBytes);

@@ -16,12 +16,12 @@ test('the reserve follows the data, and only a start frees its last share', asyn
     return statSync(join(path, 'reserve')).size / MiB;
   };
   expect(await sizeAt(100, 0)).toBe(0.75);
-  expect(await sizeAt(100, 50)).toBe(6);
+  expect(await sizeAt(100, 50)).toBe(14);
   await releaseReserve(path, 8 * MiB);
-  expect(await sizeAt(5, 50)).toBe(6);
-  expect(await sizeAt(3, 50)).toBe(2);
-  expect(await sizeAt(0, 50)).toBe(2);
-  expect(await sizeAt(12, 50)).toBe(2);
+  expect(await sizeAt(5, 50)).toBe(14);
+  expect(await sizeAt(3, 50)).toBe(10);
+  expect(await sizeAt(0, 50)).toBe(10);
+  expect(await sizeAt(12, 50)).toBe(10);
   await releaseReserve(path, Infinity);
   expect(await sizeAt(2, 50)).toBe(1);
 });
