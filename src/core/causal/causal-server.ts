@@ -34,12 +34,10 @@ import type { Operation } from '../common/operation.js';
 import { ServerClocks } from './server-clocks.js';
 import {
   covers,
-  isProvisional,
   joined,
   lastOf,
   NOTHING_SEEN,
   provisional,
-  serverOf,
   type Vector,
 } from '../common/version-vector.js';
 import { type LogRow, isGivenUp, isUp, type View } from '../view/view.js';
@@ -134,7 +132,7 @@ export class CausalServer {
       confirmation: this.confirmation,
       proofs: this.proofs,
       serves: (id, row) => this.serves(id, row),
-      intake: this.intake,
+      lags: (id) => this.intake.lags(id),
       hasRest: (bucket, server, epoch) => this.hasRest(bucket, server, epoch),
       change: (bucket, change, fresh) => this.change(bucket, change, fresh),
       onWritten: (id, number) => {
@@ -162,16 +160,10 @@ export class CausalServer {
       tombstoneFor: (bucket, key) => this.graves.standingFor(bucket, key),
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
-      isCommon: (bucket, known) => this.isCommon(bucket, known),
-      onPartial: (bucket, from, isWhole) => {
-        this.mending.onPartial(bucket, from, isWhole);
-        this.reads.retry(bucket.id);
-      },
+      onPartial: (bucket) => this.reads.retry(bucket.id),
     });
     // A lost record may have hidden a tombstone.
-    this.mending = new Mending(host, this.buckets, this.sync, this.intake, (id) =>
-      this.graves.search(id),
-    );
+    this.mending = new Mending(host, this.buckets, this.sync, (id) => this.graves.search(id));
     this.antiEntropy = new AntiEntropy(
       host,
       this.buckets,
@@ -185,9 +177,9 @@ export class CausalServer {
     this.graves = new Tombstones(host, this.clock, this.buckets, {
       change: (bucket, change) => this.change(bucket, change),
       allKnow: (bucket, vector) => this.gossip.allKnow(bucket, vector),
+      allToldIn: (bucket, epoch) => this.gossip.allToldIn(bucket, epoch),
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
-      isDropping: (bucket) => this.dropping.has(bucket),
       onLost: (bucket, key) => {
         this.onDamage(new DamagedBucket(causalHalf(bucket), 'a record is still lost', key));
       },
@@ -494,18 +486,6 @@ export class CausalServer {
     return false;
   }
 
-  /** See `RecordComparison.admit`. Own provisional writes are here, and so need no vector. */
-  private isCommon({ id, former }: CausalBucket, known: Vector): boolean {
-    const { gossip, host } = this;
-    const isHiding = (entry: Ordinal): boolean =>
-      serverOf(entry) !== host.self && isProvisional(known, serverOf(entry));
-    if (former.size > 0 || Array.from(known.keys()).some(isHiding)) return false;
-    // A newer view may have further holders.
-    const isAhead = (server: Ordinal): boolean => gossip.toldIn(id, server) > host.view.epoch;
-    if (!host.isKnown || Array.from(host.view.members.keys()).some(isAhead)) return false;
-    return gossip.allKnow(id, known) && covers(known, gossip.knownByOthers(id));
-  }
-
   /** True if the learner has what this primary had when the learner came. */
   isReady(id: BucketId, learner: Ordinal): boolean {
     const bucket = this.buckets.get(id);
@@ -568,7 +548,6 @@ export class CausalServer {
     for (const record of whole.records) {
       if (isLost(record)) host.readAgain(causalHalf(bucket.id), record.key, new Set());
     }
-    this.intake.onChange(bucket, whole);
     bucket.apply(whole, host.store, fresh);
     this.takeDamage(bucket);
     host.outbox.persist({ type: 'causal', bucket: bucket.id, change: whole });
@@ -586,16 +565,14 @@ export class CausalServer {
   private onPush(from: Ordinal, message: CausalPush, bucket: CausalBucket, row: LogRow): void {
     const { since, upTo, leaving, records, isConfirmed } = message;
     const have = isConfirmed ? (bucket.known.get(from) ?? 0) : lastOf(bucket.known, from);
-    // If records are left out, a comparison brings the tombstones of this push and of later ones.
-    const isWhole = upTo <= have || this.intake.admit(bucket, records).length === records.length;
-    if (have >= since && isWhole) {
+    // If values are left out, a comparison brings the tombstones of this push and of later ones.
+    if (have >= since && (upTo <= have || this.intake.admit(records).length === records.length)) {
       // While our view has the sender as a holder, the answer shows that, and it repeats this.
       const left = leaving && !holdersOf(row).has(from) && bucket.former.has(from);
       const former = left ? Array.from(bucket.former).filter((server) => server !== from) : null;
       if (left) bucket.releasedIn.set(from, this.host.view.epoch);
       if (upTo > have || left) {
         const entry = isConfirmed ? from : provisional(from);
-        if (records.length > 0) this.sync.onOtherRecords(bucket.id);
         this.change(bucket, { records, known: new Map([[entry, upTo]]), former });
       }
     }

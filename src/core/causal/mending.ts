@@ -7,7 +7,6 @@ import { isGivenUp, isUp } from '../view/view.js';
 import { CausalBucket } from './bucket.js';
 import type { RecordComparison } from './record-comparison.js';
 import { holdersOf } from './gossip.js';
-import type { Intake } from './intake.js';
 
 /** Most lost records of a bucket that are remembered. Their reads find the others again. */
 const MOST_KEYS = 65_536;
@@ -35,7 +34,6 @@ export class Mending {
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
-    private readonly intake: Pick<Intake, 'nextOf'>,
     private readonly onMended: (bucket: BucketId) => void,
   ) {}
 
@@ -126,8 +124,7 @@ export class Mending {
 
   private askNext(bucket: CausalBucket, asked: ReadonlySet<Ordinal>): void {
     const left = this.others(bucket.id).filter((one) => !asked.has(one));
-    const up = left.filter((one) => isUp(this.host.view, one));
-    const other = this.intake.nextOf(bucket.id, up);
+    const other = left.find((one) => isUp(this.host.view, one));
     if (other !== undefined) this.sync.start(bucket, other);
     // All were asked, or the last one that could have had more was given up.
     else if (left.length === 0 && asked.size > 0) this.heal(bucket);
@@ -157,11 +154,6 @@ export class Mending {
     if (isWhole && this.stillLost(bucket.id).length === 0) this.heal(bucket);
     // At once, because other comparisons of the bucket may repeat until it is mended.
     else this.askNext(bucket, asked);
-  }
-
-  /** Like `onSynced`, if a full disk left records out. One may replace a vanished row. */
-  onPartial(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void {
-    if (!this.miscounted.has(bucket.id)) this.onSynced(bucket, from, isWhole);
   }
 
   private stillLost(id: BucketId): Key[] {

@@ -4,13 +4,12 @@ import type { CausalClock } from './clock.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
 import type { ContextProofs } from './context-proofs.js';
-import type { Intake } from './intake.js';
 import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
 import { CausalWrites } from './writes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
-import { isWrite, NO_RECORDS, type Operation, OperationKind, Result } from '../common/operation.js';
+import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import type { ServerClocks } from './server-clocks.js';
@@ -28,7 +27,8 @@ interface CausalBuckets {
   readonly proofs: ContextProofs;
   /** True if this server serves the causal half of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
-  readonly intake: Intake;
+  /** See `Intake.lags`. */
+  readonly lags: (id: BucketId) => boolean;
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
   readonly hasRest: (bucket: CausalBucket, server: Ordinal, epoch: Epoch) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
@@ -77,7 +77,7 @@ export class CausalOperations {
       },
       unconfirmed: (bucket) => (isConfirmed(bucket) ? undefined : buckets.knownByOthers(bucket.id)),
       isBetterElsewhere: ({ hops }, id, row) =>
-        buckets.intake.lags(id) && hops < LIMITS.hops && this.othersUp(row).length > 0,
+        buckets.lags(id) && hops < LIMITS.hops && this.othersUp(row).length > 0,
       pass: (request, operation, id, row) => this.pass(request, operation, id, row),
       answer,
     });
@@ -153,27 +153,8 @@ export class CausalOperations {
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.refuse(request, bucket, Code.Invalid, excess);
     } else if (isWrite(operation)) {
-      this.write(request, operation, this.buckets.bucket(bucket), row);
+      this.writes.take(request, operation, this.buckets.bucket(bucket));
     } else this.reads.submit(request, operation, bucket);
-  }
-
-  /** A delete that would add a row to a full disk goes round the replicas, to one with the key. */
-  private write(request: number, operation: Operation, bucket: CausalBucket, row: LogRow): void {
-    const { host } = this;
-    const { kind, key, hops } = operation;
-    if (kind !== OperationKind.Delete || !this.buckets.intake.refusesTombstone(bucket, key)) {
-      this.writes.take(request, operation, bucket);
-      return;
-    }
-    const up = this.othersUp(row).toSorted((left, right) => left - right);
-    const to = up.find((one) => one > host.self) ?? up[0];
-    if (to !== undefined && hops < LIMITS.hops) host.forward(to, request, operation, row);
-    else {
-      const why =
-        `the disk of server ${host.self} is nearly full, and it does not have the key, so the ` +
-        'delete would only add a tombstone';
-      host.refuse(request, bucket.id, Code.DiskFull, why);
-    }
   }
 
   /** Call with each tick. Retries what waited, once the time of the servers is known. */

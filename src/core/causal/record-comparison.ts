@@ -1,7 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange, Gone } from '../protocol/causal-change.js';
 import { holdersOf } from './gossip.js';
-import { type Intake, isTombstone } from './intake.js';
+import type { Intake } from './intake.js';
 import type {
   CausalDigest,
   CausalMessage,
@@ -64,11 +64,9 @@ interface Round {
   theirs: CausalStamps | null;
   /** Highest horizon that the other server has sent. */
   horizon: number;
-  /** True once this server has left out records of the other one. It then adopts no vector. */
+  /** True once this server has left out values of the other one. It then adopts no vector. */
   isPartial: boolean;
-  /** True once it has taken a tombstone as removed, without storing it: see `admit`. */
-  hasSkipped: boolean;
-  /** True once the other server has left out records. It then gets no values or vector. */
+  /** True once the other server has left out values. It then gets no values or vector. */
   isRefused: boolean;
   /** Last key that has been compared. */
   after: Key;
@@ -89,9 +87,7 @@ interface Round {
 interface Work {
   /** Last key of the range, or '' for the end of the bucket. */
   readonly end: Key;
-  /** Begins with the `repairs` keys that a full disk takes, too. */
   readonly wanted: Key[];
-  readonly repairs: number;
   readonly given: Key[];
   /** Writes that the other server holds, and that we have seen and removed. */
   readonly gone: KeyStamp[];
@@ -109,16 +105,14 @@ interface Callbacks {
   bucketCount(): number;
   /** See `Tombstones.standingFor`. */
   tombstoneFor(bucket: CausalBucket, key: Key): CausalRecord | null;
-  /** True if all other holders have this vector, and no server has writes that it hides. */
-  isCommon(bucket: CausalBucket, known: Vector): boolean;
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /**
    * Call when the bucket has all that the other server had. `isWhole`: that server knew all that
    * this one knew. `isBlank`: its vector was empty.
    */
   onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void;
-  /** Call when a comparison has ended in which records were left out here, but no repairs. */
-  onPartial(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void;
+  /** Call when a comparison has ended in which values were left out here. */
+  onPartial(bucket: CausalBucket): void;
 }
 
 /**
@@ -209,7 +203,6 @@ export class RecordComparison {
       theirs: null,
       horizon: 0,
       isPartial: false,
-      hasSkipped: false,
       isRefused: false,
       after: RESERVED,
       range: null,
@@ -228,12 +221,6 @@ export class RecordComparison {
   stop(bucket: BucketId): void {
     this.rounds.delete(bucket);
     this.unstarted.delete(bucket);
-  }
-
-  /** Call with records that no own comparison has brought. A skipped tombstone may be later. */
-  onOtherRecords(bucket: BucketId): void {
-    const round = this.rounds.get(bucket);
-    if (round?.hasSkipped === true) round.isPartial = true;
   }
 
   /** Stops all comparisons with the server. */
@@ -350,14 +337,13 @@ export class RecordComparison {
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
     const { horizon, wanted, round, part, gone, wantsNoValues } = message;
-    const admitted = this.intake.admit(bucket, message.records);
+    const admitted = this.intake.admit(message.records);
     const isRefused = admitted.length < message.records.length;
     const records = admitted.filter((record) => this.isNews(record, bucket));
     // A server with a full disk repeats its comparisons, which must not fill the log here.
     const isRepeated = wantsNoValues && covers(bucket.known, message.known ?? NOTHING_SEEN);
     const known = isRefused || isRepeated ? null : message.known;
     const { host } = this;
-    if (records.length > 0) this.onOtherRecords(bucket.id);
     if (records.length > 0 || gone.length > 0 || known !== null) {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
     }
@@ -381,7 +367,7 @@ export class RecordComparison {
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
     const isWhole = covers(theirs.known, round.known);
-    const change = this.changeBy(this.admit(round, message, bucket), theirs.known, work, bucket);
+    const change = this.changeBy(this.admit(round, message), theirs.known, work, bucket);
     round.isRefused ||= message.isRefused;
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
@@ -396,7 +382,7 @@ export class RecordComparison {
     if (round.isPartial) {
       if (change.records.length > 0) this.callbacks.change(bucket, change);
       this.rounds.delete(bucket.id);
-      this.callbacks.onPartial(bucket, from, isWhole);
+      this.callbacks.onPartial(bucket);
       return;
     }
     // A server that left the bucket may not have learned which others have left for good.
@@ -428,30 +414,12 @@ export class RecordComparison {
     );
   }
 
-  /**
-   * Returns the part without the records that a full disk leaves out, at either end. A tombstone of
-   * an absent key is not missed if it could be removed at the end of the comparison: all other
-   * holders have it, and that vector covers every write that it supersedes. The horizon rises at
-   * once, so that this server accepts no earlier write meanwhile.
-   */
-  private admit(round: Round, message: CausalRecords, bucket: CausalBucket): CausalRecords {
+  /** Returns the part without the values that a full disk leaves out, at either end. */
+  private admit(round: Round, message: CausalRecords): CausalRecords {
     const { asked } = round;
-    const records = this.intake.admit(bucket, message.records);
+    const records = this.intake.admit(message.records);
     const wantedNoValues = asked?.type === 'causalPull' && asked.wantsNoValues;
-    round.isPartial ||= wantedNoValues && message.records.length < message.keys;
-    if (round.isPartial || records.length === message.records.length) {
-      return { ...message, records };
-    }
-    const { known, former } = round.theirs!;
-    const admitted = new Set(records);
-    const skipped = message.records.filter((record) => !admitted.has(record));
-    const isRemovable = (record: CausalRecord): boolean =>
-      isTombstone(record) && record.number <= (known.get(record.writer) ?? 0);
-    round.hasSkipped =
-      former.length === 0 && skipped.every(isRemovable) && this.callbacks.isCommon(bucket, known);
-    round.isPartial = !round.hasSkipped;
-    const horizon = skipped.reduce((most, { clock }) => Math.max(most, clock), 0);
-    if (round.hasSkipped && horizon > bucket.horizon) this.callbacks.change(bucket, { horizon });
+    round.isPartial ||= records.length < (wantedNoValues ? message.keys : message.records.length);
     return { ...message, records };
   }
 
@@ -491,7 +459,6 @@ export class RecordComparison {
     const work: Work = {
       end,
       wanted: [],
-      repairs: 0,
       given: [],
       gone: [],
       lost: new Set(),
@@ -499,17 +466,15 @@ export class RecordComparison {
       givenTo: 0,
       goneTo: 0,
     };
-    const repairs: Key[] = [];
     for (const stamp of stamps) {
       const { key, writer, number } = stamp;
       const held = bucket.get(key, this.host.store);
       if (held === null) {
-        if (isLost(stamp) || !bucket.knows(stamp)) work.wanted.push(key);
-        else if (bucket.hasRemoved(stamp)) work.gone.push(stamp);
-        else repairs.push(key);
+        if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
+        else work.wanted.push(key);
       } else if (isLost(stamp) || isLost(held)) {
         // The order is unknown, so both ends merge both.
-        (isLost(held) ? repairs : work.wanted).push(key);
+        work.wanted.push(key);
         work.given.push(key);
         if (isLost(held)) work.lost.add(key);
       } else if (isSameWrite(stamp, held)) {
@@ -520,7 +485,7 @@ export class RecordComparison {
       } else if (isLater(stamp, held)) work.wanted.push(key);
       else work.given.push(key);
     }
-    return { ...work, wanted: [...repairs, ...work.wanted], repairs: repairs.length };
+    return work;
   }
 
   private goOn(round: Round, bucket: BucketId, after: Key): void {
@@ -566,10 +531,7 @@ export class RecordComparison {
     work.goneTo += dropped.length;
     const shown = round.showsKnown ? round.known : NOTHING_SEEN;
     const known = end === '' && isShown(work) && !round.isRefused ? shown : null;
-    // Repairs get parts of their own, because a full disk takes their values, too.
-    const isRepair = wantedTo < work.repairs;
-    const due = isRepair ? wanted.slice(0, work.repairs) : wanted;
-    const keys = portionOf(due, wantedTo, chunkBytes, stampBytes);
+    const keys = portionOf(wanted, wantedTo, chunkBytes, stampBytes);
     round.attempts = 0;
     const { id, horizon } = bucket;
     const { round: number, part } = round;
@@ -580,7 +542,7 @@ export class RecordComparison {
       round: number,
       part,
       wanted: keys,
-      wantsNoValues: this.intake.refusesValues && !isRepair,
+      wantsNoValues: this.intake.isClosed,
       records: round.showsKnown ? records : records.filter((record) => !isLost(record)),
       known,
       horizon,

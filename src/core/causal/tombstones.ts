@@ -9,11 +9,10 @@ import {
   replaces,
 } from '../protocol/causal-record.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import type { BucketId, Key } from '../common/ids.js';
+import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { namespaceOf, RESERVED } from '../view/namespace.js';
 import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
-import { isGivenUp } from '../view/view.js';
 import { SharedWalks } from './shared-walks.js';
 
 /** A sweep of any bucket passes all causal records here, so a pause in proportion follows. */
@@ -39,12 +38,12 @@ interface Callbacks {
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /** True when the vector of every holder covers `vector`. */
   allKnow(bucket: BucketId, vector: Vector): boolean;
+  /** See `Gossip.allToldIn`. */
+  allToldIn(bucket: BucketId, epoch: Epoch): boolean;
   /** Union of the vectors of all other holders. */
   knownByOthers(bucket: BucketId): Vector;
   /** See `Confirmation.isConfirmed`. */
   isConfirmed(bucket: CausalBucket): boolean;
-  /** True if the bucket is dropped, but its records are still in the store. */
-  isDropping(bucket: BucketId): boolean;
   /** A damaged record has not been fetched, perhaps because the process ended. */
   onLost(bucket: BucketId, key: Key): void;
 }
@@ -65,11 +64,9 @@ export class Tombstones {
   private readonly walks: SharedWalks;
   /** Records of the last sweep that the pause has not made up for. */
   private owed = 0;
-  /** True while a disk is full. Tombstones then replace expired values, as removals may wait. */
-  private isSaving = false;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect' | 'room'>,
+    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect'>,
     private readonly clock: Pick<CausalClock, 'time' | 'isConfirmed'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
@@ -109,18 +106,17 @@ export class Tombstones {
    * stands for an expired value, because no holder could remove that before all have its write.
    */
   standingFor(bucket: CausalBucket, key: Key): CausalRecord | null {
-    const stored = this.host.store.peek(causalHalf(bucket.id), key, true);
+    const { store } = this.host;
+    const stored = store.peek(causalHalf(bucket.id), key, true);
     const head = stored === undefined ? null : fromStored(stored);
     if (head === null || isLost(head) || (head.value !== null && !this.hasExpired(head)))
       return null;
-    return tombstoneOf(head);
+    const record = bucket.get(key, store)!;
+    return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
   }
 
   /** Call about once a second. */
   tick(): void {
-    const { isAnyFull } = this.host.room;
-    if (isAnyFull && !this.isSaving) for (const id of this.tombs.keys()) this.search(id);
-    this.isSaving = isAnyFull;
     this.owed -= RECORDS_PER_TICK;
     if (this.owed <= 0 && this.walks.isIdle) this.sweepDue();
     for (const bucket of this.buckets.values()) this.dropTombs(bucket);
@@ -174,7 +170,6 @@ export class Tombstones {
     const page = (stored: readonly StoredRecord[]): boolean => {
       const need = new Map(bucket.known);
       const gone: Gone[] = [];
-      const records: CausalRecord[] = [];
       for (const each of stored) {
         const record = fromStored(each);
         if (isLost(record)) {
@@ -183,20 +178,21 @@ export class Tombstones {
         }
         if (this.isDeleted(record.key)) gone.push(record);
         else if (record.value !== null && !this.hasExpired(record)) this.note(bucket.id, record);
-        else if (bucket.holds(record, host.store)) {
-          this.bury(bucket.id, record, need);
-          if (this.isSaving && record.value !== null) records.push(tombstoneOf(record));
-        }
+        else if (bucket.holds(record, host.store)) this.bury(bucket.id, record, need);
       }
-      // A replay would store these records after the drop.
-      if (callbacks.isDropping(bucket.id)) return false;
-      if (gone.length + records.length > 0) callbacks.change(bucket, { records, gone });
+      if (gone.length > 0) callbacks.change(bucket, { gone });
       return true;
     };
     const done = (isIntact: boolean): void => {
       if (!isIntact) this.search(bucket.id);
     };
     this.walks.add({ bucket: bucket.id, start: RESERVED, end: '', page, done });
+  }
+
+  /** True if the writer is given up, and the vectors of all holders are from after that. */
+  private isSettled(bucket: BucketId, writer: Ordinal): boolean {
+    const epoch = this.host.view.members.get(writer)?.givenUp ?? 0;
+    return epoch > 0 && this.callbacks.allToldIn(bucket, epoch);
   }
 
   private dropTombs(bucket: CausalBucket): void {
@@ -214,7 +210,7 @@ export class Tombstones {
       const { need, record } = tomb;
       // A tombstone may arrive before the vector that stands for it, as on a full disk.
       const { writer, number } = record;
-      if ((need.get(writer) ?? 0) < number && !isGivenUp(this.host.view, writer)) {
+      if ((need.get(writer) ?? 0) < number && !this.isSettled(bucket.id, writer)) {
         if (bucket.knows(record)) early.push(record);
         continue;
       }
@@ -239,9 +235,4 @@ export class Tombstones {
     this.tombs.delete(bucket.id);
     if (this.crowded.delete(bucket.id)) this.search(bucket.id);
   }
-}
-
-/** Returns a tombstone itself, or the one for an expired value. The head of a record suffices. */
-function tombstoneOf(record: CausalRecord): CausalRecord {
-  return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
 }

@@ -239,11 +239,11 @@ export async function inKeyOrder(
     for (const write of source) {
       if (write.key >= start) list.push(write);
       if (++read % SORTED_AT_ONCE > 0) continue;
-      lists.push(list.sort(byKey));
+      lists.push(list.toSorted(byKey));
       list = [];
       await pace.rest();
     }
-    lists.push(list.sort(byKey));
+    lists.push(list.toSorted(byKey));
   }
   do {
     const longer: KeptWrite[][] = [];

@@ -4,7 +4,6 @@ import { Prng } from '../../../src/tools/checkers/prng.js';
 import { CausalBucket } from '../../../src/core/causal/bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../../../src/core/protocol/causal-change.js';
 import { Tombstones } from '../../../src/core/causal/tombstones.js';
-import { FullDisks } from '../../../src/core/common/full-disks.js';
 import type { CausalRecord } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import {
@@ -60,16 +59,16 @@ describe('a tombstone', () => {
       view: viewOf(1, rowOf(1, [1, 2]), [1, 2]),
       store,
       outbox: null as never,
-      room: new FullDisks(),
       expect: () => 0,
     };
     const clock = { time: 1, isConfirmed: true };
+    let toldIn = 1;
     const graves = new Tombstones(host, clock, new Map([[5, bucket]]), {
       change: (_, change) => bucket.apply(changeOf(change), store, false),
       allKnow: (_, vector) => others.every(({ known }) => covers(known, vector)),
       knownByOthers: () => others.reduce((all, { known }) => joined(all, known), NOTHING_SEEN),
+      allToldIn: (_, epoch) => toldIn >= epoch,
       isConfirmed: () => true,
-      isDropping: () => false,
       onLost: () => undefined,
     });
     const tombstone = recordOf({ clock: 90, writer: 1, number: 77 });
@@ -92,6 +91,19 @@ describe('a tombstone', () => {
     const late = { ...tombstone, value: new Uint8Array(1), clock: 80, writer: 2, number: 69 };
     bucket.apply(changeOf({ records: [late], known: new Map([[2, 69]]) }), store, false);
     expect(bucket.get(KEY, store)?.value).toBeNull();
+    graves.tick();
+    expect(held()).toBe(false);
+
+    // No vector will stand for the tombstone of a server that is given up.
+    const members = new Map(host.view.members);
+    members.set(3, { ...members.get(2)!, ordinal: 3, givenUp: 2 });
+    host.view = { ...host.view, members };
+    const early = recordOf({ clock: 200, writer: 3, number: 5 });
+    bucket.apply(changeOf({ records: [early] }), store, false);
+    graves.onRecords(bucket, [early]);
+    graves.tick();
+    expect(held()).toBe(true);
+    toldIn = 2;
     graves.tick();
     expect(held()).toBe(false);
   });

@@ -1,9 +1,7 @@
-// A holder whose disk is full stores a bounded amount, all deletes of its keys, and all repairs.
-import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
+// A holder whose disk is full stores a bounded amount of values, and all deletes.
+import { describe, expect, test } from '@jest/globals';
 
-import { Code } from '../../../src/core/common/codes.js';
 import { bytesOf, causalHalf } from '../../../src/core/protocol/causal-record.js';
-import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
@@ -83,18 +81,6 @@ describe.each([
     for (const key of OLD) anna.delete(3, key);
     carts.cluster.pass(1000);
     expect([1, 2, 3].flatMap((server) => oldKeysAt(carts, server))).toEqual([]);
-  });
-
-  test('repairs a damaged value', () => {
-    const { carts } = farBehind(isRestarted);
-    const { cluster } = carts;
-    cluster.node(3).store.damaged.add(keyIn(1, OLD[0]!));
-    new Session(carts, 'reader').get(3, OLD[0]!);
-    cluster.pass(12_000);
-    expect(cluster.node(3).alarms.map(({ kind }) => kind)).toEqual(['damaged', 'repaired']);
-    carts.cut(3);
-    expect(oldKeysAt(carts, 3)).toEqual(OLD);
-    expect(storedBytes(carts, 3)).toBeLessThan(OLD.length * VALUE.length + MOST_BYTES);
   });
 
   test('is not sent the values again and again, and logs nothing', () => {
@@ -181,28 +167,6 @@ test('a full learner is admitted only when it has stored all values', () => {
   expect(cluster.node(1).toLeaderMessages).toContainEqual(admission);
 });
 
-test.each([
-  ['before', 0],
-  ['after', 30_000],
-])('expired values free their space while a holder is behind; full %s the expiry', (_, waitMs) => {
-  const carts = new Carts([1, 2, 3]);
-  const anna = new Session(carts, 'anna');
-  carts.cut(3);
-  for (const key of NEW) anna.set(1, key, VALUE);
-  for (const key of OLD) anna.set(1, key, VALUE, 15_000);
-  carts.cluster.pass(waitMs);
-  fill(carts, 3);
-  carts.heal();
-  carts.cluster.pass(35_000);
-  const mostBytes = (NEW.length + 1) * VALUE.length;
-  for (const server of [1, 2]) expect(storedBytes(carts, server)).toBeLessThan(mostBytes);
-  carts.cluster.restart(1, 2);
-  expect(storedBytes(carts, 1)).toBeLessThan(mostBytes);
-  fill(carts, 3, false);
-  carts.cluster.pass(15_000);
-  expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([120, 120, 120]);
-});
-
 test('a tombstone that arrives before its vector stays, and supersedes a late value', () => {
   const carts = new Carts([1, 2, 3]);
   const { cluster } = carts;
@@ -234,100 +198,4 @@ test('a tombstone that arrives before its vector stays, and supersedes a late va
   carts.heal();
   cluster.pass(8000);
   for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).not.toContain(keyIn(1, 'key'));
-});
-
-describe('tombstones of keys that a full holder does not have', () => {
-  const ABSENT = keysOf('absent', 2000);
-  const LAST = ABSENT.at(-1)!;
-  /** The budget with these chunks, and one push. All tombstones are twice as large. */
-  const MOST_TOMBSTONE_BYTES = 60_000;
-  beforeAll(() => void jest.replaceProperty(DEFAULT_SERVER_SETTINGS, 'chunkBytes', 512));
-  afterAll(() => void jest.restoreAllMocks());
-
-  /** Server 3 has the key `kept`, and returns with a full disk after many deletes. */
-  function afterDeletes(meanwhile: (carts: Carts, anna: Session) => void = () => undefined): Carts {
-    const carts = new Carts([1, 2, 3]);
-    const anna = new Session(carts, 'anna');
-    anna.set(1, 'kept', 'v');
-    carts.cluster.pass(1000);
-    carts.cut(3);
-    meanwhile(carts, anna);
-    for (const key of [...ABSENT, 'kept']) anna.delete(1, key);
-    fill(carts, 3);
-    carts.cluster.register();
-    return carts;
-  }
-
-  function loggedBytes({ cluster }: Carts): number {
-    const { log } = cluster.node(3);
-    const records = log.flatMap((one) => (one.type === 'causal' ? one.change.records : []));
-    return records.reduce((sum, one) => sum + (one.value === null ? bytesOf(one) : 0), 0);
-  }
-
-  test('are bounded while it lacks values, and deletes of its keys still arrive', () => {
-    const carts = afterDeletes((_, anna) => {
-      for (const key of NEW.slice(0, 20)) anna.set(1, key, VALUE);
-    });
-    carts.heal();
-    carts.cluster.pass(12_000);
-    expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
-    expect(carts.held('kept')).toEqual([null, null, null]);
-    fill(carts, 3, false);
-    carts.cluster.pass(15_000);
-    expect([1, 2, 3].map((server) => storedKeys(carts, server).length)).toEqual([20, 20, 20]);
-  });
-
-  test('are not needed to catch up, and a late copy is refused, also after a restart', () => {
-    const carts = afterDeletes();
-    const ben = new Session(carts, 'ben');
-    // Only the tombstone of this key, which server 3 never stores, has a later clock.
-    carts.cluster.pass(10);
-    const late = ben.write('late', 'v');
-    ben.send(1, late);
-    ben.delete(1, 'late');
-    carts.heal();
-    carts.cluster.pass(20_000);
-    expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
-    expect([1, 2, 3].flatMap((server) => storedKeys(carts, server))).toEqual([]);
-    carts.cluster.restart(3, 2);
-    carts.cluster.pass(3000);
-    expect(new Session(carts, 'relay').send(3, late, true)?.code).toBe(Code.StaleClock);
-  });
-
-  test('are needed while another holder may have an earlier write', () => {
-    const carts = afterDeletes((all) => {
-      all.cut(2);
-      new Session(all, 'ben').set(2, LAST, 'earlier');
-      all.cluster.pass(10);
-    });
-    carts.reconnect(1, 3);
-    carts.cluster.pass(20_000);
-    fill(carts, 3, false);
-    carts.heal();
-    carts.cluster.pass(20_000);
-    expect(carts.held(LAST)).toEqual([null, null, null]);
-  });
-
-  test('come from clients within the same bound, and then go to another replica', () => {
-    const carts = new Carts([1, 2, 3]);
-    const anna = new Session(carts, 'anna');
-    anna.set(3, 'kept', 'v');
-    carts.cut(2);
-    fill(carts, 3);
-    // Server 2 is away, so no tombstone is removed.
-    expect(ABSENT.filter((key) => anna.delete(3, key)?.code !== Code.Ok)).toEqual([]);
-    carts.cluster.pass(8000);
-    expect(loggedBytes(carts)).toBeLessThan(MOST_TOMBSTONE_BYTES);
-    expect(anna.delete(3, 'kept')?.code).toBe(Code.Ok);
-  });
-
-  test('are refused without another replica, until earlier ones are removed', () => {
-    const carts = new Carts([1]);
-    const anna = new Session(carts, 'anna');
-    fill(carts, 1);
-    const codes = ABSENT.map((key) => anna.delete(1, key)?.code);
-    expect(new Set(codes)).toEqual(new Set([Code.Ok, Code.DiskFull]));
-    carts.cluster.pass(3000);
-    expect(anna.delete(1, LAST)?.code).toBe(Code.Ok);
-  });
 });

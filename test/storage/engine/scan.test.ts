@@ -263,8 +263,8 @@ test('writes of many lists are sorted from a key on, and the first source wins',
     Array.from({ length }, (_, at) => ({ key: keyAt(at), bucket, record: null }));
   const [first, second] = [writes(1, 3000), writes(2, 60_000)];
   const sorted = await inKeyOrder([first, second], '00100', new Pace(() => 0));
-  const buckets = new Map([...second, ...first].map((one) => [one.key, one.bucket]));
-  const expected = Array.from(buckets, (pair) => pair.join()).toSorted();
+  const winners = new Map([...second, ...first].map((one) => [one.key, one.bucket]));
+  const expected = Array.from(winners, (pair) => pair.join()).toSorted();
   expect(sorted.map((one) => `${one.key},${one.bucket}`)).toEqual(expected.slice(100));
 });
 
