@@ -24,6 +24,8 @@ const MOST_LOOKS = 720;
 export class Reclaimer {
   /** Null until it is measured. */
   use: DiskUse | null = null;
+  /** The part of `use.dataBytes` that LevelDB has. */
+  tableBytes = 0;
   private timer: NodeJS.Timeout | null = null;
   private isLooking = false;
   private compacting: Promise<void> | null = null;
@@ -73,6 +75,7 @@ export class Reclaimer {
       const { tableBytes, neededBytes, valueBytes } = await engine.space();
       const logBytes = await bytesIn(logDirectory);
       const freeBytes = await freeBytesAt(logDirectory);
+      this.tableBytes = tableBytes;
       this.use = { dataBytes: tableBytes + valueBytes, logBytes, freeBytes };
       if (this.isDue(tableBytes, neededBytes)) this.compacting ??= this.compact();
     } catch {

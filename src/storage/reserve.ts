@@ -9,6 +9,8 @@ export const RESERVE = 'reserve';
 const LEAST_BYTES = 256 * 1024;
 /** What a start may need: a compaction of 116 MiB, which LevelDB begins, and replayed rows. */
 const START_BYTES = 160 * 1024 * 1024;
+/** The reserve follows the size of the tables in such steps, so that the file rarely changes. */
+const TABLE_STEP_BYTES = 16 * 1024 * 1024;
 const STEP_BYTES = 1024 * 1024;
 
 /**
@@ -31,7 +33,7 @@ export async function releaseReserve(path: string, minFreeBytes: number): Promis
  * - When less than half of `minFreeBytes` is free, two are freed for deletes. Then less than
  *   `minFreeBytes` is free, so other writes stay refused.
  * - Only a start frees the third, because the program that fills the disk may take the first two.
- *   It may grow to `START_BYTES`, unless `minFreeBytes` is far less than that.
+ *   It also has room to compact the tables, up to `START_BYTES` or 1.25 times `minFreeBytes`.
  */
 export class Reserve {
   private readonly file: string;
@@ -46,11 +48,11 @@ export class Reserve {
   }
 
   /**
-   * Grows or shrinks the file. `usedBytes`: size of the engine and the log. `extraBytes`: see
-   * `Storage.extraFreeBytes`. Never rejects.
+   * Grows or shrinks the file. `usedBytes`: size of the engine and the log. `tableBytes`: the part
+   * that LevelDB has. `extraBytes`: see `Storage.extraFreeBytes`. Never rejects.
    */
-  adjust(freeBytes: number, usedBytes: number, extraBytes = 0): Promise<void> {
-    this.adjusting ??= this.resize(freeBytes, usedBytes, extraBytes)
+  adjust(freeBytes: number, usedBytes: number, tableBytes = 0, extraBytes = 0): Promise<void> {
+    this.adjusting ??= this.resize(freeBytes, usedBytes, tableBytes, extraBytes)
       // The next call tries again, and a broken disk is reported by the writes that matter.
       .catch(() => undefined)
       .finally(() => (this.adjusting = null));
@@ -62,14 +64,22 @@ export class Reserve {
     await this.adjusting;
   }
 
-  private async resize(freeBytes: number, usedBytes: number, extraBytes: number): Promise<void> {
+  private async resize(
+    freeBytes: number,
+    usedBytes: number,
+    tableBytes: number,
+    extraBytes: number,
+  ): Promise<void> {
     const { file, minFreeBytes } = this;
     if (this.isClosed) return;
     const { size } = await stat(file).catch(() => ({ size: 0 }));
     // A power of two, so that the file rarely changes.
     const needed = 2 ** Math.ceil(Math.log2(Math.max(LEAST_BYTES, usedBytes)));
     const share = Math.floor(Math.min(minFreeBytes / 4, needed));
-    const last = Math.max(share, Math.floor(Math.min(START_BYTES, 1.25 * minFreeBytes, needed)));
+    // Twice the size of the tables, because the file must grow before the disk is full.
+    const forTables = 2 * TABLE_STEP_BYTES * Math.floor(tableBytes / TABLE_STEP_BYTES);
+    const mostLast = Math.max(share, Math.floor(Math.min(START_BYTES, 1.25 * minFreeBytes)));
+    const last = Math.min(mostLast, share + forTables);
     const spareBytes = Math.max(0, freeBytes - extraBytes);
     // After a start on a full disk, at least half of the space stays free.
     const least = Math.min(last, Math.max(size, Math.floor((spareBytes + size) / 2)));

@@ -241,7 +241,8 @@ export class Storage {
   adjustReserve(freeBytes: number, extraBytes: number): void {
     const { use, log } = this;
     if (use === null) return;
-    void this.guards.reserve.adjust(freeBytes, use.dataBytes + log.end - log.start, extraBytes);
+    const usedBytes = use.dataBytes + log.end - log.start;
+    void this.guards.reserve.adjust(freeBytes, usedBytes, this.reclaimer.tableBytes, extraBytes);
   }
 
   /** See `Log.onFlush`. */
