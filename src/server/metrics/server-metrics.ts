@@ -140,7 +140,7 @@ function addLags(page: MetricsPage, driver: Driver | null): void {
   );
   page.gauge(
     'kvs_commit_stalled_seconds',
-    'Time for which writes have waited without a commit in a log of this primary; 0 below 10 s',
+    'Time without progress of writes or a transaction in a log of this primary; 0 below 10 s',
     (driver?.machine.stalls.present?.ms ?? 0) / 1000,
   );
   page.gauge(

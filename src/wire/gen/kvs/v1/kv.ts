@@ -100,8 +100,8 @@ export enum ConditionKind {
   CONDITION_KIND_KEEPS_VALUE = 4,
   /**
    * CONDITION_KIND_IF_MISSING - Only for a set in an Operation: the key is absent, or no replica has an intact copy of it. In a
-   * causal namespace it counts as written at the clock `if_version`, or just after the delete that
-   * it replaces, and succeeds also if the key has a value.
+   * causal namespace it succeeds also if the key has a value, which stays. With `clock`, it counts
+   * as written at the clock `if_version`, or at the earliest later one that the replica accepts.
    */
   CONDITION_KIND_IF_MISSING = 5,
 }

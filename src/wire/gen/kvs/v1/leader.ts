@@ -500,10 +500,16 @@ export interface Heartbeat {
   unproven: number[];
 }
 
-/** The logs of one primary in which entries or writes wait, and nothing is committed. */
+/**
+ * The logs of one primary in which entries or writes wait, and nothing is committed, and the
+ * buckets that stuck transactions lock.
+ */
 export interface CommitStall {
   buckets: number[];
-  /** Replicas that have not made the next entry durable, maybe the primary itself. */
+  /**
+   * Replicas that have not made the next entry durable, maybe the primary itself, and silent
+   * coordinators.
+   */
   awaited: number[];
   /** Longest wait of these logs, in milliseconds. */
   ms: number;

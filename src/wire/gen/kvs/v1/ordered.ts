@@ -284,7 +284,7 @@ export interface OrderedRestore {
   backup: number;
   /**
    * The oldest revision that can be read. Refused with COMPACTED if an earlier part of this backup
-   * had another one.
+   * had another one, or if the earlier parts are lost to damage.
    */
   oldest: number;
   /** Keys at that revision. */
