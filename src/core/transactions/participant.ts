@@ -65,6 +65,8 @@ export class Participant {
   readonly waiting: WaitingVotes;
   /** Refusals that wait for a round of beacons, because the lease is missing, and since when. */
   private readonly confirming = new Map<string, number>();
+  /** Keys of waiting requests whose condition fails because of an uncommitted entry. */
+  private readonly unsettled = new Set<Key>();
 
   constructor(
     private readonly primary: Primary,
@@ -227,6 +229,10 @@ export class Participant {
 
   onCommitted(entry: Entry): void {
     const { kind } = entry;
+    if (this.unsettled.size > 0) {
+      this.waiting.wake(Array.from(this.unsettled));
+      this.unsettled.clear();
+    }
     if (kind === EntryKind.Set || kind === EntryKind.Delete) return;
     const key = transactionKey(entry.client, entry.clientSequence);
     if (kind === EntryKind.Decision || kind === EntryKind.Commit) this.endClaim(key);
@@ -316,7 +322,7 @@ export class Participant {
 
   /** Why the writes cannot commit; null if they can; 'wait' if this is not known yet. */
   private objection(place: WaitingVote): { code: Code; detail: string } | null | 'wait' {
-    const { request: message, name: transaction } = place;
+    const { request: message } = place;
     if (!this.primary.writable) {
       return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
     }
@@ -343,7 +349,7 @@ export class Participant {
     // A delete would get a later version than the writes of the batch that are not applied yet.
     this.serving.endWhatIsDue(place.keys.filter((key) => this.locks.holder(key) === undefined));
     for (const write of message.writes) {
-      const objection = this.objectionTo(write, transaction);
+      const objection = this.objectionTo(write, place);
       if (objection !== null) return objection;
     }
     return null;
@@ -351,15 +357,21 @@ export class Participant {
 
   private objectionTo(
     write: ConditionalWrite,
-    transaction: string,
+    place: WaitingVote,
   ): { code: Code; detail: string } | null | 'wait' {
     // Without a condition, it also replaces a lost record (D7).
     if (write.condition === ConditionKind.None) return null;
     const current = this.serving.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
     if (current.sequence > 0) {
-      return { code: Code.Conflict, detail: 'a write to one of the keys is under way' };
+      // The refusal is true once that entry commits, whatever is written after it.
+      place.unmetAt ??= current.sequence;
+      if (place.unmetAt > this.primary.state.commitPoint) {
+        this.unsettled.add(write.key);
+        return 'wait';
+      }
     }
+    const { name: transaction } = place;
     const sinceMs = this.confirming.get(transaction) ?? this.host.now;
     if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) {
       return { code: Code.ConditionNotMet, detail: unmetVersion(current, write.ifVersion) };

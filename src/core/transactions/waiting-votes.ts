@@ -1,5 +1,5 @@
 import { Code } from '../common/codes.js';
-import type { BucketId, Key } from '../common/ids.js';
+import type { BucketId, Key, Sequence } from '../common/ids.js';
 import { Result, sizeOf } from '../common/operation.js';
 import { ownerOf, Shares } from '../common/shares.js';
 import type { VoteRequest } from '../protocol/messages.js';
@@ -20,6 +20,8 @@ export interface WaitingVote extends Waiter {
   request: VoteRequest;
   /** When that copy arrived, monotonic ms. */
   heardMs: number;
+  /** The first uncommitted entry because of which one of its conditions was not met. */
+  unmetAt?: Sequence;
 }
 
 /**

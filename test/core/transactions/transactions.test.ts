@@ -111,6 +111,32 @@ describe('setr', () => {
     expect(cluster.run(3, cluster.get('b'))).toMatchObject({ code: Code.Ok, found: false });
   });
 
+  test('a condition that fails on an uncommitted write waits for it, and not for later ones', () => {
+    const cluster = two();
+    let acknowledged = 0;
+    const held: typeof cluster.packets = [];
+    cluster.lost = (packet) => {
+      const { message, to } = packet;
+      const isHeld = message.type === 'prepareAck' && to === 2 && message.upTo > acknowledged;
+      return isHeld && held.push(packet) > 0;
+    };
+    cluster.submit(2, cluster.set('b', 'first'));
+    cluster.pass(20);
+    const first = held.splice(0);
+    const request = cluster.submit(
+      1,
+      cluster.setr([write('a'), write('b', ConditionKind.IfAbsent)]),
+    );
+    cluster.pass(100);
+    cluster.submit(2, cluster.set('b', 'second'));
+    cluster.pass(20);
+    expect(cluster.results.has(request)).toBe(false);
+    for (const { message } of first) if (message.type === 'prepareAck') acknowledged = message.upTo;
+    cluster.packets.push(...first);
+    cluster.pass(20);
+    expect(cluster.results.get(request)?.code).toBe(Code.ConditionNotMet);
+  });
+
   test('a key of a commit that is decided is waited for', () => {
     const cluster = two();
     resolving(cluster, [write('a'), write('b')]);
