@@ -179,6 +179,27 @@ describe('behind a transaction', () => {
     expect(new Set(codes)).toEqual(new Set([Code.Ok]));
   });
 
+  test('that waits for 12 s, the coordinator sends its writes again only every 4 s', () => {
+    const cluster = two();
+    const own = Array.from('cdefgh').find((key) => {
+      return bucketOf(key, cluster.node(1).machine.view) === 0;
+    })!;
+    let requests = 0;
+    cluster.lost = ({ message, to }) => {
+      if (message.type === 'voteRequest' && message.clientSequence === 2 && to === 1) requests += 1;
+      return message.type === 'decide';
+    };
+    cluster.submit(1, cluster.setr([write(own, ConditionKind.IfAbsent), write('b')]));
+    cluster.pass(100);
+    // It gets an intent for `a`, and waits for `b`.
+    submit(cluster, 'ba', 60_000);
+    cluster.pass(1000);
+    requests = 0;
+    cluster.pass(12_000);
+    expect(requests).toBeGreaterThanOrEqual(2);
+    expect(requests).toBeLessThanOrEqual(3);
+  });
+
   test('a pause of the participant is no stall', () => {
     const cluster = two();
     cluster.lost = ({ message }) => message.type === 'decide';
