@@ -239,6 +239,11 @@ class Http1Stream implements CallStream {
     return false;
   }
 
+  writePart(bytes: Uint8Array, written: OnWritten): void {
+    if (this.isLost) written(new Error('the connection is closed'));
+    else this.response.write(bytes, written);
+  }
+
   end(block: Buffer): void {
     if (this.isLost) return;
     if (!this.response.headersSent) this.head(block);

@@ -2,6 +2,7 @@ import { type Answered, OrderedStore } from '../../client/ordered/ordered-store.
 import { Code } from '../../core/common/codes.js';
 import type { OrderedRequest } from '../../core/common/ordered.js';
 import { STATUS } from '../../transport/grpc/call-error.js';
+import { PartedMessage } from '../../transport/grpc/parted-message.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
 import type { Quota } from '../../transport/security/client-limits.js';
 import type { Identity } from '../../transport/security/identity.js';
@@ -33,8 +34,13 @@ export interface EtcdCaller extends IncomingCall {
 /**
  * Sends responses of a stream, which the transport does not change. `written` is called when the
  * system has taken them or the call is over: a handler that waits for it has back-pressure.
+ * A `PartedMessage` is one encoded response, and later ones wait behind it. If it fails, the call
+ * ends with the EtcdError that its parts throw.
  */
-export type Send<Response> = (responses: readonly Response[], written?: () => void) => void;
+export type Send<Response> = (
+  responses: readonly (Response | PartedMessage)[],
+  written?: () => void,
+) => void;
 
 /** What a call needs of a row of `ETCD_METHODS`. */
 export interface Runnable {
@@ -121,7 +127,8 @@ export class EtcdCall implements IncomingCall {
 
   /**
    * Runs the handler. `input`: the request, or an AsyncIterable of them. Resolves to the response
-   * of a unary method, or when a stream is complete. Rejects only with an EtcdError.
+   * of a unary method, or when a stream or a `PartedMessage` is sent.
+   * Rejects only with an EtcdError.
    */
   async run(method: Runnable, input: unknown, send = NO_STREAM): Promise<unknown> {
     const { server, sender } = this;
@@ -136,8 +143,11 @@ export class EtcdCall implements IncomingCall {
       if (!hasLeader) throw ERRORS.noLeader;
       if (this.cancelled) throw ERRORS.cancelled;
       this.store = new OrderedStore(new GatewayCall(server.gateway, this, leftMs), served.space);
-      if (!method.responseStream) return await method.handle(this, input, send);
-      return await this.untilEnded(() => method.handle(this, input, send));
+      if (method.responseStream)
+        return await this.untilEnded(() => method.handle(this, input, send));
+      const response = await method.handle(this, input, send);
+      if (!(response instanceof PartedMessage)) return response;
+      return await new Promise<void>((sent) => send([response], () => sent()));
     } catch (error) {
       // The handler of a waiting call may throw anything because of the signal.
       if (this.controller?.signal.aborted === true) throw this.ended;

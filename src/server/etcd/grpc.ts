@@ -4,6 +4,7 @@ import type { MethodDefinition, ServiceError } from '@grpc/grpc-js';
 
 import { STATUS } from '../../transport/grpc/call-error.js';
 import type { Handler } from '../../transport/grpc/method.js';
+import type { PartedMessage } from '../../transport/grpc/parted-message.js';
 import type { StreamCall } from '../../transport/grpc/stream-call.js';
 import type { UnaryCall } from '../../transport/grpc/unary-call.js';
 import type { Listener } from '../../transport/listener.js';
@@ -52,7 +53,9 @@ function serveUnary(
   }
   const call = new EtcdCall(server, unary);
   unary.onCancelled = () => call.end(ERRORS.cancelled);
-  call.run(method, request).then((response) => answer(null, response), answer);
+  const send: Send<unknown> = ([message], written) =>
+    unary.answerInParts(message as PartedMessage, written!);
+  call.run(method, request, send).then((response) => answer(null, response), answer);
 }
 
 function serveStream(

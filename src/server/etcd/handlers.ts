@@ -1,5 +1,6 @@
 import type { Buffer } from 'node:buffer';
 
+import type { PartedMessage } from '../../transport/grpc/parted-message.js';
 import type { EtcdCall, Send } from './etcd-call.js';
 import type { EtcdError } from './errors.js';
 
@@ -17,7 +18,10 @@ type ResponseOf<D extends EtcdDefinition> = Parameters<D['responseSerialize']>[0
 
 /** A stream of requests ends when the client has sent its last one, or the call has ended. */
 type HandlerOf<D extends EtcdDefinition> = D['responseStream'] extends false
-  ? (call: EtcdCall, request: RequestOf<D>) => ResponseOf<D> | Promise<ResponseOf<D>>
+  ? (
+      call: EtcdCall,
+      request: RequestOf<D>,
+    ) => ResponseOf<D> | Promise<ResponseOf<D> | PartedMessage>
   : (
       call: EtcdCall,
       input: D['requestStream'] extends true ? AsyncIterable<RequestOf<D>> : RequestOf<D>,

@@ -18,11 +18,18 @@ import type { Identity } from '../security/identity.js';
 import { ENCODINGS, inflate } from './inflate.js';
 import { MessageReader } from './message-reader.js';
 import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
+import { PartedMessage, sendParts } from './parted-message.js';
 import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 interface Received {
   readonly bytes: Buffer;
   readonly isCompressed: boolean;
+}
+
+/** What is written while a parted message is sent. Null: the end of the call. */
+interface Queued {
+  readonly message: Buffer | PartedMessage | null;
+  readonly written: OnWritten | undefined;
 }
 
 /** Number of waiting messages that are delivered at once. */
@@ -40,6 +47,10 @@ const CALL_BYTES = 4096;
 /** Returns the bytes that a waiting message is counted for. */
 function costOf(bytes: Buffer): number {
   return bytes.length + OBJECT_BYTES;
+}
+
+function queuedBytes({ message }: Queued): number {
+  return Buffer.isBuffer(message) ? costOf(message) : OBJECT_BYTES;
 }
 
 /**
@@ -71,6 +82,8 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private unsentBytes = 0;
   /** Memory that is counted for the call itself. */
   private ownBytes = 0;
+  /** Null unless a parted message is being sent. */
+  private queued: Queued[] | null = null;
 
   constructor(
     private readonly stream: CallStream,
@@ -137,15 +150,62 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     );
   }
 
-  /** Sends messages with one write to the socket. */
+  /** Sends messages with one write to the socket. Any of them may be a `PartedMessage`. */
   writeAll(messages: readonly unknown[], written?: OnWritten): void {
     const { responseSerialize: encode } = this.method.definition;
     if (!this.mayContinue()) written?.(new Error('the call is over'));
     else if (messages.length === 0) written?.();
-    else this.send(frameForAll(messages.map((message) => encode(message))), written);
+    else if (!messages.some((message) => message instanceof PartedMessage)) {
+      this.send(frameForAll(messages.map((message) => encode(message))), written);
+    } else {
+      for (const [at, message] of messages.entries()) {
+        const own = at === messages.length - 1 ? written : undefined;
+        if (message instanceof PartedMessage) this.sendParted(message, own);
+        else this.write(message, own);
+      }
+    }
+  }
+
+  private sendParted(message: PartedMessage, written: OnWritten | undefined): void {
+    if (this.queued !== null) {
+      this.enqueue({ message, written });
+      return;
+    }
+    const beforeWrite = (): void => {
+      if (!this.mayContinue()) throw new Error('the call is over');
+      this.begin();
+    };
+    const queued: Queued[] = [];
+    this.queued = queued;
+    void sendParts(this.stream, message, { beforeWrite }).then((error) => {
+      this.queued = null;
+      if (error !== null && !this.isOver) this.fail(error);
+      for (const next of queued) this.dequeue(next);
+      written?.(error && new Error(error.details));
+    });
+  }
+
+  private enqueue(queued: Queued): void {
+    const bytes = queuedBytes(queued);
+    this.queued!.push(queued);
+    this.memory.add(bytes);
+    if (!this.memory.hasRoom(0, true)) this.fail(serviceError(Code.Overloaded, NO_MEMORY));
+  }
+
+  private dequeue(queued: Queued): void {
+    const { message, written } = queued;
+    this.memory.add(-queuedBytes(queued));
+    if (this.isOver) written?.(new Error('the call is over'));
+    else if (message === null) this.end();
+    else if (message instanceof PartedMessage) this.sendParted(message, written);
+    else this.send(message, written);
   }
 
   private send(frame: Buffer, written: OnWritten | undefined): boolean {
+    if (this.queued !== null) {
+      this.enqueue({ message: frame, written });
+      return false;
+    }
     this.begin();
     if (written !== undefined) return this.stream.write(frame, written);
     this.unsentBytes += frame.length;
@@ -164,6 +224,10 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   /** Ends the call with status OK after everything that was written. */
   end(): void {
     if (this.isOver) return;
+    if (this.queued !== null) {
+      this.enqueue({ message: null, written: undefined });
+      return;
+    }
     this.begin();
     this.finish(OK_BLOCK);
   }

@@ -8,7 +8,7 @@ import { refusalOf } from '../checked.js';
 import { HEAD_BYTES } from '../http2/frame.js';
 import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
-import type { CallStream, StreamOwner } from '../http2/stream.js';
+import type { CallStream, OnWritten, StreamOwner } from '../http2/stream.js';
 import { MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
 import type { Quota } from '../security/client-limits.js';
@@ -18,6 +18,7 @@ import { Rule } from '../security/rules.js';
 import { ENCODINGS, inflate } from './inflate.js';
 import { PREFIX_BYTES, writePrefix } from './message-reader.js';
 import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
+import { type PartedMessage, sendParts } from './parted-message.js';
 import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 const EMPTY = Buffer.alloc(0);
@@ -41,6 +42,8 @@ export class UnaryCall implements StreamOwner {
   private body: Buffer = EMPTY;
   private size = 0;
   private isServed = false;
+  /** True once `answerInParts` was called. It ends the call, whatever the handler returns. */
+  private isParted = false;
   /** Runs while the client has used up its quota. */
   private waiting: NodeJS.Timeout | null = null;
   /** Bytes that are counted for this call until it is answered. */
@@ -201,6 +204,7 @@ export class UnaryCall implements StreamOwner {
       let isOver = false;
       const handled: unknown = handle(this, (error, value) => {
         isOver = true;
+        if (this.isParted) return;
         // An administrator's answer holds no data, and the command may have revoked its own token.
         if (rule === Rule.User && refusal(this.sender) !== null) {
           this.refuse(serviceError(Code.OutcomeUnknown, IS_OVER));
@@ -217,6 +221,24 @@ export class UnaryCall implements StreamOwner {
       if (error instanceof WireError) this.refuse(refusalOf(error));
       else this.fail('the request cannot be carried out', error);
     }
+  }
+
+  /** Answers the call. `written` is called when it has ended, with or without success. */
+  answerInParts(message: PartedMessage, written: OnWritten): void {
+    const { stream, method, sender } = this;
+    let hasHead = false;
+    const beforeWrite = (bytes: number): void => {
+      if (method.refusal(sender) !== null) throw serviceError(Code.OutcomeUnknown, IS_OVER);
+      this.quota?.take(0, bytes);
+      if (!hasHead) stream.head(HEAD_BLOCK);
+      hasHead = true;
+    };
+    this.isParted = true;
+    void sendParts(stream, message, { beforeWrite }).then((error) => {
+      this.giveBack();
+      stream.end(error === null ? OK_BLOCK : statusBlock(error, !hasHead));
+      written(error && new Error(error.details));
+    });
   }
 
   private answer(value: unknown): void {

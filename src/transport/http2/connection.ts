@@ -10,12 +10,14 @@ import {
   Flag,
   frameOf,
   FrameType,
+  HEAD_BYTES,
   LARGEST_WINDOW_BYTES,
   readSettings,
   Reason,
   resetFrame,
   Setting,
   windowUpdate,
+  writeHead,
 } from './frame.js';
 import { FrameReader, type FrameSink } from './frame-reader.js';
 import { type HeaderFields, HpackDecoder } from './hpack.js';
@@ -241,6 +243,20 @@ export abstract class Http2Connection implements FrameSink {
     return true;
   }
 
+  writeData(id: number, bytes: Uint8Array, written?: OnWritten): void {
+    const { out } = this;
+    if (this.isOver) {
+      written?.(new Error('the connection is closed'));
+      return;
+    }
+    out.reserve(HEAD_BYTES + bytes.length);
+    writeHead(out.buffer, bytes.length, FrameType.Data, 0, id, out.at);
+    out.at += HEAD_BYTES;
+    out.raw(bytes);
+    if (written !== undefined || out.at > BATCH_BYTES) this.flush(written);
+    else this.flushSoon();
+  }
+
   private flushSoon(): void {
     if (this.isScheduled) return;
     this.isScheduled = true;
@@ -250,11 +266,14 @@ export abstract class Http2Connection implements FrameSink {
     });
   }
 
-  protected flush(): void {
+  protected flush(written?: OnWritten): void {
     const { out } = this;
     if (out.at === 0 || this.isOver) return;
     const batch = out.handOver();
-    this.give(batch, () => out.takeBack(batch));
+    this.give(batch, (error) => {
+      out.takeBack(batch);
+      written?.(error);
+    });
   }
 
   /** Gives bytes to the socket, which may send them later. */

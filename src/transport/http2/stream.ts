@@ -33,7 +33,7 @@ export interface StreamOwner {
 /** What a call uses of its stream. A request of HTTP/1.1 and a gateway provide the same. */
 export type CallStream = Pick<
   Stream,
-  'id' | 'memory' | 'head' | 'write' | 'end' | 'pause' | 'resume' | 'finish'
+  'id' | 'memory' | 'head' | 'write' | 'writePart' | 'end' | 'pause' | 'resume' | 'finish'
 >;
 
 /** Returns the owner that serves a request. */
@@ -41,9 +41,11 @@ export type ServeCall = (stream: CallStream, head: RequestHead) => StreamOwner;
 
 /** A DATA frame that waits for the peer's windows. `at`: number of its bytes that have left. */
 interface Waiting {
-  readonly frame: Buffer;
+  readonly frame: Uint8Array;
   at: number;
   readonly written: OnWritten | undefined;
+  /** False if the writer counts its memory. */
+  readonly isHeld: boolean;
 }
 
 /** Window updates are sent after this number of bytes, or half a window if that is less. */
@@ -56,6 +58,8 @@ interface Carrier {
   writeFields(id: number, block: Buffer, last: boolean): void;
   /** With `written` the frame leaves now in its own memory, otherwise together with others. */
   writeFrame(frame: Buffer, written?: OnWritten): boolean;
+  /** Copies the bytes into a DATA frame. With `written` it leaves now. */
+  writeData(id: number, bytes: Uint8Array, written?: OnWritten): void;
   /**
    * Takes up to `wanted` bytes from the windows, for one frame; 0 when there are not `least`.
    * `isPaced`: the stream waits for its frames to be written, and has few on their way.
@@ -123,10 +127,20 @@ export class Stream {
       writeHead(frame, size, FrameType.Data, 0, id);
       return connection.writeFrame(frame, written);
     }
-    this.waiting.push({ frame, at: HEAD_BYTES, written });
+    this.waiting.push({ frame, at: HEAD_BYTES, written, isHeld: true });
     connection.hold(size + OBJECT_BYTES);
     this.flush();
     return false;
+  }
+
+  /** Like `write`, for bytes that have no room before them, and whose memory the caller counts. */
+  writePart(bytes: Uint8Array, written: OnWritten): void {
+    if (this.isReset) {
+      written(new Error('the stream is closed'));
+      return;
+    }
+    this.waiting.push({ frame: bytes, at: 0, written, isHeld: false });
+    this.flush();
   }
 
   /** Ends our side after everything that was written; `trailers`: encoded fields, or empty. */
@@ -195,10 +209,9 @@ export class Stream {
       const part = next.frame.subarray(next.at, next.at + size);
       next.at += size;
       const isWhole = next.at === next.frame.length;
-      connection.hold(isWhole ? -size - OBJECT_BYTES : -size);
+      if (next.isHeld) connection.hold(isWhole ? -size - OBJECT_BYTES : -size);
       if (isWhole) this.forgetNext();
-      const frame = frameOf(FrameType.Data, 0, this.id, part);
-      connection.writeFrame(frame, isWhole ? next.written : undefined);
+      connection.writeData(this.id, part, isWhole ? next.written : undefined);
     }
     if (this.isReset) return;
     connection.unblock(this);
@@ -241,8 +254,8 @@ export class Stream {
     const waiting = this.waiting.slice(this.next);
     this.waiting = [];
     this.next = 0;
-    for (const { frame, at, written } of waiting) {
-      this.connection.hold(at - frame.length - OBJECT_BYTES);
+    for (const { frame, at, written, isHeld } of waiting) {
+      if (isHeld) this.connection.hold(at - frame.length - OBJECT_BYTES);
       written?.(new Error('the stream is closed'));
     }
   }

@@ -5,7 +5,6 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 import { Code } from '../../../core/common/codes.js';
 import { CODE_FIELD } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
-import { PREFIX_BYTES } from '../../../transport/grpc/message-reader.js';
 import { statusBlock } from '../../../transport/grpc/status-fields.js';
 import { serviceError } from '../../../transport/grpc-errors.js';
 import { HEAD_BYTES } from '../../../transport/http2/frame.js';
@@ -23,7 +22,7 @@ import {
   sendText,
 } from './answers.js';
 import type { CallLimit } from './call-limit.js';
-import type { JsonCodec } from './codec.js';
+import type { ByteSource, JsonCodec, Pieces } from './codec.js';
 import type { JsonReader } from './reader.js';
 import { inTurn } from './turns.js';
 
@@ -39,9 +38,9 @@ const EMPTY = Buffer.alloc(0);
 const LATE = { code: status.DEADLINE_EXCEEDED, details: 'context deadline exceeded' };
 const CLOSED = new Error('the stream is closed');
 
-/** What the gRPC call has written: one or more messages, of which `at` is the next. */
+/** What the gRPC call has written: messages, or a part of one. `at`: the next byte to convert. */
 interface Output {
-  readonly frame: Buffer;
+  readonly frame: Uint8Array;
   readonly written: OnWritten | undefined;
   at: number;
 }
@@ -60,7 +59,7 @@ interface JsonCallOptions {
  * call, which therefore has the checks and limits of any other. It converts in short steps, and
  * passes back-pressure on in both directions.
  */
-export class JsonCall implements StreamOwner, CallStream {
+export class JsonCall implements StreamOwner, CallStream, ByteSource {
   private readonly call: StreamOwner;
   private readonly deadlineMs: number;
   /** False while the call waits for `CallLimit`. It gets no request until then. */
@@ -77,8 +76,9 @@ export class JsonCall implements StreamOwner, CallStream {
   /** Outputs that are converted, until the system has taken their text. */
   private readonly sending = new Set<Output>();
   /** The rest of the message that is being converted, and its text that is not sent yet. */
-  private pieces: Generator<string, void> | null = null;
+  private pieces: Pieces | null = null;
   private text = '';
+  taken = 0;
   private unsentBytes = 0;
   private hasHead = false;
   /** The encoded status of the call; null while it runs. */
@@ -162,14 +162,22 @@ export class JsonCall implements StreamOwner, CallStream {
         serviceError(Code.OutcomeUnknown, 'this server has no memory left for the answer'),
       );
     }
+    return this.add({ frame, written, at: HEAD_BYTES }) && isSmall;
+  }
+
+  writePart(frame: Uint8Array, written: OnWritten): void {
+    this.add({ frame, written, at: 0 });
+  }
+
+  private add(output: Output): boolean {
     if (this.isOver || this.trailers !== null) {
-      written?.(CLOSED);
+      output.written?.(CLOSED);
       return false;
     }
-    memory.add(frame.length + OBJECT_BYTES);
-    outputs.add({ frame, written, at: HEAD_BYTES });
+    this.memory.add(output.frame.length + OBJECT_BYTES);
+    this.outputs.add(output);
     this.schedule();
-    return isSmall;
+    return true;
   }
 
   end(trailers: Buffer): void {
@@ -261,25 +269,33 @@ export class JsonCall implements StreamOwner, CallStream {
   /** Converts a piece of an answer, or ends the stream. Returns false if there is nothing to do. */
   private writeSome(): boolean {
     if (this.unsentBytes > WAITING_BYTES) return false;
-    const [output] = this.outputs;
-    if (output === undefined) {
+    if (this.outputs.size === 0) {
       if (this.trailers !== null && this.unsentBytes === 0)
         this.conclude(decodeFields(this.trailers));
       return false;
     }
-    if (this.pieces === null) {
-      const start = output.at + PREFIX_BYTES;
-      output.at = start + output.frame.readUInt32BE(output.at + 1);
-      this.pieces = this.codec!.textOf(output.frame.subarray(start, output.at));
-    }
+    this.pieces ??= this.codec!.textOf(this);
     const { done, value } = this.pieces.next();
     if (done === true) this.pieces = null;
-    else this.text += value;
-    if (done === true || this.text.length >= PART_BYTES) this.send(output);
+    else this.text += value ?? '';
+    if (done === true || this.text.length >= PART_BYTES) this.send();
     return true;
   }
 
-  private send(output: Output): void {
+  take(most: number): Uint8Array {
+    for (const output of this.outputs) {
+      const bytes = output.frame.subarray(output.at, output.at + most);
+      output.at += bytes.length;
+      this.taken += bytes.length;
+      if (bytes.length > 0) return bytes;
+      // The message continues in the next part, which its sender writes when this one is released.
+      this.release(output);
+    }
+    return EMPTY;
+  }
+
+  private send(): void {
+    const output = this.outputs.values().next().value!;
     const frame = frameOfText(this.text);
     const isWhole = this.pieces === null;
     this.text = '';
