@@ -373,12 +373,18 @@ export class Handle implements Record<Method, unknown> {
     checkLast(arguments.length, 2, options, accepted.INSPECT_OPTIONS);
     const { withKeys = false } = options;
     const request = { type: 'timeToLive', lease: int64Of(id), withKeys } as const;
-    return this.#callOrdered('inspectLease', options, async (store, left) => {
-      const [state] = (await store.ask(request, left)).ordered.leases;
+    const held: Buffer[] = [];
+    for (let after: string | undefined; ;) {
+      const page = after === undefined ? request : { ...request, after };
+      const { ordered, more } = await this.#callOrdered('inspectLease', options, (store, left) =>
+        store.ask(page, left),
+      );
+      const [state] = ordered.leases;
       if (state === undefined || state.ttlMs === 0) return null;
-      const held = (state.held ?? []).map((key) => Buffer.from(key, 'latin1'));
-      return { ...infoOf(state), ...(withKeys && { held }) };
-    });
+      for (const key of state.held ?? []) held.push(Buffer.from(key, 'latin1'));
+      if (!more) return { ...infoOf(state), ...(withKeys && { keys: held.length, held }) };
+      after = state.held!.at(-1);
+    }
   }
 
   async *leases(options: CallOptions = NONE): AsyncGenerator<LeaseInfo, void> {

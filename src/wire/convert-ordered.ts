@@ -48,22 +48,28 @@ function readToWire(range: KeyRange, options: ReadOptions): wire.OrderedRead {
     isReverse: reverse,
     withTotal = false,
     namesOnly = false,
+    withLengths = false,
+    holdsHistory = false,
     sortBy = 0,
     filter,
     after = '',
     ...more
   } = options;
   const sorting = { sortBy: sortBy as number, filter, after: fromBinary(after) };
-  return { range: rangeToWire(range), reverse, withTotal, namesOnly, ...sorting, ...more };
+  const flags = { reverse, withTotal, namesOnly, withLengths, holdsHistory };
+  return { range: rangeToWire(range), ...flags, ...sorting, ...more };
 }
 
 function readFromWire(read: wire.OrderedRead): Extract<OrderedRequest, { type: 'read' }> {
-  const { range, reverse: isReverse, withTotal, namesOnly, sortBy, filter, after, ...more } = read;
+  const { range, reverse: isReverse, withTotal, namesOnly, sortBy, filter, after, ...rest } = read;
+  const { withLengths, holdsHistory, ...more } = rest;
   const options = {
     ...more,
     isReverse,
     ...(withTotal && { withTotal }),
     ...(namesOnly && { namesOnly }),
+    ...(withLengths && { withLengths }),
+    ...(holdsHistory && { holdsHistory }),
     ...((sortBy as number) !== 0 && { sortBy: known(Field, sortBy) }),
     ...(filter && { filter }),
     ...(after.length > 0 && { after: toBinary(after) }),
@@ -222,7 +228,8 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     case 'leases':
       return { request: { $case: 'leases', value: String(ordered.after) } };
     case 'timeToLive': {
-      const value = { lease: String(ordered.lease), withKeys: ordered.withKeys };
+      const { lease, withKeys, after = '' } = ordered;
+      const value = { lease: String(lease), withKeys, after: fromBinary(after) };
       return { request: { $case: 'timeToLive', value } };
     }
   }
@@ -266,8 +273,10 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
     }
     case 'leases':
       return { type: 'leases', after: int64Of(asked.value) };
-    case 'timeToLive':
-      return { type: 'timeToLive', ...leasedFromWire(asked.value) };
+    case 'timeToLive': {
+      const { after, ...rest } = leasedFromWire(asked.value);
+      return { type: 'timeToLive', ...rest, ...(after.length > 0 && { after: toBinary(after) }) };
+    }
   }
 }
 

@@ -300,7 +300,8 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
 /** True for a request that `writeOrdered` can write. */
 export function isHotRequest(request: OrderedRequest): boolean {
   if (request.type !== 'read') return request.type === 'changes';
-  return isUnsorted(request.options) && request.options.namesOnly !== true;
+  const { namesOnly, withLengths, holdsHistory } = request.options;
+  return isUnsorted(request.options) && !(namesOnly || withLengths || holdsHistory);
 }
 
 /** Writes a read or a watch. Returns false if the generated code must write the request. */

@@ -314,7 +314,7 @@ const OPERATIONS = {
   OrderedWatch: { after: NUMBER, waitMs: WAIT },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { ttlMs: LEASE_TTL },
-  LeaseInspection: {},
+  LeaseInspection: { after: KEY },
   RestoredLease: {
     ttlMs: LEASE_TTL,
     leftMs: whole(0, LIMITS.leaseTtlMs),

@@ -22,6 +22,8 @@ const read = fc.record({
       countOnly: fc.boolean(),
       withTotal: yes,
       namesOnly: yes,
+      withLengths: yes,
+      holdsHistory: yes,
       sortBy: fc.constantFrom(...Object.values(Field)),
       filter: fc.record({
         minCreated: whole,
@@ -62,7 +64,15 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     previous: fc.boolean(),
   }),
   fc.record({ type: fc.constant('revoke' as const), lease: id }),
-  fc.record({ type: fc.constant('timeToLive' as const), lease: id, withKeys: fc.boolean() }),
+  fc.record(
+    {
+      type: fc.constant('timeToLive' as const),
+      lease: id,
+      withKeys: fc.boolean(),
+      after: binary.filter((key) => key !== ''),
+    },
+    { requiredKeys: ['type', 'lease', 'withKeys'] },
+  ),
   fc.record({ type: fc.constant('renew' as const), leases: some(id) }),
   fc.record({
     type: fc.constant('transact' as const),

@@ -129,7 +129,7 @@ export type KeyStep =
     }
   /**
    * With `countOnly`, the result has no versions, and the range may have any number of keys.
-   * Otherwise more than `LIMITS.orderedKeys` are refused.
+   * Otherwise more than `LIMITS.orderedKeys` are refused, unless the transaction `isPaged`.
    */
   | { readonly type: 'delete'; readonly range: KeyRange; readonly countOnly?: boolean };
 
@@ -150,6 +150,13 @@ export interface ReadOptions {
   readonly keysOnly: boolean;
   /** With `keysOnly`: all numbers of the versions are 0, so that lost keys can be listed (D7). */
   readonly namesOnly?: boolean;
+  /** With `keysOnly`: each value is the length of the stored one. See `lengthIn`. */
+  readonly withLengths?: boolean;
+  /**
+   * For the pages of one answer, outside of transactions: the revision may be compacted if its
+   * history is still there, and a compaction then leaves that history for `HOLD_MS`.
+   */
+  readonly holdsHistory?: boolean;
   /** The result has no versions, and its count is that of `withTotal`. */
   readonly countOnly: boolean;
   /** The count is that of all keys in the range, whatever the other options leave out. */
@@ -159,6 +166,15 @@ export interface ReadOptions {
   readonly filter?: RevisionFilter;
   /** Continues after this key: the last one of the previous page, at the same revision. */
   readonly after?: Key;
+}
+
+/** Returns what stands for a value of this length in a read `withLengths`. */
+export function lengthAsValue(length: number): Uint8Array {
+  return Uint8Array.of(length >> 16, length >> 8, length);
+}
+
+export function lengthIn(value: Uint8Array): number {
+  return (value[0]! << 16) | (value[1]! << 8) | value[2]!;
 }
 
 /** Reads the newest versions of all keys of a range, in key order. */
@@ -214,8 +230,13 @@ export type OrderedRequest =
   | { readonly type: 'revoke'; readonly lease: LeaseId }
   /** Lists the leases after this one, in the order of their ids as unsigned numbers. */
   | { readonly type: 'leases'; readonly after: LeaseId }
-  /** Returns the state of a lease, without renewing it. */
-  | { readonly type: 'timeToLive'; readonly lease: LeaseId; readonly withKeys: boolean }
+  /** Returns the state of a lease, without renewing it. `after`: the last key of a former page. */
+  | {
+      readonly type: 'timeToLive';
+      readonly lease: LeaseId;
+      readonly withKeys: boolean;
+      readonly after?: Key;
+    }
   /** Drops the history before a revision. Refusals: `Compacted`, `FutureRevision`. */
   | { readonly type: 'compact'; readonly revision: Revision }
   | ({ readonly type: 'restore' } & RestorePart)
@@ -293,7 +314,11 @@ export interface StepResult {
   readonly count: number;
   /** In a transaction: further keys follow. The answer to a read has `Result.more` instead. */
   readonly hasMore?: boolean;
-  /** Set if the result ends before its limit: a read at this revision has the rest. */
+  /**
+   * Set if the result ends before its limit: a read at this revision has the rest. If the range
+   * was changed both before the step and from it on, this is the revision before the transaction,
+   * and the caller must apply the earlier steps to what it reads.
+   */
   readonly restAt?: Revision;
   /** True if the conditions of a nested transaction held. The results of its steps follow. */
   readonly succeeded?: boolean;
@@ -325,7 +350,7 @@ export interface LeaseStatus {
   readonly remainingMs?: number;
   /** Only for `leases` and `timeToLive`: the number of keys that the lease holds. */
   readonly keys?: number;
-  /** Only for `timeToLive` with `withKeys`: these keys, in order. */
+  /** Only for `timeToLive` with `withKeys`: a page of these keys, in order. */
   readonly held?: readonly Key[];
 }
 

@@ -31,9 +31,6 @@ type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
 const NO_VERSIONS: readonly KeyVersion[] = [];
 const WITHOUT_VALUES = { limit: 0, keysOnly: true } as const;
 const READS_TOO_MUCH = 'the transaction reads more than 3 MiB';
-const CANNOT_CONTINUE =
-  `${READS_TOO_MUCH} or ${LIMITS.rangeKeys} keys of a range as no revision has it; ` +
-  'read the range before the steps that change it, or after all of them';
 const RETURNS_TOO_MANY =
   `a delete returns at most ${LIMITS.orderedKeys} keys; nothing was changed; ` +
   'delete the range without its previous values, and read them at the revision before';
@@ -253,7 +250,8 @@ export class Evaluation {
       this.base.whole,
     );
     if (countOnly !== true) {
-      if (count > LIMITS.orderedKeys) return this.refuse(Code.TooLarge, RETURNS_TOO_MANY);
+      const isTooMany = count > LIMITS.orderedKeys && this.transaction.isPaged !== true;
+      if (isTooMany) return this.refuse(Code.TooLarge, RETURNS_TOO_MANY);
       yield* now.walk(range, (version) => page.take(version));
     }
     for (const key of changed.keys()) {
@@ -290,7 +288,7 @@ export class Evaluation {
     return page.resultWith(count);
   }
 
-  /** Names, for each short result, a revision that has its range as the step saw it. */
+  /** Names, for each short result, a revision to read its range at: see `restAt`. */
   private placeRests(): void {
     const { steps, results, writers, base } = this;
     const rangeAt = (at: number): KeyRange => rangeOfStep(steps[at] as KeyStep);
@@ -303,8 +301,7 @@ export class Evaluation {
       if (restAt === 0 && others.every((writer) => writer < at)) {
         restAt = base.revision + Math.sign(this.changed.size);
       }
-      if (restAt === 0) this.refuse(Code.TooLarge, CANNOT_CONTINUE);
-      results[at] = { ...results[at]!, restAt };
+      results[at] = { ...results[at]!, restAt: restAt || base.revision };
     }
   }
 

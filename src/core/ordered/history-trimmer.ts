@@ -35,6 +35,8 @@ const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
 const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
+/** A read with `holdsHistory` keeps its history for at least this time and at most twice, ms. */
+export const HOLD_MS = 15_000;
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
 
@@ -51,6 +53,8 @@ export class HistoryTrimmer {
   private readonly nextMs = new Map<Key, number>();
   /** For each namespace, while a disk is full: its history then, and its parts since; bytes. */
   private readonly whenFull = new Map<Key, { readonly historyBytes: number; partBytes: number }>();
+  /** For each namespace: the lowest revisions that were held since `sinceMs`, and just before. */
+  private readonly holds = new Map<Key, { sinceMs: number; lowest: Revision; earlier: Revision }>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -65,6 +69,26 @@ export class HistoryTrimmer {
     this.nextMs.delete(space.prefix);
     const rows = [{ key: Row.state, value: packState({ ...state, compacted }) }];
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
+  }
+
+  /** Keeps the history after a revision despite compactions, but not beyond its limits. */
+  hold({ prefix }: Space, revision: Revision): void {
+    const hold = this.holds.get(prefix);
+    if (hold !== undefined) hold.lowest = Math.min(hold.lowest, revision);
+    else this.holds.set(prefix, { sinceMs: this.host.now, lowest: revision, earlier: Infinity });
+  }
+
+  /** Returns the lowest revision that a read holds. Holds give way when space is short. */
+  private heldIn({ prefix }: Space): Revision {
+    const { now, quotas } = this.host;
+    const hold = this.holds.get(prefix);
+    if (hold === undefined) return Infinity;
+    if (now - hold.sinceMs >= HOLD_MS) {
+      Object.assign(hold, { sinceMs: now, lowest: Infinity, earlier: hold.lowest });
+    }
+    const lowest = Math.min(hold.lowest, hold.earlier);
+    if (lowest === Infinity) this.holds.delete(prefix);
+    return this.log.isDiskFull || quotas.isFull(namespaceOf(prefix)) ? Infinity : lowest;
   }
 
   tick(space: KeptSpace): void {
@@ -115,6 +139,7 @@ export class HistoryTrimmer {
     const state = rows.stateOf(space, false);
     const { block: growing } = rows.stateOf(space, true);
     const isGrowing = rows.pendingIn(space) > 0;
+    const held = this.heldIn(space);
     const removed: EntryWrite[] = [];
     let next = state;
     let removedBytes = 0;
@@ -141,7 +166,8 @@ export class HistoryTrimmer {
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
-      if (last > next.compacted && !isOld && !this.isTooLarge(space, next)) break;
+      const isNeeded = last > Math.min(next.compacted, held);
+      if (isNeeded && !isOld && !this.isTooLarge(space, next)) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);

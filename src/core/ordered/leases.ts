@@ -310,7 +310,7 @@ export class Leases {
   /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
   timeToLive(request: number, operation: Operation, space: Space, asked: TimeToLive): void {
     const { host, log } = this;
-    const { lease, withKeys } = asked;
+    const { lease, withKeys, after = '' } = asked;
     if (this.access.allowed(request, operation, space, [lease]) === null) return;
     // Throws if the lease is lost, which `report` must not do after a page.
     this.spaces.rows.leaseOf(space, lease);
@@ -319,18 +319,27 @@ export class Leases {
       return;
     }
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
-    this.readHeld(space, lease, LIMITS.scanRecords, '', [], (held) => {
+    const start = heldRow(lease, '');
+    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { identity } = operation;
+      const own = rows?.filter(({ name }) => name.startsWith(start));
+      const held = own?.map(({ name }) => heldKeyIn(name)) ?? null;
       if (held === null || !this.areCertain(space, held))
         host.onDamaged(request, operation, log.id);
       else if (!log.mayAnswer(request)) host.route(request, operation);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
-        this.report(request, operation, space, lease, held);
+        const page = {
+          held,
+          isFirst: after === '',
+          hasMore: hasMore && held.length === rows!.length,
+        };
+        this.report(request, operation, space, lease, page);
       } else {
         const why = `${identity} may not read all keys of lease ${lease}`;
         host.refuse(request, log.id, Code.NotAllowed, why);
       }
-    });
+    };
+    this.reader.names(space, start + after, onPage);
   }
 
   /** False if one of the keys may have been deleted: see `SpaceState.doubted`. */
@@ -349,7 +358,7 @@ export class Leases {
     operation: Operation,
     space: Space,
     lease: LeaseId,
-    held?: readonly Key[],
+    page?: { readonly held: readonly Key[]; readonly isFirst: boolean; readonly hasMore: boolean },
   ): void {
     if (this.isEnding(space, lease)) {
       this.awaitEnd(request, operation, space, lease);
@@ -360,10 +369,12 @@ export class Leases {
       return;
     }
     const status = this.statusOf(space, lease);
-    const listed = held && { keys: held.length, held };
+    const isWhole = page?.isFirst === true && !page.hasMore;
+    const listed = page && { held: page.held, ...(isWhole && { keys: page.held.length }) };
     const leases = [status === null ? { lease, ttlMs: 0 } : { ...status, ...listed }];
     const { revision } = this.spaces.rows.stateOf(space, true);
-    this.spaces.answer(request, space, answerAt(revision, { leases }));
+    const hasMore = status !== null && page?.hasMore === true;
+    this.spaces.answer(request, space, answerAt(revision, { leases }), hasMore);
   }
 
   /** Returns null unless the lease is committed and not being ended. */

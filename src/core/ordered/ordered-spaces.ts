@@ -133,7 +133,11 @@ export class OrderedSpaces implements SpaceWriter {
     const { newest, former, counts } = this;
     const readings = new Readings(this, host, this.reader, { newest, former, counts });
     this.keys = new KeyOperations(this, log, host, this.former, this.leases);
-    this.reads = new RangeReads(this, log, host, readings, { newest, former });
+    this.reads = new RangeReads(this, log, host, readings, {
+      newest,
+      former,
+      history: this.history,
+    });
     this.transactions = new OrderedTransactions(this, log, host, this.reads, this.leases);
     this.restores = new Restores(this, log, host, (space) => {
       this.leases.suspend(space);

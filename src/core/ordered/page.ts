@@ -3,12 +3,14 @@ import { LIMITS } from '../common/limits.js';
 import {
   Field,
   type KeyVersion,
+  lengthAsValue,
   type ReadOptions,
   type RevisionFilter,
   type StepResult,
 } from '../common/ordered.js';
 import type { DamagedBucket } from '../protocol/outbox.js';
 import { deletionOf } from '../records/range-lists.js';
+import { valueBytesOf } from './rows.js';
 
 const NO_BYTES = new Uint8Array(0);
 /** Least size that a version counts as, because its numbers take room in the message, too. */
@@ -49,7 +51,7 @@ export class Page {
 
   /** `whole`: returns a version with its value, if that has not been read yet. */
   constructor(
-    private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly' | 'namesOnly'>,
+    private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly' | 'namesOnly' | 'withLengths'>,
     private readonly room = new Room(),
     private readonly whole: (version: KeyVersion) => KeyVersion = same,
   ) {}
@@ -58,8 +60,7 @@ export class Page {
   take(version: KeyVersion): boolean {
     const { options, room, versions } = this;
     if (versions.length < mostOf(options.limit, room.keys)) {
-      const named = options.namesOnly === true ? deletionOf(version.key, 0) : version;
-      const shown = options.keysOnly ? withoutValue(named) : this.whole(version);
+      const shown = options.keysOnly ? this.withoutValue(version) : this.whole(version);
       const bytes = bytesOf(shown);
       if (bytes <= room.bytes) {
         room.bytes -= bytes;
@@ -74,6 +75,15 @@ export class Page {
   resultWith(count: number): StepResult {
     const { versions, hasMore } = this;
     return hasMore ? { versions, count, hasMore } : { versions, count };
+  }
+
+  private withoutValue(version: KeyVersion): KeyVersion {
+    const { namesOnly, withLengths } = this.options;
+    if (namesOnly === true) return { ...deletionOf(version.key, 0), value: NO_BYTES };
+    const { key, created, modified, writes, lease } = version;
+    if (withLengths !== true) return { key, value: NO_BYTES, created, modified, writes, lease };
+    const length = valueBytesOf(version) ?? this.whole(version).value!.length;
+    return { key, value: lengthAsValue(length), created, modified, writes, lease };
   }
 }
 
@@ -175,10 +185,6 @@ export function passes({ created, modified }: KeyVersion, filter: RevisionFilter
 /** Returns the most keys of one page of a read. */
 export function mostOf(limit: number, keys: number = LIMITS.rangeKeys): number {
   return limit === 0 || limit > keys ? keys : limit;
-}
-
-function withoutValue(version: KeyVersion): KeyVersion {
-  return { ...version, value: NO_BYTES };
 }
 
 function bytesOf({ key, value }: KeyVersion): number {

@@ -16,11 +16,12 @@ import type { Operation } from '../common/operation.js';
 import { LATE_SCAN } from '../records/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
+import type { HistoryTrimmer } from './history-trimmer.js';
 import type { NewestReader } from './newest-reader.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, Room } from './page.js';
 import type { Outcome, Readings } from './readings.js';
-import { readableFrom } from './rows.js';
+import { readableFrom, seenBy } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -34,6 +35,13 @@ const PASSES_TOO_MUCH =
   `the ranges of a transaction that writes have more than ${LIMITS.judgedKeys} keys in all; ` +
   'nothing was changed; read them with a limit, or in a request of their own';
 
+/** Counts of former revisions need the history from the compacted revision on. */
+function holdsHistory({ ordered }: Operation): boolean {
+  if (ordered?.type !== 'read') return false;
+  const { options } = ordered;
+  return options.holdsHistory === true && options.withTotal !== true && !options.countOnly;
+}
+
 /** Reads of ranges, as the newest committed transaction or a former one left them (O1). */
 export class RangeReads {
   constructor(
@@ -41,7 +49,11 @@ export class RangeReads {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     readonly readings: Readings,
-    private readonly sources: { readonly newest: NewestReader; readonly former: FormerVersions },
+    private readonly sources: {
+      readonly newest: NewestReader;
+      readonly former: FormerVersions;
+      readonly history: Pick<HistoryTrimmer, 'hold'>;
+    },
   ) {}
 
   /** `loads`: times that this read has taken keys into memory. */
@@ -51,6 +63,7 @@ export class RangeReads {
     const state = this.spaces.rows.stateOf(space, true);
     const revision = options.revision === 0 ? state.revision : options.revision;
     if (!this.isReadable(request, operation, space, revision)) return;
+    if (holdsHistory(operation)) this.sources.history.hold(space, revision);
     const key = onlyKeyOf(range);
     const isPlain = isUnsorted(options) && !options.countOnly;
     const isInMemory = revision === state.revision && loads < MOST_LOADS && newest.mayLoad(space);
@@ -153,7 +166,7 @@ export class RangeReads {
     onRead: (value: T) => void,
   ): void {
     const run = { ...at, untilMs: this.host.now + operation.timeoutMs, isBounded: false };
-    this.readings.inPages(run, begin, (outcome) => {
+    this.readings.inPages({ ...run, holdsHistory: holdsHistory(operation) }, begin, (outcome) => {
       if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
       else if (this.log.mayAnswer(request)) onRead(outcome.value);
       else this.host.route(request, operation);
@@ -190,7 +203,7 @@ export class RangeReads {
   /** Returns false if the request waits, or was refused because of its revision. */
   isReadable(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
     if (this.log.unleased(request, operation)) return false;
-    const state = this.spaces.rows.stateOf(space, true);
+    const state = seenBy(this.spaces.rows.stateOf(space, true), holdsHistory(operation));
     const oldest = readableFrom(state, wanted);
     if (wanted <= state.revision && wanted === oldest) return true;
     this.refuse(request, wanted, oldest, state.revision);

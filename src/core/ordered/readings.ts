@@ -8,7 +8,7 @@ import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
-import { APART, readableFrom, valueRow } from './rows.js';
+import { APART, readableFrom, seenBy, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -39,6 +39,8 @@ export interface Run extends Vantage {
   readonly isBounded: boolean;
   /** True if the next transaction is evaluated again. It may have replaced lost keys (D4). */
   readonly isRetry?: boolean;
+  /** See `ReadOptions`. */
+  readonly holdsHistory?: boolean | undefined;
 }
 
 class MeteredBase implements Base {
@@ -159,7 +161,7 @@ export class Readings {
     const reading = begin(base);
     let oldest = newest;
     const resume = (count: number | null): void => {
-      const state = rows.stateOf(space, true);
+      const state = seenBy(rows.stateOf(space, true), asked.holdsHistory);
       const stop = count === null ? 'damaged' : this.objection(run, base);
       if (stop !== null || state.compacted > oldest) {
         done({ type: stop ?? 'compacted' });

@@ -235,6 +235,11 @@ export function readableFrom({ compacted, gaps }: SpaceState, wanted: Revision):
   return gaps.find(({ after, end }) => kept > after && kept < end)?.end ?? kept;
 }
 
+/** Returns the state as a read sees it. With `holdsHistory`, only removed history is compacted. */
+export function seenBy(state: SpaceState, holdsHistory = false): SpaceState {
+  return holdsHistory ? { ...state, compacted: Math.min(state.compacted, state.trimmed) } : state;
+}
+
 /** Returns the lowest revision after which all transactions can be watched. */
 export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revision {
   if (compacted <= FIRST_REVISION) return 0;
@@ -504,8 +509,42 @@ export function unpackVersion(key: Key, bytes: Uint8Array, at = 0): KeyVersion {
   if (created === 0) return { key, value: null, created, modified, writes, lease };
   from.number();
   for (let left = 2 * levelsOf(from.number()); left > 0; left -= 1) from.number();
-  const value = from.number() > 0 ? APART : from.rest();
-  return { key, value, created, modified, writes, lease };
+  const apartBytes = from.number();
+  if (apartBytes > 0)
+    return new ApartVersion(key, { created, modified, writes, lease }, apartBytes);
+  return { key, value: from.rest(), created, modified, writes, lease };
+}
+
+/** A version whose value has a row of its own. A copy of its fields does not have the length. */
+class ApartVersion implements KeyVersion {
+  readonly value = APART;
+  readonly created: Revision;
+  readonly modified: Revision;
+  readonly writes: number;
+  readonly lease: LeaseId;
+  readonly #valueBytes: number;
+
+  constructor(
+    readonly key: Key,
+    numbers: Omit<KeyVersion, 'key' | 'value'>,
+    valueBytes: number,
+  ) {
+    this.created = numbers.created;
+    this.modified = numbers.modified;
+    this.writes = numbers.writes;
+    this.lease = numbers.lease;
+    this.#valueBytes = valueBytes;
+  }
+
+  get valueBytes(): number {
+    return this.#valueBytes;
+  }
+}
+
+/** Returns the length of a value without reading it; undefined if the version does not know it. */
+export function valueBytesOf(version: KeyVersion): number | undefined {
+  if (version instanceof ApartVersion) return version.valueBytes;
+  return version.value === APART ? undefined : version.value!.length;
 }
 
 /** What a write needs to know of the version that it replaces. */

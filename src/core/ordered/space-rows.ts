@@ -471,5 +471,6 @@ export function versionFrom(
   if (version === undefined || version.value === null) return undefined;
   if (version.value !== APART) return version;
   const value = rowOf(valueRow(key, version.modified));
-  return value === null ? undefined : { ...version, value };
+  if (value === null) return undefined;
+  return value === APART ? version : { ...version, value };
 }

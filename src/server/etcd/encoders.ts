@@ -1,53 +1,47 @@
 import { Buffer } from 'node:buffer';
-import { setImmediate as nextTurn } from 'node:timers/promises';
-
-import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 
 import { serializes } from '../../transport/methods.js';
-import type { KeyValue } from '../../wire/gen/etcd/mvcc.js';
 import {
   DeleteRangeResponse,
   KVService,
+  LeaseLeasesResponse,
+  LeaseService,
+  LeaseTimeToLiveResponse,
   PutResponse,
   RangeResponse,
   type ResponseOp,
   TxnResponse,
   WatchService,
 } from '../../wire/gen/etcd/rpc.js';
-import type { Runnable } from './etcd-call.js';
+import { asField, type List, type Piece } from './long-answer.js';
 import { encodeWatch } from './streams/events.js';
 
-/** Keys of an answer that are encoded in one turn of the event loop. */
-export const SLICE_KEYS = 4096;
-/** Field numbers in `TxnResponse` and `ResponseOp`. */
-const FIELDS = {
-  responses: 3,
-  responseRange: 1,
-  responsePut: 2,
-  responseDeleteRange: 3,
-  responseTxn: 4,
+/** Tags in `TxnResponse` and `ResponseOp`. */
+const TAGS = {
+  responses: 0x1a,
+  responseRange: 0x0a,
+  responsePut: 0x12,
+  responseDeleteRange: 0x1a,
+  responseTxn: 0x22,
 } as const;
 
-type Answer = NonNullable<ResponseOp['response']>;
-
-/** The methods whose answers may have any number of keys. */
-const SLICED: Readonly<Record<string, Answer['$case']>> = {
-  [KVService.range.path]: 'responseRange',
-  [KVService.deleteRange.path]: 'responseDeleteRange',
-  [KVService.txn.path]: 'responseTxn',
-};
+export type Answer = NonNullable<ResponseOp['response']>;
 
 const encodeRange = serializes(RangeResponse);
 const encodePut = serializes(PutResponse);
 const encodeDelete = serializes(DeleteRangeResponse);
 const encodeTxn = serializes(TxnResponse);
+export const encodeLeases = serializes(LeaseLeasesResponse);
+export const encodeTimeToLive = serializes(LeaseTimeToLiveResponse);
 
-/** Faster encoders for the most frequent responses. */
+/** Faster encoders for the most frequent responses, and for those that may be encoded already. */
 export const ENCODERS: Readonly<Record<string, (response: never) => Buffer>> = {
   [KVService.range.path]: unlessEncoded(encodeRange),
-  [KVService.put.path]: encodePut,
+  [KVService.put.path]: unlessEncoded(encodePut),
   [KVService.deleteRange.path]: unlessEncoded(encodeDelete),
   [KVService.txn.path]: unlessEncoded(encodeTxn),
+  [LeaseService.leaseLeases.path]: unlessEncoded(encodeLeases),
+  [LeaseService.leaseTimeToLive.path]: unlessEncoded(encodeTimeToLive),
   [WatchService.watch.path]: encodeWatch,
 };
 
@@ -55,60 +49,16 @@ function unlessEncoded<T>(encode: (response: T) => Buffer): (response: T) => Buf
   return (response) => (Buffer.isBuffer(response) ? response : encode(response));
 }
 
-/** Makes a method encode an answer with many keys in several turns, so heartbeats are not late. */
-export function withSlicedAnswer<Method extends Runnable & { readonly path: string }>(
-  method: Method,
-): Method {
-  const $case = SLICED[method.path];
-  if ($case === undefined) return method;
-  const handle: Runnable['handle'] = async (call, request, send) => {
-    const answer = { $case, value: await method.handle(call, request, send) } as Answer;
-    return keysIn(answer) <= SLICE_KEYS ? answer.value : Buffer.concat(await partsOf(answer));
-  };
-  return { ...method, handle };
-}
-
-function keysIn({ $case, value }: Answer): number {
-  if ($case === 'responseRange') return value.kvs.length;
-  if ($case === 'responseDeleteRange') return value.prevKvs.length;
-  if ($case === 'responsePut') return 0;
-  return value.responses.reduce((sum, { response }) => sum + keysIn(response!), 0);
-}
-
-/** Encoded messages that follow each other are one message with the elements of all. */
-async function partsOf({ $case, value }: Answer): Promise<Uint8Array[]> {
-  if ($case === 'responsePut') return [encodePut(value)];
-  if ($case === 'responseRange') {
-    const rest = await inSlices(value.kvs, (kvs) =>
-      encodeRange({ header: undefined, kvs, more: false, count: 0 }),
-    );
-    return [encodeRange({ ...value, kvs: [] }), ...rest];
-  }
-  if ($case === 'responseDeleteRange') {
-    const rest = await inSlices(value.prevKvs, (prevKvs) =>
-      encodeDelete({ header: undefined, prevKvs, deleted: 0 }),
-    );
-    return [encodeDelete({ ...value, prevKvs: [] }), ...rest];
-  }
-  const parts: Uint8Array[] = [encodeTxn({ ...value, responses: [] })];
-  for (const { response } of value.responses) {
-    const inner = asField(FIELDS[response!.$case], await partsOf(response!));
-    parts.push(...asField(FIELDS.responses, inner));
-  }
-  return parts;
-}
-
-async function inSlices(kvs: KeyValue[], encode: (kvs: KeyValue[]) => Buffer): Promise<Buffer[]> {
-  const parts: Buffer[] = [];
-  for (let at = 0; at < kvs.length; at += SLICE_KEYS) {
-    parts.push(encode(kvs.slice(at, at + SLICE_KEYS)));
-    await nextTurn();
-  }
-  return parts;
-}
-
-function asField(number: number, parts: readonly Uint8Array[]): Uint8Array[] {
-  const bytes = parts.reduce((sum, { length }) => sum + length, 0);
-  const head = new BinaryWriter().tag(number, WireType.LengthDelimited).uint32(bytes).finish();
-  return [head, ...parts];
+/**
+ * Encodes an answer whose keys `listOf` returns. Encoded messages that follow each other are one
+ * message with the fields of all.
+ */
+export function piecesOf({ $case, value }: Answer, listOf: (response: object) => List): Piece[] {
+  if ($case === 'responsePut') return [encodePut(value), listOf(value)];
+  if ($case === 'responseRange') return [encodeRange(value), listOf(value)];
+  if ($case === 'responseDeleteRange') return [encodeDelete(value), listOf(value)];
+  const inner = value.responses.flatMap(({ response }) =>
+    asField(TAGS.responses, asField(TAGS[response!.$case], piecesOf(response!, listOf))),
+  );
+  return [encodeTxn({ ...value, responses: [] }), ...inner];
 }

@@ -8,7 +8,7 @@ import type { Quota } from '../../transport/security/client-limits.js';
 import type { Identity } from '../../transport/security/identity.js';
 import type { ResponseHeader } from '../../wire/gen/etcd/rpc.js';
 import { GatewayCall, type IncomingCall } from '../gateway/gateway-call.js';
-import { ERRORS, type EtcdError, etcdErrorOf, ownError } from './errors.js';
+import { ERRORS, type EtcdError, etcdErrorOf } from './errors.js';
 import type { EtcdServer } from './etcd-server.js';
 import type { ServedStore } from './served-store.js';
 
@@ -64,6 +64,7 @@ export class EtcdCall implements IncomingCall {
   store!: OrderedStore<GatewayCall>;
   private ended: EtcdError | null = null;
   private keptBytes = 0;
+  private isDone = false;
   private controller: AbortController | null = null;
 
   constructor(
@@ -106,12 +107,15 @@ export class EtcdCall implements IncomingCall {
     return this.store.ask(request, options);
   }
 
-  /** Counts memory for the answer until the call ends. Throws if there is none (R2). */
+  /** True when the deadline of the client has passed. */
+  get isLate(): boolean {
+    return Date.now() >= Number(this.caller.getDeadline());
+  }
+
+  /** Counts memory of the answer until the call ends. A negative number gives it back. */
   keep(bytes: number): void {
-    if (!this.memory.take(bytes)) {
-      const why = `this server has no memory for an answer of ${this.keptBytes + bytes} bytes`;
-      throw ownError('RESOURCE_EXHAUSTED', why, 'read the range in parts, with a limit');
-    }
+    if (this.isDone) return;
+    this.memory.add(bytes);
     this.keptBytes += bytes;
   }
 
@@ -160,6 +164,7 @@ export class EtcdCall implements IncomingCall {
     } finally {
       this.end(ERRORS.cancelled);
       this.release();
+      this.isDone = true;
       this.store?.connection.close();
     }
   }

@@ -9,7 +9,7 @@ import type { StreamCall } from '../../transport/grpc/stream-call.js';
 import type { UnaryCall } from '../../transport/grpc/unary-call.js';
 import type { Listener } from '../../transport/listener.js';
 import type { Identity } from '../../transport/security/identity.js';
-import { ENCODERS, withSlicedAnswer } from './encoders.js';
+import { ENCODERS } from './encoders.js';
 import { ERRORS, EtcdError } from './errors.js';
 import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
@@ -26,8 +26,7 @@ export function addEtcdServices(listener: Listener, server: EtcdServer): void {
       responseSerialize: ENCODERS[method.path] ?? method.responseSerialize,
     } as unknown as MethodDefinition<unknown, unknown>;
     const serve = method.responseStream ? serveStream : serveUnary;
-    const served = withSlicedAnswer(method);
-    const handler: Handler = (call, done) => serve(server, served, call as never, done);
+    const handler: Handler = (call, done) => serve(server, method, call as never, done);
     listener.addService({ definition }, { definition: handler }, rewordRefusal);
   }
 }

@@ -4,6 +4,9 @@ import type { PartedMessage } from '../../transport/grpc/parted-message.js';
 import type { EtcdCall, Send } from './etcd-call.js';
 import type { EtcdError } from './errors.js';
 
+/** A response that its handler has encoded. The method needs a row in `ENCODERS`. */
+export type Encoded = PartedMessage | Buffer;
+
 /** A method as the generated code defines it. */
 export interface EtcdDefinition {
   readonly path: string;
@@ -18,10 +21,7 @@ type ResponseOf<D extends EtcdDefinition> = Parameters<D['responseSerialize']>[0
 
 /** A stream of requests ends when the client has sent its last one, or the call has ended. */
 type HandlerOf<D extends EtcdDefinition> = D['responseStream'] extends false
-  ? (
-      call: EtcdCall,
-      request: RequestOf<D>,
-    ) => ResponseOf<D> | Promise<ResponseOf<D> | PartedMessage>
+  ? (call: EtcdCall, request: RequestOf<D>) => ResponseOf<D> | Promise<ResponseOf<D> | Encoded>
   : (
       call: EtcdCall,
       input: D['requestStream'] extends true ? AsyncIterable<RequestOf<D>> : RequestOf<D>,

@@ -7,7 +7,12 @@ import { type Int64, writeInt64 } from '../../core/common/int64.js';
 import type { KeyVersion } from '../../core/common/ordered.js';
 
 /** Tags of the fields that hold a `KeyValue` or an `Event`. */
-export const TAGS = { rangeKvs: 0x12, deletePrevKvs: 0x1a, watchEvents: 0x5a } as const;
+export const TAGS = {
+  rangeKvs: 0x12,
+  putPrevKv: 0x12,
+  deletePrevKvs: 0x1a,
+  watchEvents: 0x5a,
+} as const;
 
 /** Returns the size of a varint, for an integer from 0 to 2⁵³ - 1. */
 export function varintBytes(value: number): number {

@@ -1,4 +1,5 @@
-import { KvsError } from '../../runtime/kvs-error.js';
+import type { Answered } from '../../client/ordered/ordered-store.js';
+import type { OrderedRequest } from '../../core/common/ordered.js';
 import { toBinary } from '../../wire/binary.js';
 import type {
   DeleteRangeResponse,
@@ -7,12 +8,17 @@ import type {
   RangeRequest,
   RangeResponse,
   RequestOp,
+  TxnResponse,
 } from '../../wire/gen/etcd/rpc.js';
 import { keyValueOf, rangeOf } from './convert.js';
+import { piecesOf } from './encoders.js';
 import { ERRORS } from './errors.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
-import type { EtcdHandlers } from './handlers.js';
-import { joined, optionsOf } from './ranges.js';
+import type { Encoded, EtcdHandlers } from './handlers.js';
+import { TAGS } from './key-values.js';
+import { LongAnswer } from './long-answer.js';
+import { readPatiently } from './range-pages.js';
+import { areFew, listOf, optionsOf } from './ranges.js';
 import { transact } from './transactions.js';
 
 /** A read of the newest revision begins again at most this often after a compaction. */
@@ -35,7 +41,7 @@ export const KV: EtcdHandlers<typeof KVService> = {
   deleteRange: (call, value) =>
     alone<DeleteRangeResponse>(call, { $case: 'requestDeleteRange', value }),
 
-  txn: transact,
+  txn: (call, request) => transact(call, request) as Promise<TxnResponse | Encoded>,
 
   // Space is reclaimed in the background, so `physical` makes no difference.
   compact: async (call, { revision }) => {
@@ -45,34 +51,47 @@ export const KV: EtcdHandlers<typeof KVService> = {
   },
 };
 
-async function read(
-  call: EtcdCall,
-  request: RangeRequest,
-  restarts: number,
-): Promise<RangeResponse> {
+type Response = RangeResponse | Encoded;
+
+function read(call: EtcdCall, request: RangeRequest, restarts: number): Promise<Response> {
   const options = optionsOf(request);
   const range = rangeOf(request.key, request.rangeEnd);
-  const { ordered, more } = await call.ask({ type: 'read', range, options });
-  const { revision, newest = revision } = ordered;
-  const first = ordered.results[0]!;
-  const { versions, count } = first;
-  const header = call.header(newest);
-  if (!more || versions.length === request.limit) {
-    return { header, kvs: versions.map(keyValueOf), more, count };
-  }
-  try {
-    return { header, count, ...(await joined(call, { range, options, first, revision })) };
-  } catch (error) {
-    const isCompacted = error instanceof KvsError && error.code === 'COMPACTED';
-    if (!isCompacted || options.revision > 0 || restarts === 0) throw error;
+  const asked = { type: 'read', range, options } as const;
+  const onFirst = (first: Answered): Response | Promise<Response> => answerOf(call, asked, first);
+  if (request.rangeEnd.length === 0) return call.ask(asked).then(onFirst);
+  // Without a primary the call fails after the time of one operation, as in etcd.
+  const answer = readPatiently(call, asked, () => call.served.findLeader()).then(onFirst);
+  if (options.revision > 0 || restarts === 0) return answer;
+  return answer.catch((error: unknown) => {
+    if (error !== ERRORS.compacted) throw error;
     call.release();
     return read(call, request, restarts - 1);
+  });
+}
+
+/** Not async, so that a first page that is dropped does not stay in memory. */
+function answerOf(
+  call: EtcdCall,
+  { range, options }: Extract<OrderedRequest, { type: 'read' }>,
+  { ordered, more }: Answered,
+): RangeResponse | Promise<Encoded> {
+  const { revision, newest = revision, results } = ordered;
+  const { versions, count } = results[0]!;
+  const header = call.header(newest);
+  if ((!more || versions.length === options.limit) && areFew(results)) {
+    return { header, kvs: versions.map(keyValueOf), more, count };
   }
+  const answer = new LongAnswer(call);
+  const whole = { call, range, options: { ...options, revision }, tag: TAGS.rangeKvs, more: false };
+  const list = listOf(answer, whole, versions, more);
+  return answer.finish(() => {
+    const value = { header, kvs: [], more: whole.more, count };
+    return piecesOf({ $case: 'responseRange', value }, () => list);
+  });
 }
 
 /** Carries out an operation as a transaction of its own. */
-async function alone<Response>(call: EtcdCall, request: RequestOp['request']): Promise<Response> {
+function alone<Own>(call: EtcdCall, request: RequestOp['request']): Promise<Own | Encoded> {
   const transaction = { compare: [], success: [{ request }], failure: [] };
-  const { header, responses } = await transact(call, transaction);
-  return { ...responses[0]!.response!.value, header } as Response;
+  return transact(call, transaction, true) as Promise<Own | Encoded>;
 }

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 
-import { type KeyVersion, only, PLAIN_READ } from '../../core/common/ordered.js';
+import { only, PLAIN_READ } from '../../core/common/ordered.js';
 import { sizeIn } from '../../core/protocol/namespace-sizes.js';
 import { sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -14,7 +14,7 @@ import {
 import { ERRORS, ownError } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
 import type { EtcdHandlers } from './handlers.js';
-import { readOn } from './ranges.js';
+import { RangePages, readPatiently } from './range-pages.js';
 import { ETCD_VERSION } from './settings.js';
 
 /** Time after which `Status` reports that there is no leader, ms. */
@@ -87,18 +87,19 @@ function alarmsOf({ server, served }: EtcdCall): AlarmMember[] {
 /** Hashes the keys as a revision left them, without their history. It needs the right to read. */
 async function hashAt(call: EtcdCall, wanted: number): Promise<HashKVResponse> {
   const options = { ...PLAIN_READ, revision: wanted };
-  const { ordered, more } = await call.ask({ type: 'read', range: ALL_KEYS, options });
+  const asked = { type: 'read', range: ALL_KEYS, options } as const;
+  const { ordered, more } = await readPatiently(call, asked, () => call.served.findLeader());
   const { revision, newest = revision } = ordered;
-  const first = ordered.results[0]!;
+  const whole = { call, range: ALL_KEYS, options: { ...options, revision }, tag: 0, more: false };
   const hash = createHash('sha256');
-  const take = (page: readonly KeyVersion[]): void => {
-    for (const { key, value, created, modified, writes, lease } of page) {
+  let page = new RangePages(whole).after(ordered.results[0]!.versions, more);
+  for (; ; page = await page.rest.find(false)) {
+    for (const { key, value, created, modified, writes, lease } of page.versions) {
       const head = `${created} ${modified} ${writes} ${lease} ${key.length} ${value!.length} `;
       hash.update(head + key, 'latin1').update(value!);
     }
-  };
-  if (more) await readOn(call, { range: ALL_KEYS, options, first, revision }, take);
-  else take(first.versions);
+    if (page.rest === null) break;
+  }
   return {
     header: call.header(newest),
     hash: hash.digest().readUInt32BE(),

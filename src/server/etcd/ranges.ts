@@ -1,24 +1,20 @@
 import {
   Field,
-  type KeyRange,
   type KeyVersion,
   type ReadOptions,
-  type Revision,
   type StepResult,
 } from '../../core/common/ordered.js';
 import { sizeOf } from '../../core/common/operation.js';
-import type { KeyValue } from '../../wire/gen/etcd/mvcc.js';
 import { type RangeRequest, RangeRequest_SortOrder as SortOrder } from '../../wire/gen/etcd/rpc.js';
-import { keyValueOf } from './convert.js';
 import { ERRORS } from './errors.js';
-import type { EtcdCall } from './etcd-call.js';
+import { encodeKeyValues } from './key-values.js';
+import { ANSWER_BYTES, type List, type LongAnswer } from './long-answer.js';
+import { holdHistory, type LongRead, RangePages } from './range-pages.js';
 
 /** By `RangeRequest.SortTarget`. The first is the key. */
 const SORTED_BY = [undefined, Field.Writes, Field.Created, Field.Modified, Field.Value] as const;
 /** No answer has as many keys, so a higher limit is the same as none. */
 const MOST_KEYS = 2 ** 31;
-/** Memory of a key in an answer, in addition to its bytes. */
-const RECORD_BYTES = 256;
 
 /** Throws the EtcdError of a request that is not valid. */
 export function optionsOf(request: RangeRequest): ReadOptions {
@@ -52,46 +48,29 @@ function filterOf(request: RangeRequest): ReadOptions['filter'] {
   };
 }
 
-/** A read of which the first page has arrived, and has not all keys. */
-export interface BegunRead {
-  readonly range: KeyRange;
-  readonly options: ReadOptions;
-  readonly first: Pick<StepResult, 'versions'>;
-  /** The revision of all its pages. */
-  readonly revision: Revision;
-}
+/** An answer with at most this number of keys and bytes is left to the generated encoder. */
+const FEW = { keys: 8, bytes: ANSWER_BYTES.whole } as const;
 
-/** Passes each page to `take`, the first one, too. Resolves to true if the limit left keys out. */
-export async function readOn(
-  call: EtcdCall,
-  { range, options, first, revision }: BegunRead,
-  take: (page: readonly KeyVersion[]) => void,
-): Promise<boolean> {
-  let left = options.limit || Infinity;
-  let { versions } = first;
-  for (let hasMore = true; ;) {
-    take(versions);
-    left -= versions.length;
-    if (!hasMore || left === 0) return hasMore;
-    const after = versions.at(-1)?.key;
-    const limit = left === Infinity ? 0 : left;
-    const next = { ...options, revision, limit, withTotal: false, ...(after && { after }) };
-    const { ordered, more } = await call.ask({ type: 'read', range, options: next });
-    versions = ordered.results[0]?.versions ?? [];
-    hasMore = more;
+export function areFew(results: readonly StepResult[]): boolean {
+  let keys = 0;
+  let bytes = 0;
+  for (const { versions, restAt } of results) {
+    keys += versions.length;
+    if (keys > FEW.keys || restAt !== undefined) return false;
+    bytes += sizeOf(versions);
   }
+  return bytes <= FEW.bytes;
 }
 
-/** Joins the pages of a read. They count as memory of the call, which bounds the answer (R2). */
-export async function joined(
-  call: EtcdCall,
-  read: BegunRead,
-): Promise<{ kvs: KeyValue[]; more: boolean }> {
-  const kvs: KeyValue[] = [];
-  const more = await readOn(call, read, (page) => {
-    // The encoded answer is a second copy.
-    call.keep(2 * sizeOf(page) + page.length * RECORD_BYTES);
-    for (const version of page) kvs.push(keyValueOf(version));
-  });
-  return { kvs, more };
+/** Adds the list of a read to an answer. `hasMore`: the store has keys after the first page. */
+export function listOf(
+  answer: LongAnswer,
+  read: LongRead,
+  versions: readonly KeyVersion[],
+  hasMore: boolean,
+): List {
+  const all = new RangePages(read);
+  const { rest } = all.after(versions, hasMore);
+  if (rest !== null) holdHistory(read.call, read.range, read.options.revision);
+  return answer.add({ bytes: encodeKeyValues(read.tag, versions), rest }, all);
 }

@@ -17,6 +17,7 @@ import { viewToWire } from '../../wire/convert-view.js';
 import type { SnapshotResponse } from '../../wire/gen/etcd/rpc.js';
 import type { BackupEnd, BackupHeader, BackupHistory } from '../../wire/gen/kvs/v1/backup.js';
 import { type EtcdCall, OPERATION, type Send } from './etcd-call.js';
+import { holdHistory } from './range-pages.js';
 import { type Ask, askPatiently, newestRevision } from './streams/requests.js';
 
 const ALL_KEYS = { start: '', end: '' } as const;
@@ -33,6 +34,7 @@ const LEAST_PADDING_BYTES = 128;
 export async function sendSnapshot(call: EtcdCall, send: Send<SnapshotResponse>): Promise<void> {
   const ask = askPatiently(call, { countsPages: true });
   const oldest = await newestRevision(ask, ALL_KEYS);
+  holdHistory(call, ALL_KEYS, oldest);
   const header = call.header(oldest);
   const writer = new BlockWriter({
     write: (blob) => new Promise((sent) => send([{ header, remainingBytes: 0, blob }], sent)),
@@ -74,7 +76,7 @@ function headerOf({ server, served }: EtcdCall, revision: Revision): BackupHeade
 
 async function* keysAt(ask: Ask, revision: Revision): AsyncGenerator<KeyVersion> {
   for (let after: string | undefined; ;) {
-    const options = { ...PLAIN_READ, revision, ...(after && { after }) };
+    const options = { ...PLAIN_READ, revision, holdsHistory: true, ...(after && { after }) };
     const { ordered, more } = await ask({ type: 'read', range: ALL_KEYS, options }, OPERATION);
     const versions = ordered.results[0]?.versions ?? [];
     yield* versions;

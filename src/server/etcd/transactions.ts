@@ -2,17 +2,21 @@ import { Code } from '../../core/common/codes.js';
 import { int64Of } from '../../core/common/int64.js';
 import type { Key } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
+import { sizeOf } from '../../core/common/operation.js';
 import {
   type Comparison,
   Field,
   isInRange,
   type KeyRange,
+  type KeyStep,
   onlyKeyOf,
   type OrderedAnswer,
   PLAIN_READ,
   rangeOfStep,
   Relation,
+  type Revision,
   type Step,
+  type StepResult,
   stepsIn,
   stepsThatRan,
 } from '../../core/common/ordered.js';
@@ -21,7 +25,6 @@ import { keyIn } from '../../core/view/namespace.js';
 import { serviceError } from '../../transport/grpc-errors.js';
 import { Role } from '../../transport/security/identity.js';
 import { asBuffer, toBinary } from '../../wire/binary.js';
-import type { KeyValue } from '../../wire/gen/etcd/mvcc.js';
 import type {
   Compare,
   DeleteRangeRequest,
@@ -30,12 +33,17 @@ import type {
   ResponseHeader,
   ResponseOp,
   TxnRequest,
-  TxnResponse,
 } from '../../wire/gen/etcd/rpc.js';
 import { keyValueOf, rangeOf } from './convert.js';
-import { ERRORS, etcdErrorOf, ownError } from './errors.js';
+import { EarlierWrites, writesIn } from './earlier-writes.js';
+import { type Answer, piecesOf } from './encoders.js';
+import { ERRORS, type EtcdError, etcdErrorOf, ownError } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
-import { joined, optionsOf } from './ranges.js';
+import type { Encoded } from './handlers.js';
+import { TAGS } from './key-values.js';
+import { ANSWER_BYTES, type List, LongAnswer } from './long-answer.js';
+import { type LongRead, readPatiently, versionAt } from './range-pages.js';
+import { areFew, listOf, optionsOf } from './ranges.js';
 
 /** Most comparisons, and most operations in a branch. Nested transactions share what is left. */
 const MOST_OPERATIONS = 128;
@@ -54,8 +62,15 @@ const NO_BYTES = asBuffer(null);
 
 type Branches = Extract<Step, { type: 'transact' }>;
 
-/** Carries out a transaction. Its answer is whole, whatever its size. */
-export async function transact(call: EtcdCall, request: TxnRequest): Promise<TxnResponse> {
+/**
+ * Carries out a transaction. Its answer is whole, whatever its size. `isAlone`: the answer is that
+ * of its only operation.
+ */
+export async function transact(
+  call: EtcdCall,
+  request: TxnRequest,
+  isAlone = false,
+): Promise<Answer['value'] | Encoded> {
   const transaction = branchesOf(request, MOST_OPERATIONS);
   const { conditions, success, failure } = transaction;
   writesOf(success);
@@ -64,12 +79,29 @@ export async function transact(call: EtcdCall, request: TxnRequest): Promise<Txn
   const asked = { type: 'transact', conditions, success, failure, isPaged: true } as const;
   // Counting a million keys takes longer than an operation may. The client's deadline still holds.
   const isLong = success.some(deletesRange) || failure.some(deletesRange);
-  const { ordered } = await call.ask(asked, isLong ? LONG : undefined);
-  const isShort = ordered.results.some(({ restAt }) => restAt !== undefined);
-  const rests = isShort ? await restsOf(call, stepsThatRan(asked, ordered), ordered) : [];
+  const steps = stepsIn(asked);
+  const { ordered } = await (steps.every(readsOnly) && steps.some(hasRange)
+    ? readPatiently(call, asked, () => call.served.findLeader())
+    : call.ask(asked, isLong ? LONG : undefined));
   const { succeeded, revision } = ordered;
-  const responses = new Responses(ordered, rests).of(succeeded ? success : failure);
-  return { header: call.header(revision), succeeded, responses };
+  const lists = areFew(ordered.results)
+    ? null
+    : new Lists(call, stepsThatRan(asked, ordered), ordered);
+  const responses = new Responses(ordered, lists).of(succeeded ? success : failure);
+  const header = call.header(revision);
+  const answer: Answer = isAlone
+    ? responses[0]!.response!
+    : { $case: 'responseTxn', value: { header, succeeded, responses } };
+  answer.value.header = header;
+  return lists === null ? answer.value : lists.finish(answer);
+}
+
+function readsOnly({ type }: Step): boolean {
+  return type === 'read' || type === 'transact';
+}
+
+function hasRange(step: KeyStep): boolean {
+  return onlyKeyOf(rangeOfStep(step)) === null;
 }
 
 function deletesRange(step: Step): boolean {
@@ -178,25 +210,82 @@ function checkPrevious({ server, served, sender }: EtcdCall, transaction: Branch
   }
 }
 
-type Rest = { readonly kvs: KeyValue[]; readonly more: boolean } | undefined;
+const LIST_TAGS = { read: TAGS.rangeKvs, put: TAGS.putPrevKv, delete: TAGS.deletePrevKvs } as const;
 
-/** Reads the results that did not fit into the answer from the history. */
-async function restsOf(call: EtcdCall, steps: Step[], answer: OrderedAnswer): Promise<Rest[]> {
-  const rests: Rest[] = [];
-  try {
-    for (const [at, first] of answer.results.entries()) {
-      const step = steps[at]!;
-      if (first.restAt === undefined || step.type === 'transact') continue;
-      const options = (step.type === 'read' && step.options) || PLAIN_READ;
-      const range = rangeOfStep(step);
-      rests[at] = await joined(call, { range, options, first, revision: first.restAt });
+/** The keys of a large answer. What did not fit into the store's answer is read from the history. */
+class Lists {
+  private readonly answer: LongAnswer;
+  private readonly revision: Revision;
+  /** Indexes of the steps that have changed keys. */
+  private readonly writers: number[];
+  /** By the responses that they belong to. */
+  private readonly lists = new Map<object, { readonly list: List; readonly read: LongRead }>();
+  /** Lists that must be read again with the writes of the first `at` steps. */
+  private readonly merged: { readonly read: LongRead; readonly at: number }[] = [];
+
+  constructor(
+    private readonly call: EtcdCall,
+    private readonly steps: readonly Step[],
+    { revision, results }: OrderedAnswer,
+  ) {
+    this.revision = revision;
+    this.writers = steps.flatMap(({ type }, at) =>
+      type === 'put' || (type === 'delete' && results[at]!.count > 0) ? [at] : [],
+    );
+    this.answer = new LongAnswer(call, (error) => this.errorOf(error));
+    // These cannot be read again, so waiting would free nothing.
+    const bytes = sizeOf(results.flatMap((one) => (one.restAt === undefined ? one.versions : [])));
+    if (
+      this.writers.length > 0 &&
+      bytes > ANSWER_BYTES.whole &&
+      !call.memory.hasRoom(bytes, true)
+    ) {
+      throw this.errorOf(ERRORS.tooManyRequests);
     }
-    return rests;
-  } catch (error) {
-    if (steps.every(({ type }) => type === 'read' || type === 'transact')) throw error;
-    // Any other status would mean that nothing was changed, or lead to a retry (D4).
-    const why = `the transaction took effect at revision ${answer.revision}`;
-    throw ownError('UNKNOWN', why, `its answer was not read: ${etcdErrorOf(error).details}`);
+  }
+
+  /** Adds the keys of the result with this index to its response. */
+  add(response: object, at: number, { versions, hasMore = false, restAt }: StepResult): void {
+    const { call, answer, steps } = this;
+    const step = steps[at] as Extract<Step, { type: keyof typeof LIST_TAGS }>;
+    const given = (step.type === 'read' && step.options) || PLAIN_READ;
+    const range = rangeOfStep(step);
+    const options = { ...given, revision: restAt ?? 0 };
+    const read = { call, range, options, tag: LIST_TAGS[step.type], more: false };
+    const isOfNow = restAt !== undefined && given.revision === 0;
+    const writers = isOfNow ? this.writers.filter((one) => writesIn(steps[one]!, range)) : [];
+    const isMerged = writers.some((one) => one < at) && writers.some((one) => one >= at);
+    if (isMerged) this.merged.push({ read, at });
+    const list = listOf(answer, read, isMerged ? [] : versions, hasMore);
+    this.lists.set(response, { list, read });
+  }
+
+  async finish(answer: Answer): Promise<Encoded> {
+    const { call, steps, lists } = this;
+    for (const { read, at } of this.merged) {
+      const {
+        range,
+        options: { revision },
+      } = read;
+      const before = (key: Key, keysOnly: boolean) => versionAt(call, key, revision, keysOnly);
+      const writes = EarlierWrites.of(
+        steps.slice(0, at),
+        { range, revision: revision + 1 },
+        before,
+      );
+      read.writes = await writes.catch((error: unknown) => Promise.reject(this.errorOf(error)));
+    }
+    return this.answer.finish(() => {
+      for (const [response, { read }] of lists) if ('more' in response) response.more = read.more;
+      return piecesOf(answer, (response) => lists.get(response)!.list);
+    });
+  }
+
+  /** After a change, any other status would mean that there was none, or lead to a retry (D4). */
+  private errorOf(error: unknown): EtcdError {
+    if (this.writers.length === 0) return etcdErrorOf(error);
+    const why = `the transaction took effect at revision ${this.revision}`;
+    return ownError('UNKNOWN', why, `its answer was not sent: ${etcdErrorOf(error).details}`);
   }
 }
 
@@ -207,7 +296,7 @@ class Responses {
 
   constructor(
     private readonly answer: OrderedAnswer,
-    private readonly rests: readonly Rest[],
+    private readonly lists: Lists | null,
   ) {
     this.header = { clusterId: '0', memberId: '0', revision: answer.revision, raftTerm: 0 };
   }
@@ -218,17 +307,20 @@ class Responses {
 
   private next(step: Step): ResponseOp['response'] {
     const { header } = this;
-    const rest = this.rests[this.at];
-    const { versions, count, hasMore = false, succeeded = false } = this.answer.results[this.at++]!;
+    const at = this.at++;
+    const result = this.answer.results[at]!;
+    const { versions, count, hasMore: more = false, succeeded = false } = result;
     if (step.type === 'transact') {
       const responses = this.of(succeeded ? step.success : step.failure);
       return { $case: 'responseTxn', value: { header, succeeded, responses } };
     }
-    const kvs = rest?.kvs ?? versions.map(keyValueOf);
-    if (step.type === 'put') return { $case: 'responsePut', value: { header, prevKv: kvs[0] } };
-    if (step.type === 'delete') {
-      return { $case: 'responseDeleteRange', value: { header, deleted: count, prevKvs: kvs } };
-    }
-    return { $case: 'responseRange', value: { header, kvs, more: rest?.more ?? hasMore, count } };
+    const kvs = this.lists === null ? versions.map(keyValueOf) : [];
+    let response: Answer;
+    if (step.type === 'put') response = { $case: 'responsePut', value: { header, prevKv: kvs[0] } };
+    else if (step.type === 'delete') {
+      response = { $case: 'responseDeleteRange', value: { header, deleted: count, prevKvs: kvs } };
+    } else response = { $case: 'responseRange', value: { header, kvs, more, count } };
+    this.lists?.add(response.value, at, result);
+    return response;
   }
 }

@@ -115,6 +115,8 @@ export const FIELDS = {
     filter: [9, 'RevisionFilter'],
     after: [10, 'bytes'],
     namesOnly: [11, 'bool'],
+    withLengths: [12, 'bool'],
+    holdsHistory: [13, 'bool'],
   },
   HeldLock: {
     key: [1, 'bytes'],
@@ -159,6 +161,7 @@ export const FIELDS = {
   LeaseInspection: {
     lease: [1, 'int64'],
     withKeys: [2, 'bool'],
+    after: [3, 'bytes'],
   },
   RestoredLease: {
     lease: [1, 'int64'],

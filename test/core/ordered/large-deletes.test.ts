@@ -250,3 +250,17 @@ test('a delete that would return too many keys is refused, and changes nothing',
   expect(remove(nameOf(250))?.ordered?.results[0]?.versions).toHaveLength(LIMITS.orderedKeys);
   expect(countOf(cluster)).toBe(252);
 });
+
+test('a paged delete returns any number of keys, the rest at the revision before', () => {
+  const cluster = filled(LIMITS.orderedKeys + 250);
+  const success = [{ type: 'delete', range: { start: 'k', end: 'l' } }] as const;
+  const request = {
+    type: 'transact',
+    conditions: [],
+    success,
+    failure: [],
+    isPaged: true,
+  } as const;
+  const { revision, results } = settled(cluster, asked(request))!.ordered!;
+  expect(results[0]).toMatchObject({ count: LIMITS.orderedKeys + 250, restAt: revision - 1 });
+});

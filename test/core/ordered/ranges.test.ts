@@ -166,8 +166,9 @@ test('a short result names the revision that has its rest, or the transaction is
   const cluster = filled(8, MIB / 2);
   const [read, write] = [reading({}), put('a', '1')];
   expect(settled(cluster, asked(transaction([write, read])))?.code).toBe(Code.TooLarge);
-  expect(settled(cluster, asked(paged([write, read, put('b', '1')])))?.code).toBe(Code.TooLarge);
   expect(countOf(cluster)).toBe(8);
+  const between = settled(cluster, asked(paged([write, read, put('k000001', '1')])))!.ordered!;
+  expect(between.results[1]).toMatchObject({ hasMore: true, restAt: between.revision - 1 });
   const late = settled(cluster, asked(paged([write, read])))!.ordered!;
   expect(late.results[1]).toMatchObject({ hasMore: true, restAt: late.revision });
   const operation = asked(paged([read, { type: 'delete', range: ALL }]));

@@ -7,12 +7,11 @@ import { expect, test } from '@jest/globals';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { isInRange } from '../../../src/core/common/ordered.js';
 import { rangeOf } from '../../../src/server/etcd/convert.js';
-import { ENCODERS, SLICE_KEYS, withSlicedAnswer } from '../../../src/server/etcd/encoders.js';
 import { ERRORS } from '../../../src/server/etcd/errors.js';
 import type { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
 import { TURN_REQUESTS, turnOf } from '../../../src/server/etcd/streams/request-turns.js';
 import { transact } from '../../../src/server/etcd/transactions.js';
-import { KVService, TxnRequest, TxnResponse } from '../../../src/wire/gen/etcd/rpc.js';
+import { TxnRequest } from '../../../src/wire/gen/etcd/rpc.js';
 
 /** Any use of it fails the test. */
 const NO_CALL = undefined as unknown as EtcdCall;
@@ -41,29 +40,6 @@ test('a transaction with too many writes is refused before each is compared with
   });
   const answer = transact(NO_CALL, TxnRequest.create({ success }));
   await expect(answer).rejects.toBe(ERRORS.tooManyOperations);
-});
-
-test('the answer to a transaction with long ranges is encoded in several turns', async () => {
-  const kvs = Array.from({ length: SLICE_KEYS + 1 }, (_, at) => ({ key: Buffer.from(`${at}`) }));
-  const range = { response: { $case: 'responseRange', value: { kvs, count: 7 } } } as const;
-  const put = { response: { $case: 'responsePut', value: {} } } as const;
-  const value = { prevKvs: kvs, deleted: 5 };
-  const removal = { response: { $case: 'responseDeleteRange', value } } as const;
-  const inner = { succeeded: true, responses: [put, removal] };
-  const response = TxnResponse.create({
-    header: { revision: 9 },
-    responses: [range, put, { response: { $case: 'responseTxn', value: inner } }],
-  });
-  const method = { ...KVService.txn, needsStore: true, handle: (): unknown => response };
-  let turns = 0;
-  const counting = (async () => {
-    for (; turns < 3; turns += 1) await nextTurn();
-  })();
-  const answer = await withSlicedAnswer(method).handle();
-  expect(turns).toBe(3);
-  await counting;
-  const decoded = TxnResponse.decode(ENCODERS[method.path]!(answer as never));
-  expect(JSON.stringify(decoded) === JSON.stringify(response)).toBe(true);
 });
 
 test('a flood of requests on the streams of one user delays no other user (R2)', async () => {

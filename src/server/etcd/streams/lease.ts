@@ -1,3 +1,4 @@
+import type { Answered } from '../../../client/ordered/ordered-store.js';
 import { int64Of } from '../../../core/common/int64.js';
 import { LIMITS } from '../../../core/common/limits.js';
 import type { LeaseId, Revision } from '../../../core/common/ordered.js';
@@ -7,17 +8,17 @@ import type {
   LeaseKeepAliveRequest,
   LeaseKeepAliveResponse,
   LeaseService,
-  LeaseStatus,
 } from '../../../wire/gen/etcd/rpc.js';
+import { encodeLeases, encodeTimeToLive } from '../encoders.js';
 import { ERRORS, etcdErrorOf } from '../errors.js';
 import type { EtcdCall, Send } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
+import { type CursorPage, CursorPages } from '../long-answer.js';
+import { readPatiently } from '../range-pages.js';
 import { type Ask, askPatiently, isRefusal } from './requests.js';
 
 /** A shorter time to live is raised to this, as in etcd, so that a lease outlasts a failover. */
 const LEAST_TTL_SECONDS = 2;
-/** Memory of a lease in a list. */
-const LISTED_BYTES = 128;
 /** An id is a count of 1/2,048 ms since 1970, followed by the low bits of the server's ordinal. */
 const COUNTS_PER_MS = 2048;
 const SERVER_IDS = 1024;
@@ -40,34 +41,47 @@ export const LEASE: EtcdHandlers<typeof LeaseService> = {
   leaseKeepAlive: keepAlive,
 
   async leaseTimeToLive(call, { ID, keys: withKeys }) {
-    const { ordered } = await call.ask({ type: 'timeToLive', lease: int64Of(ID), withKeys });
-    const { ttlMs = 0, remainingMs = 0, held = [] } = ordered.leases[0] ?? {};
-    return {
-      header: call.header(ordered.revision),
+    const asked = { type: 'timeToLive', lease: int64Of(ID), withKeys } as const;
+    const first = await call.ask(asked);
+    const { ttlMs = 0, remainingMs = 0 } = first.ordered.leases[0] ?? {};
+    const response = {
+      header: call.header(first.ordered.revision),
       ID,
       TTL: ttlMs === 0 ? -1 : Math.floor(remainingMs / 1000),
       grantedTTL: secondsOf(ttlMs),
-      keys: held.map(fromBinary),
+      keys: [],
     };
+    if (!withKeys) return response;
+    const pages = new CursorPages(
+      async (after: string) => heldIn(await readPatiently(call, { ...asked, after })),
+      '',
+    );
+    return pages.answer(call, encodeTimeToLive(response), heldIn(first));
   },
 
   async leaseLeases(call) {
-    const leases: LeaseStatus[] = [];
-    try {
-      for (let after: LeaseId = 0; ;) {
-        const { ordered, more } = await call.ask({ type: 'leases', after });
-        if (!call.memory.take(ordered.leases.length * LISTED_BYTES)) throw ERRORS.tooManyRequests;
-        for (const { lease } of ordered.leases) {
-          leases.push({ ID: String(lease) });
-          after = lease;
-        }
-        if (!more) return { header: call.header(ordered.revision), leases };
-      }
-    } finally {
-      call.memory.add(-leases.length * LISTED_BYTES);
-    }
+    const first = await call.ask({ type: 'leases', after: 0 });
+    const pages = new CursorPages<LeaseId>(
+      async (after) => leasesIn(await readPatiently(call, { type: 'leases', after })),
+      0,
+    );
+    const head = encodeLeases({ header: call.header(first.ordered.revision), leases: [] });
+    return pages.answer(call, head, leasesIn(first));
   },
 };
+
+function heldIn({ ordered, more }: Answered): CursorPage<string> {
+  const { held = [] } = ordered.leases[0] ?? {};
+  const keys = held.map(fromBinary);
+  const bytes = encodeTimeToLive({ header: undefined, ID: '0', TTL: 0, grantedTTL: 0, keys });
+  return { bytes, next: more ? held.at(-1) : undefined };
+}
+
+function leasesIn({ ordered, more }: Answered): CursorPage<LeaseId> {
+  const leases = ordered.leases.map(({ lease }) => ({ ID: String(lease) }));
+  const bytes = encodeLeases({ header: undefined, leases });
+  return { bytes, next: more ? ordered.leases.at(-1)!.lease : undefined };
+}
 
 /** Grants a lease. If `wanted` is 0, this server chooses the id. */
 export async function grant(

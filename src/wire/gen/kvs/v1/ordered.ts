@@ -163,6 +163,13 @@ export interface OrderedRead {
   after: Buffer;
   /** With `keys_only`: all numbers of the versions are 0, so that lost keys can be listed. */
   namesOnly: boolean;
+  /** With `keys_only`: each value is the length of the stored one, in three bytes, the high one first. */
+  withLengths: boolean;
+  /**
+   * For the pages of one answer, outside of transactions and without counts: the revision may be
+   * compacted if its history is still there, and a compaction then leaves that history for 15 s.
+   */
+  holdsHistory: boolean;
 }
 
 /** A lock is held as long as its key has this create revision. */
@@ -254,8 +261,12 @@ export interface LeaseRenewal {
 /** Returns the state of a lease, without renewing it. */
 export interface LeaseInspection {
   lease: string;
-  /** The answer lists the keys of the lease. Needs the permission to read all of them. */
+  /**
+   * The answer lists a page of the keys of the lease. Needs the permission to read them. If
+   * `OperationResult.more` is set, ask again with the last one as `after`.
+   */
   withKeys: boolean;
+  after: Buffer;
 }
 
 export interface RestoredLease {
@@ -333,7 +344,11 @@ export interface StepResult {
   count: number;
   /** In a transaction: further keys follow. */
   more: boolean;
-  /** If not 0, the result ends before its limit, and a read at this revision has the rest. */
+  /**
+   * If not 0, the result ends before its limit, and a read at this revision has the rest. If the
+   * range was changed both before the step and from it on, this is the revision before the
+   * transaction, and the client must apply the earlier steps to what it reads.
+   */
   restAt: number;
   /** The conditions of a nested transaction held. The results of its steps follow this one. */
   succeeded: boolean;
@@ -1319,6 +1334,8 @@ function createBaseOrderedRead(): OrderedRead {
     filter: undefined,
     after: Buffer.alloc(0),
     namesOnly: false,
+    withLengths: false,
+    holdsHistory: false,
   };
 }
 
@@ -1356,6 +1373,12 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     }
     if (message.namesOnly !== false) {
       writer.uint32(88).bool(message.namesOnly);
+    }
+    if (message.withLengths !== false) {
+      writer.uint32(96).bool(message.withLengths);
+    }
+    if (message.holdsHistory !== false) {
+      writer.uint32(104).bool(message.holdsHistory);
     }
     return writer;
   },
@@ -1461,6 +1484,22 @@ export const OrderedRead: MessageFns<OrderedRead> = {
             message.namesOnly = reader.bool();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.withLengths = reader.bool();
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.holdsHistory = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1493,6 +1532,8 @@ export const OrderedRead: MessageFns<OrderedRead> = {
       : undefined;
     message.after = object.after ?? Buffer.alloc(0);
     message.namesOnly = object.namesOnly ?? false;
+    message.withLengths = object.withLengths ?? false;
+    message.holdsHistory = object.holdsHistory ?? false;
     return message;
   },
 };
@@ -2127,7 +2168,7 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
 };
 
 function createBaseLeaseInspection(): LeaseInspection {
-  return { lease: "0", withKeys: false };
+  return { lease: "0", withKeys: false, after: Buffer.alloc(0) };
 }
 
 export const LeaseInspection: MessageFns<LeaseInspection> = {
@@ -2137,6 +2178,9 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
     }
     if (message.withKeys !== false) {
       writer.uint32(16).bool(message.withKeys);
+    }
+    if (message.after.length !== 0) {
+      writer.uint32(26).bytes(message.after);
     }
     return writer;
   },
@@ -2170,6 +2214,14 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
             message.withKeys = reader.bool();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.after = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2189,6 +2241,7 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
     const message = createBaseLeaseInspection();
     message.lease = object.lease ?? "0";
     message.withKeys = object.withKeys ?? false;
+    message.after = object.after ?? Buffer.alloc(0);
     return message;
   },
 };

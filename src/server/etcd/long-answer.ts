@@ -1,0 +1,242 @@
+// Answers of any size in bounded memory (R3). A gRPC message begins with its length, so a list that
+// does not fit into memory is read twice: first for its size, and then while it is sent.
+import { Buffer } from 'node:buffer';
+
+import { sleep } from '../../runtime/clock.js';
+import { STATUS } from '../../transport/grpc/call-error.js';
+import { PartedMessage } from '../../transport/grpc/parted-message.js';
+import { EtcdError, etcdErrorOf } from './errors.js';
+import type { EtcdCall } from './etcd-call.js';
+import { fieldBytes, writeFieldHead } from './key-values.js';
+
+const MiB = 1024 * 1024;
+export const ANSWER_BYTES = {
+  /** A larger answer is sent in parts, between which other calls have their turn. */
+  whole: MiB / 4,
+  /** Counted for a page from before it is read: 3 MiB, and the numbers of 10,000 keys. */
+  page: 4 * MiB,
+  /** An answer up to this size is read only once, if the port has spare memory. */
+  onePass: 32 * MiB,
+  /** The largest message of etcd. */
+  most: 2 ** 31 - 1,
+} as const;
+/** Without spare memory, a page is read only if this number of pages fits. Small calls need some. */
+const FREE_PAGES = 3;
+const LOOK_MS = 20;
+
+/** Encoded elements of a list, and those that follow them. */
+export interface Page {
+  readonly bytes: Buffer;
+  readonly rest: Pages | null;
+}
+
+/** The elements of a list from some position on. Each call of `read` returns the same page. */
+export interface Pages {
+  read(): Promise<Page>;
+  /** Resolves to the size of all pages. `sentBytes`: the size of the elements before them. */
+  measure(sentBytes: number): Promise<number>;
+}
+
+/** A repeated field of an answer: its pages in memory, and the others. */
+export class List {
+  readonly kept: Buffer[] = [];
+  rest: Pages | null = null;
+  restBytes = 0;
+}
+
+/** Encoded fields of a message. */
+export type Piece = Buffer | List;
+
+function bytesOf(pieces: readonly Piece[]): number {
+  let bytes = 0;
+  for (const piece of pieces) {
+    bytes += piece instanceof List ? bytesOf(piece.kept) + piece.restBytes : piece.length;
+  }
+  return bytes;
+}
+
+/** Returns a message as a field of another one. */
+export function asField(tag: number, pieces: readonly Piece[]): Piece[] {
+  const bytes = bytesOf(pieces);
+  const head = Buffer.allocUnsafe(fieldBytes(bytes) - bytes);
+  writeFieldHead(head, 0, tag, bytes);
+  return [head, ...pieces];
+}
+
+/**
+ * Gathers the lists of one answer, and counts their memory for its call. While the call waits for
+ * memory, it holds only pages that fitted into the spare half, so calls cannot block each other.
+ */
+export class LongAnswer {
+  private readonly lists: List[] = [];
+  private keptBytes = 0;
+
+  /** `errorOf`: returns what the client receives if a page cannot be read. */
+  constructor(
+    private readonly call: EtcdCall,
+    private readonly errorOf: (error: unknown) => EtcdError = etcdErrorOf,
+  ) {}
+
+  /** Adds a list whose first page has arrived. `all` reads it again if it cannot be kept. */
+  add({ bytes, rest }: Page, all: Pages): List {
+    const list = new List();
+    this.lists.push(list);
+    this.call.store.connection.release();
+    if (rest !== null && !this.takeSpare(bytes.length)) list.rest = all;
+    else {
+      if (rest === null) this.count(bytes.length);
+      list.kept.push(bytes);
+      list.rest = rest;
+    }
+    return list;
+  }
+
+  /** Reads or measures the lists, and then resolves to the message of `piecesOf`. */
+  async finish(piecesOf: () => readonly Piece[]): Promise<PartedMessage | Buffer> {
+    try {
+      let isInMemory = true;
+      for (const list of this.lists) {
+        if (isInMemory) await this.readAhead(list);
+        isInMemory &&= list.rest === null;
+        list.restBytes = (await list.rest?.measure(bytesOf(list.kept))) ?? 0;
+      }
+    } catch (error) {
+      throw this.errorOf(error);
+    }
+    const pieces = piecesOf();
+    const bytes = bytesOf(pieces);
+    if (bytes > ANSWER_BYTES.most) {
+      const why = `grpc: trying to send message larger than max (${bytes} vs. ${ANSWER_BYTES.most})`;
+      throw this.errorOf(new EtcdError(STATUS.RESOURCE_EXHAUSTED, why));
+    }
+    if (bytes > ANSWER_BYTES.whole || this.lists.some(({ rest }) => rest !== null)) {
+      return new PartedMessage(bytes, this.partsOf(pieces, bytes));
+    }
+    return Buffer.concat(pieces.flatMap((piece) => (piece instanceof List ? piece.kept : piece)));
+  }
+
+  private async readAhead(list: List): Promise<void> {
+    const { page, onePass } = ANSWER_BYTES;
+    while (list.rest !== null && this.keptBytes < onePass && this.takeSpare(page)) {
+      const { bytes, rest } = await this.read(list.rest);
+      list.kept.push(bytes);
+      list.rest = rest;
+    }
+  }
+
+  /** Joins small pieces, because each part takes a write to the socket. */
+  private async *partsOf(pieces: readonly Piece[], bytes: number): AsyncGenerator<Buffer> {
+    let small: Buffer[] = [];
+    let smallBytes = 0;
+    let left = bytes;
+    try {
+      for (const piece of pieces) {
+        for await (const part of piece instanceof List ? this.pagesOf(piece) : [piece]) {
+          const isLarge = part.length > ANSWER_BYTES.whole;
+          if (small.length > 0 && (isLarge || smallBytes > ANSWER_BYTES.whole)) {
+            yield Buffer.concat(small);
+            [small, smallBytes] = [[], 0];
+          }
+          if (isLarge) yield part;
+          else {
+            small.push(part);
+            smallBytes += part.length;
+          }
+          left -= part.length;
+          // The last part is sent after the end of this generator.
+          if (piece instanceof List && left > 0) this.count(-part.length);
+        }
+      }
+      yield Buffer.concat(small);
+    } catch (error) {
+      throw this.errorOf(error);
+    }
+  }
+
+  /** Yields pages that are counted. With spare memory, the next one is read while one is sent. */
+  private async *pagesOf(list: List): AsyncGenerator<Buffer> {
+    while (list.kept.length > 0) yield list.kept.shift()!;
+    let ahead: Promise<Page> | null = null;
+    while (list.rest !== null) {
+      if (ahead === null) await this.awaitRoom();
+      const { bytes, rest }: Page = await (ahead ?? this.read(list.rest));
+      list.rest = rest;
+      ahead = rest !== null && this.takeSpare(ANSWER_BYTES.page) ? this.read(rest) : null;
+      // Nothing waits for it if the client is gone.
+      ahead?.catch(() => undefined);
+      yield bytes;
+    }
+  }
+
+  /** The caller has counted a whole page. */
+  private async read(pages: Pages): Promise<Page> {
+    const page = await pages.read();
+    this.count(page.bytes.length - ANSWER_BYTES.page);
+    return page;
+  }
+
+  private async awaitRoom(): Promise<void> {
+    const { memory, signal } = this.call;
+    const { page } = ANSWER_BYTES;
+    while (!this.takeSpare(page)) {
+      if (memory.take(FREE_PAGES * page)) {
+        memory.add(-FREE_PAGES * page);
+        this.count(page);
+        return;
+      }
+      signal.throwIfAborted();
+      await sleep(LOOK_MS);
+    }
+  }
+
+  private takeSpare(bytes: number): boolean {
+    if (!this.call.memory.takeSpare(bytes)) return false;
+    this.call.memory.add(-bytes);
+    this.count(bytes);
+    return true;
+  }
+
+  private count(bytes: number): void {
+    this.keptBytes += bytes;
+    this.call.keep(bytes);
+  }
+}
+
+export interface CursorPage<Cursor> {
+  readonly bytes: Buffer;
+  /** Undefined after the last page. */
+  readonly next: Cursor | undefined;
+}
+
+/** Pages of a list that has no revision. Its answer fails if its size changes between the passes. */
+export class CursorPages<Cursor> implements Pages {
+  constructor(
+    private readonly readAfter: (after: Cursor) => Promise<CursorPage<Cursor>>,
+    private readonly after: Cursor,
+  ) {}
+
+  async read(): Promise<Page> {
+    return this.pageOf(await this.readAfter(this.after));
+  }
+
+  /** Resolves to the message with the fields in `head` and the list, whose first page has arrived. */
+  answer(call: EtcdCall, head: Buffer, first: CursorPage<Cursor>): Promise<PartedMessage | Buffer> {
+    const answer = new LongAnswer(call);
+    const list = answer.add(this.pageOf(first), this);
+    return answer.finish(() => [head, list]);
+  }
+
+  private pageOf({ bytes, next }: CursorPage<Cursor>): Page {
+    return { bytes, rest: next === undefined ? null : new CursorPages(this.readAfter, next) };
+  }
+
+  async measure(): Promise<number> {
+    let sum = 0;
+    for (let after: Cursor | undefined = this.after; after !== undefined;) {
+      const page = await this.readAfter(after);
+      sum += page.bytes.length;
+      after = page.next;
+    }
+    return sum;
+  }
+}

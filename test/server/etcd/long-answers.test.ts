@@ -1,0 +1,245 @@
+// Answers of etcd's API that have many pages (promise R3), from the real core and a small port.
+import { Buffer } from 'node:buffer';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+
+import { expect, jest, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { refused } from '../../../src/core/common/operation.js';
+import type { OrderedRequest } from '../../../src/core/common/ordered.js';
+import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
+import { ENCODERS } from '../../../src/server/etcd/encoders.js';
+import { ERRORS } from '../../../src/server/etcd/errors.js';
+import { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
+import type { EtcdServer } from '../../../src/server/etcd/etcd-server.js';
+import { ANSWER_BYTES, LongAnswer } from '../../../src/server/etcd/long-answer.js';
+import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
+import { PartedMessage } from '../../../src/transport/grpc/parted-message.js';
+import { Memory } from '../../../src/transport/http2/memory.js';
+import { TRUSTED } from '../../../src/transport/security/identity.js';
+import * as rpc from '../../../src/wire/gen/etcd/rpc.js';
+import {
+  asked,
+  ordered,
+  put,
+  settled,
+  stateOf,
+  transaction,
+} from '../../core/ordered/namespace.js';
+import { undo } from '../../transport/support.js';
+
+jest.setTimeout(120_000);
+
+const MiB = 2 ** 20;
+const { KVService: KV, LeaseService: LEASE } = rpc;
+const { RangeRequest_SortOrder: Order, RangeRequest_SortTarget: By } = rpc;
+const ALL = { key: Buffer.from('k'), rangeEnd: Buffer.from('l') };
+const KEYS = 40;
+
+interface Method<Response> {
+  readonly path: string;
+  readonly responseDeserialize: (bytes: Buffer) => Response;
+}
+
+/** The handlers in front of a namespace. Values are told apart by their first two bytes. */
+class Store {
+  readonly cluster = ordered();
+  readonly memory: Memory;
+  readonly requests: OrderedRequest[] = [];
+  peakBytes = 0;
+  /** Number of the next requests that fail as they do in a failover. */
+  failures = 0;
+
+  constructor(valueBytes: number, memoryBytes = 16 * MiB) {
+    this.memory = new Memory(memoryBytes);
+    for (let at = 0; at < KEYS; at += 1) {
+      const value = Buffer.alloc(valueBytes, '.');
+      value.write(String(10 + ((at * 11) % KEYS)));
+      this.ask(transaction([{ type: 'put', key: `k${10 + ((at * 7) % KEYS)}`, value, lease: 0 }]));
+    }
+  }
+
+  ask(request: OrderedRequest) {
+    const result = settled(this.cluster, asked(request))!;
+    if (result.code !== Code.Ok) throw KvsError.ofResult(result);
+    return result;
+  }
+
+  newCall(): EtcdCall {
+    const server = {
+      add: () => 0,
+      remove: () => 0,
+      header: (_: unknown, revision: number) => rpc.ResponseHeader.create({ revision }),
+    };
+    const memory = this.memory.share(() => undefined);
+    const caller = { sender: TRUSTED, memory, quota: null, cancelled: false, needsLeader: false };
+    const call = new EtcdCall(server as unknown as EtcdServer, {
+      ...caller,
+      getDeadline: () => Infinity,
+    });
+    const ask = async (request: OrderedRequest) => {
+      await nextTurn();
+      this.requests.push(request);
+      this.peakBytes = Math.max(this.peakBytes, this.memory.used);
+      if (this.failures-- > 0) throw KvsError.ofResult(refused(Code.Unavailable, 'no primary'));
+      return this.ask(request);
+    };
+    undo.push(() => call.end(ERRORS.cancelled));
+    const served = { findLeader: () => Promise.resolve(true) };
+    return Object.assign(call, { served, store: { ask, connection: { release: () => 0 } } });
+  }
+
+  /** `onPart` is called before each part of a long answer. */
+  async call<Response>(
+    method: Method<Response>,
+    request: object,
+    onPart = (_at: number): unknown => 0,
+  ) {
+    const call = this.newCall();
+    const { handle } = ETCD_METHODS.find(({ path }) => path === method.path)!;
+    const answer = await handle(call, request, () => undefined);
+    const parts: Uint8Array[] = [];
+    if (answer instanceof PartedMessage) {
+      for await (const part of answer.parts) await onPart(parts.push(part) - 1);
+      expect(parts.reduce((sum, { length }) => sum + length, 0)).toBe(answer.bytes);
+    } else parts.push(ENCODERS[method.path]!(answer as never));
+    call.release();
+    return method.responseDeserialize(Buffer.concat(parts));
+  }
+}
+
+/** Returns a response with the first two bytes of each key's value. */
+function brief(response: unknown): unknown {
+  if (Buffer.isBuffer(response)) return response.toString('latin1', 0, 3).replace(/\.$/, '');
+  if (typeof response !== 'object' || response === null) return response;
+  return Object.entries(response).map(([name, value]) => [name, brief(value)]);
+}
+
+type Op = rpc.DeepPartial<rpc.RequestOp>;
+const read = (value: rpc.DeepPartial<rpc.RangeRequest> = {}): Op => ({
+  request: { $case: 'requestRange', value: { ...ALL, ...value } },
+});
+const write = (key: string, more: rpc.DeepPartial<rpc.PutRequest> = {}): Op => ({
+  request: {
+    $case: 'requestPut',
+    value: { key: Buffer.from(key), value: Buffer.from('250'), prevKv: true, ...more },
+  },
+});
+const remove = (key: string, end: string): Op => ({
+  request: {
+    $case: 'requestDeleteRange',
+    value: { key: Buffer.from(key), rangeEnd: Buffer.from(end), prevKv: true },
+  },
+});
+
+const READS: rpc.DeepPartial<rpc.RangeRequest>[] = [
+  {},
+  { limit: 30, sortOrder: Order.DESCEND },
+  { limit: KEYS },
+  { sortTarget: By.MOD, sortOrder: Order.ASCEND },
+  { sortTarget: By.CREATE, sortOrder: Order.DESCEND, limit: 35 },
+  { sortTarget: By.VALUE, sortOrder: Order.ASCEND, limit: 37 },
+  { sortTarget: By.VALUE, sortOrder: Order.DESCEND, keysOnly: true },
+  { minModRevision: 9 },
+  { revision: 35, sortTarget: By.MOD, sortOrder: Order.DESCEND },
+];
+
+test.each([
+  ['in two passes', 16 * MiB, 0],
+  ['in one pass', 512 * MiB, 0],
+  ['without spare memory', 64 * MiB, 32 * MiB],
+])('a long answer that is read %s equals a short one', async (_, memoryBytes, usedBytes) => {
+  const [long, short] = [new Store(300_000, memoryBytes), new Store(2)];
+  long.memory.used = usedBytes;
+  const compare = async (method: Method<unknown>, request: object): Promise<void> => {
+    const [got, wanted] = [await long.call(method, request), await short.call(method, request)];
+    expect(brief(got)).toEqual(brief(wanted));
+  };
+  const txn = (...success: Op[]) => compare(KV.txn, rpc.TxnRequest.create({ success }));
+  for (const one of READS) await compare(KV.range, rpc.RangeRequest.create({ ...ALL, ...one }));
+  const nested: Op = {
+    request: { $case: 'requestTxn', value: { success: [read({ limit: 12 }), write('k12')] } },
+  };
+  await txn(read(), nested, read());
+  // No revision has the range as these reads see it.
+  const kept = write('k30', { ignoreValue: true, value: Buffer.alloc(0) });
+  await txn(
+    write('k205'),
+    kept,
+    remove('k48', 'l'),
+    ...READS.map(read),
+    read({ limit: 39 }),
+    write('k11'),
+  );
+  await txn(remove('k15', 'k18'), remove('k10', 'k35'));
+  await compare(KV.deleteRange, rpc.DeleteRangeRequest.create({ ...ALL, prevKv: true }));
+});
+
+test('many answers that are each larger than the memory of the port are all sent', async () => {
+  const store = new Store(450_000);
+  const request = rpc.RangeRequest.create(ALL);
+  const lists = Array.from(
+    { length: 6 },
+    async () => (await store.call(KV.range, request)).kvs.length,
+  );
+  expect(await Promise.all(lists)).toEqual(Array(6).fill(KEYS));
+  expect(store.peakBytes).toBeLessThanOrEqual(store.memory.bytes);
+  expect(store.memory.used).toBe(0);
+});
+
+test('an answer outlasts writes, a compaction and a failover, and the history then goes', async () => {
+  const store = new Store(300_000, 8 * MiB);
+  const request = rpc.RangeRequest.create({ ...ALL, sortTarget: By.MOD, sortOrder: Order.ASCEND });
+  const wanted = brief(await new Store(2).call(KV.range, request));
+  let revision = 0;
+  const disturb = (at: number): void => {
+    if (at !== 0) return;
+    store.ask(
+      transaction([{ type: 'delete', range: { start: 'k', end: 'k30' }, countOnly: true }]),
+    );
+    ({ revision } = store.ask(transaction([put('k43', 'new')])).ordered!);
+    store.ask({ type: 'compact', revision });
+    store.cluster.pass(3000);
+    store.failures = 3;
+  };
+  expect(brief(await store.call(KV.range, request, disturb))).toEqual(wanted);
+  await expect(store.call(KV.range, { ...request, revision: 30 })).rejects.toMatchObject({
+    code: 'COMPACTED',
+  });
+  store.cluster.pass(2 * HOLD_MS + 3000);
+  expect(stateOf(store.cluster).trimmed).toBe(revision);
+});
+
+test('a sorted range is ranked once, and not for each page of values', async () => {
+  const store = new Store(300_000);
+  await store.call(KV.range, rpc.RangeRequest.create({ ...ALL, sortTarget: By.MOD }));
+  expect(store.requests.filter((one) => one.type === 'read' && one.options.sortBy)).toHaveLength(2);
+});
+
+test('a lease and a sorted range list more keys than one page has', async () => {
+  const store = new Store(2, 64 * MiB);
+  store.ask({ type: 'grant', lease: 7, ttlMs: 60_000 });
+  const keys = Array.from({ length: 2500 }, (_, at) => `h${1000 + at}`);
+  for (let at = 0; at < keys.length; at += 250) {
+    store.ask(transaction(keys.slice(at, at + 250).map((key) => put(key, 'v'.repeat(1500), 7))));
+  }
+  for (const used of [0, 32 * MiB]) {
+    store.memory.used = used;
+    const answer = await store.call(LEASE.leaseTimeToLive, { ID: '7', keys: true });
+    expect([answer.grantedTTL, answer.keys.map(String)]).toEqual([60, keys]);
+    const range = { key: Buffer.from('h'), rangeEnd: Buffer.from('i'), sortTarget: By.MOD };
+    const { kvs } = await store.call(KV.range, rpc.RangeRequest.create(range));
+    expect(kvs.map(({ key }) => String(key))).toEqual(keys);
+  }
+});
+
+test('an answer beyond 2 GiB is refused as by etcd', async () => {
+  const answer = new LongAnswer(new Store(2, MiB).newCall());
+  const rest = { read: () => Promise.reject(), measure: () => Promise.resolve(ANSWER_BYTES.most) };
+  const list = answer.add({ bytes: Buffer.alloc(1), rest }, rest);
+  await expect(answer.finish(() => [list])).rejects.toMatchObject({
+    code: 8,
+    details: 'grpc: trying to send message larger than max (2147483648 vs. 2147483647)',
+  });
+});
