@@ -280,12 +280,16 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
   }
 }
 
-export function versionToWire({ key, value, ...numbers }: KeyVersion): wire.KeyVersion {
+export function versionToWire(version: KeyVersion): wire.KeyVersion {
+  const { key, value, created, modified, writes, lease } = version;
   return {
     key: fromBinary(key),
     value: asBuffer(value),
     deleted: value === null,
-    ...leasedToWire(numbers),
+    created,
+    modified,
+    writes,
+    lease: String(lease),
   };
 }
 

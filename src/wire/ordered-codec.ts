@@ -82,7 +82,8 @@ export function writeAnswer(
   guess = guessOfAnswer(answer),
 ): void {
   const { revision, succeeded, results, changes, buckets } = answer;
-  out.reserve(OVERHEAD_BYTES);
+  // All at once, because growing step by step would copy a page of 3 MiB again.
+  out.reserve(guess + (guess >> 4) + OVERHEAD_BYTES);
   const start = out.begin(tag, guess);
   out.number(Answer.revision, revision);
   out.boolean(Answer.succeeded, succeeded);

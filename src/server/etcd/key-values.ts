@@ -32,6 +32,13 @@ export function writeFieldHead(out: Buffer, at: number, tag: number, length: num
   return writeInt64(out, at + 1, length);
 }
 
+/** Returns the tag and the length of such a field. */
+export function fieldHead(tag: number, length: number): Buffer {
+  const head = Buffer.allocUnsafe(1 + varintBytes(length));
+  writeFieldHead(head, 0, tag, length);
+  return head;
+}
+
 const SCRATCH = new Uint8Array(10);
 
 function numberBytes(value: Int64): number {

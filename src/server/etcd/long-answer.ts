@@ -7,7 +7,7 @@ import { STATUS } from '../../transport/grpc/call-error.js';
 import { PartedMessage } from '../../transport/grpc/parted-message.js';
 import { EtcdError, etcdErrorOf } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
-import { fieldBytes, writeFieldHead } from './key-values.js';
+import { fieldHead } from './key-values.js';
 
 const MiB = 1024 * 1024;
 export const ANSWER_BYTES = {
@@ -57,10 +57,7 @@ function bytesOf(pieces: readonly Piece[]): number {
 
 /** Returns a message as a field of another one. */
 export function asField(tag: number, pieces: readonly Piece[]): Piece[] {
-  const bytes = bytesOf(pieces);
-  const head = Buffer.allocUnsafe(fieldBytes(bytes) - bytes);
-  writeFieldHead(head, 0, tag, bytes);
-  return [head, ...pieces];
+  return [fieldHead(tag, bytesOf(pieces)), ...pieces];
 }
 
 /**

@@ -11,16 +11,20 @@ import {
 } from '../../core/common/ordered.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
 import { clock } from '../../runtime/clock.js';
+import { PartedMessage } from '../../transport/grpc/parted-message.js';
 import { batchesOf, BlockWriter } from '../../wire/backup-blocks.js';
 import { versionToWire } from '../../wire/convert-ordered.js';
 import { viewToWire } from '../../wire/convert-view.js';
-import type { SnapshotResponse } from '../../wire/gen/etcd/rpc.js';
+import { SnapshotResponse } from '../../wire/gen/etcd/rpc.js';
 import type { BackupEnd, BackupHeader, BackupHistory } from '../../wire/gen/kvs/v1/backup.js';
 import { type EtcdCall, OPERATION, type Send } from './etcd-call.js';
+import { fieldHead } from './key-values.js';
 import { holdHistory } from './range-pages.js';
 import { type Ask, askPatiently, newestRevision } from './streams/requests.js';
 
 const ALL_KEYS = { start: '', end: '' } as const;
+/** Of `SnapshotResponse.blob`. */
+const BLOB_TAG = 0x1a;
 /** etcdctl keeps only a file that is as long as whole sectors and a SHA-256 hash. */
 const SECTOR_BYTES = 512;
 const HASH_BYTES = 32;
@@ -35,9 +39,17 @@ export async function sendSnapshot(call: EtcdCall, send: Send<SnapshotResponse>)
   const ask = askPatiently(call, { countsPages: true });
   const oldest = await newestRevision(ask, ALL_KEYS);
   holdHistory(call, ALL_KEYS, oldest);
-  const header = call.header(oldest);
+  const fields = SnapshotResponse.create({ header: call.header(oldest) });
+  const head = SnapshotResponse.encode(fields).finish();
   const writer = new BlockWriter({
-    write: (blob) => new Promise((sent) => send([{ header, remainingBytes: 0, blob }], sent)),
+    write: (blob) => {
+      // In parts, which saves two copies of the block.
+      const before = Buffer.concat([head, fieldHead(BLOB_TAG, blob.length)]);
+      const bytes = before.length + blob.length;
+      const message = new PartedMessage(bytes, [before, blob]);
+      call.keep(bytes);
+      return new Promise<void>((sent) => send([message], sent)).finally(() => call.keep(-bytes));
+    },
   });
   const empty = { namespace: call.served.space.number, oldest, keys: [], changes: [], leases: [] };
   const write = (part: Partial<BackupHistory>): Promise<void> =>
