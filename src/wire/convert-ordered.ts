@@ -2,6 +2,7 @@ import { int64Of } from '../core/common/int64.js';
 import {
   type Branches,
   type Change,
+  type DeletedRange,
   Field,
   type KeyRange,
   type KeyVersion,
@@ -18,13 +19,22 @@ import type * as wire from './gen/kvs/v1/ordered.js';
 
 /** Requests to ordered namespaces and their answers, as declared in `ordered.proto`. */
 
-export function rangeToWire({ start, end }: KeyRange): wire.KeyRange {
+function rangeToWire({ start, end }: KeyRange): wire.KeyRange {
   return { start: fromBinary(start), end: fromBinary(end) };
 }
 
-export function rangeFromWire(range: wire.KeyRange | undefined): KeyRange {
+function rangeFromWire(range: wire.KeyRange | undefined): KeyRange {
   const { start, end } = required(range, 'range');
   return { start: toBinary(start), end: toBinary(end) };
+}
+
+export function deletedToWire(range: DeletedRange): wire.DeletedRange {
+  return { ...rangeToWire(range), lease: String(range.lease ?? 0) };
+}
+
+export function deletedFromWire(range: wire.DeletedRange): DeletedRange {
+  const lease = int64Of(range.lease);
+  return { ...rangeFromWire(range), ...(lease !== 0 && { lease }) };
 }
 
 function leasedToWire<T extends { lease: LeaseId }>(part: T): Omit<T, 'lease'> & { lease: string } {
@@ -290,7 +300,7 @@ function changeToWire(change: Change): wire.OrderedChange {
     revision,
     versions: versions.map(versionToWire),
     previous: previous.map(versionToWire),
-    deleted: deleted.map(rangeToWire),
+    deleted: deleted.map(deletedToWire),
   };
 }
 
@@ -299,7 +309,7 @@ function changeFromWire({ revision, versions, previous, deleted }: wire.OrderedC
     revision,
     versions: versions.map(versionFromWire),
     ...(previous.length > 0 && { previous: previous.map(versionFromWire) }),
-    ...(deleted.length > 0 && { deleted: deleted.map(rangeFromWire) }),
+    ...(deleted.length > 0 && { deleted: deleted.map(deletedFromWire) }),
   };
 }
 

@@ -292,6 +292,7 @@ const OPERATIONS = {
   },
   CommittedTransaction: { transaction: ID, version: NUMBER },
   KeyRange: { start: KEY, end: KEY },
+  DeletedRange: { start: KEY, end: KEY },
   Comparison: { field: NAMED, relation: NAMED, value: VALUE },
   OrderedPut: { key: KEY, value: VALUE, ttlMs: TTL },
   OrderedExpire: { key: KEY },

@@ -39,7 +39,7 @@ import { bare, STAMP_BYTES } from '../../core/records/stored-value.js';
 import { bucketOf, type Spaces } from '../../core/view/key-location.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import { batchesOf } from '../../wire/backup-blocks.js';
-import { rangeToWire, versionToWire } from '../../wire/convert-ordered.js';
+import { deletedToWire, versionToWire } from '../../wire/convert-ordered.js';
 import type { BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
 import type { RestoredLease } from '../../wire/gen/kvs/v1/ordered.js';
 import type { ClusterSnapshot } from './cluster-snapshot.js';
@@ -138,7 +138,7 @@ export class HistoryReader {
       const changes = batch.map(({ versions, deleted, recreated }) => ({
         revision: versions[0]!.modified,
         versions: versions.flatMap(whole),
-        deleted: deleted.map(rangeToWire),
+        deleted: deleted.map(deletedToWire),
         recreated,
       }));
       yield { ...empty, changes };

@@ -11,7 +11,7 @@ import { deletionOf } from '../../core/records/range-lists.js';
 import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
-import { rangeFromWire, versionFromWire } from '../../wire/convert-ordered.js';
+import { deletedFromWire, versionFromWire } from '../../wire/convert-ordered.js';
 import { usersToWire } from '../../wire/convert-view.js';
 import type { BackupBlock, BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -310,7 +310,7 @@ export function partOf(history: BackupHistory, backup: number): RestorePart {
       deletionOf(required(versions[at], 'version').key, revision),
     );
     const change = { revision, versions, previous };
-    return deleted.length === 0 ? change : { ...change, deleted: deleted.map(rangeFromWire) };
+    return deleted.length === 0 ? change : { ...change, deleted: deleted.map(deletedFromWire) };
   });
   const leases = history.leases.map((one) => ({ ...one, lease: int64Of(one.lease) }));
   return { backup, oldest, keys, changes, leases, isLast };

@@ -8,8 +8,8 @@ const PAGE_KEYS = 1024;
 
 /**
  * Yields the deletions that `change.deleted` stands for, in pages, of which none is empty. They are
- * the keys that these ranges had before. Rejects like `ask`, with `COMPACTED` if that revision is
- * not in the history any more.
+ * the keys that these ranges had before. Rejects like `ask`, with `COMPACTED` if the transaction is
+ * not in the history any more, or with `wantsPrevious` the revision before it.
  */
 export async function* deletedKeysOf(
   { revision, versions, deleted = NO_RANGES }: Change,
@@ -24,14 +24,14 @@ export async function* deletedKeysOf(
     keysOnly: !wantsPrevious,
     ...(!wantsPrevious && { namesOnly: true }),
   };
-  for (const range of deleted) {
+  for (const { lease, ...range } of deleted) {
     let after: Key | undefined;
     do {
       const options = after === undefined ? first : { ...first, after };
       const { ordered, more } = await ask({ type: 'read', range, options });
       const page = ordered?.results[0]?.versions ?? [];
       after = more ? page.at(-1)?.key : undefined;
-      const former = page.filter(({ key }) => !listed.has(key));
+      const former = page.filter((one) => !listed.has(one.key) && one.lease === (lease ?? one.lease));
       if (former.length === 0) continue;
       const deletions = former.map(({ key }) => deletionOf(key, revision));
       yield { revision, versions: deletions, previous: wantsPrevious ? former : [] };

@@ -301,6 +301,8 @@ export class Lock implements PublicLock, Fence {
           this.#store.changes(range, after, quietMs, signal),
           signal,
         );
+        // Only a read shows which keys had a large lease.
+        if (answer.changes.some(({ deleted }) => deleted?.[0]?.lease !== undefined)) return null;
         const versions = answer.changes.flatMap((change) => {
           if (change.deleted === undefined) return change.versions;
           return sorted.flatMap((key) => changeOf(change, key) ?? []);

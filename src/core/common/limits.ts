@@ -16,12 +16,10 @@ export const LIMITS = {
   longScanRecords: 4096,
   /** Keys that one step of a clear deletes. */
   clearedKeys: 512,
-  /** Keys in one entry of an ordered namespace, of one lease, and that one delete returns. */
+  /** Keys in one entry of an ordered namespace, and that one delete returns. */
   orderedKeys: 10_000,
   /** Keys in one page of a range of an ordered namespace. */
   rangeKeys: 10_000,
-  /** Keys in all ranges of a transaction that writes, because other writes wait for them. */
-  judgedKeys: 250_000,
   /** Conditions and steps of a transaction of an ordered namespace, with the nested ones. */
   transactionParts: 1024,
   /** Transactions that are nested in one, at any depth. */

@@ -31,6 +31,12 @@ export interface KeyRange {
   readonly end: Key;
 }
 
+/** A range whose keys a transaction has deleted. */
+export interface DeletedRange extends KeyRange {
+  /** If set, only the keys that had this lease were deleted. */
+  readonly lease?: LeaseId;
+}
+
 /** What an ordered namespace knows of a key beside its value. */
 export interface Lineage {
   /** The transaction that created the key. */
@@ -148,7 +154,7 @@ export interface ReadOptions {
   readonly limit: number;
   readonly isReverse: boolean;
   readonly keysOnly: boolean;
-  /** With `keysOnly`: all numbers of the versions are 0, so that lost keys can be listed (D7). */
+  /** With `keysOnly`, for the keys of a `DeletedRange`: see `names_only` in `ordered.proto`. */
   readonly namesOnly?: boolean;
   /** The result has no versions, and its count is that of `withTotal`. */
   readonly countOnly: boolean;
@@ -312,7 +318,7 @@ export interface Change {
    * Ranges in key order whose other keys it deleted, too. A read at the revision before has these
    * keys, which may be none. Absent if `versions` has all changes.
    */
-  readonly deleted?: readonly KeyRange[];
+  readonly deleted?: readonly DeletedRange[];
   /** At the primary: the first transaction of the block of the history that has this one. */
   readonly block?: Revision;
 }

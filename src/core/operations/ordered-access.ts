@@ -1,6 +1,7 @@
 import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
-import type { Revision } from '../common/ordered.js';
+import type { Revision, Space } from '../common/ordered.js';
+import { KeySegments } from '../ordered/key-segments.js';
 import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
 import {
   type Entry,
@@ -86,6 +87,11 @@ export class OrderedAccess implements OrderedLog {
 
   mayAnswer(request: number): boolean {
     return this.serving.mayAnswer(request);
+  }
+
+  segmentsOf(space: Space): KeySegments | null {
+    const { state, ready } = this.primary;
+    return ready && state.exact ? KeySegments.of(state, space, this.host) : null;
   }
 
   get spaces(): readonly KeptSpace[] {

@@ -51,6 +51,8 @@ export interface LargeDeletes {
 
 /** What a transaction does, given the state before it. Each step sees the changes before it. */
 export class Evaluation {
+  /** The revision that the transaction follows. */
+  revision: Revision;
   succeeded = false;
   /** The steps that ran, and one result for each. A nested transaction precedes its steps. */
   readonly steps: Step[] = [];
@@ -82,6 +84,7 @@ export class Evaluation {
     readonly base: Base,
     private readonly large: LargeDeletes = { listedKeys: Infinity },
   ) {
+    this.revision = base.revision;
     this.before = new KeyState(base);
     this.now = new KeyState(base, 0, this);
     this.room = new Room(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
@@ -110,6 +113,28 @@ export class Evaluation {
       changed.set(key, deletionOf(key, this.base.revision + 1));
     if (hasShort) this.placeRests();
     return this;
+  }
+
+  /**
+   * Lets the transaction follow a later revision, up to which none of its keys has changed. Returns
+   * false if a filter of a read may then treat its writes differently.
+   */
+  moveTo(revision: Revision): boolean {
+    const [from, to] = [this.revision + 1, revision + 1];
+    if (from === to) return true;
+    const filters = this.steps.map((step) => (step.type === 'read' && step.options?.filter) || {});
+    if (filters.flatMap(Object.values).some((bound) => bound >= from && bound <= to)) return false;
+    const moved = (one: KeyVersion): KeyVersion => {
+      if (one.modified !== from) return one;
+      return { ...one, modified: to, created: one.created === from ? to : one.created };
+    };
+    for (const [key, version] of this.changed) this.changed.set(key, moved(version));
+    for (const [at, result] of this.results.entries()) {
+      const rest = result.restAt === from && { restAt: to };
+      this.results[at] = { ...result, versions: result.versions.map(moved), ...rest };
+    }
+    this.revision = revision;
+    return true;
   }
 
   /** Adds the steps of the branch that runs. Returns true if the conditions hold. */

@@ -74,8 +74,9 @@ export class FormerVersions {
       }
       later = version.revision;
       if (version.revision <= revision) {
-        if (sweep !== null && isHidden(sweep, { key, modified: later }, revision)) return undefined;
-        if (later < doubted && version.created > 0) return lostVersion(key, doubtOf(space, key));
+        const { lease, created } = version;
+        if (isHidden(sweep, { key, modified: later, lease }, revision)) return undefined;
+        if (later < doubted && created > 0) return lostVersion(key, doubtOf(space, key), lease);
         return isBare ? versionFrom(key, found, () => APART) : this.versionIn(space, key, found);
       }
       // The oldest of them is the last one.
@@ -91,16 +92,16 @@ export class FormerVersions {
     space: Space,
     key: Key,
     revision: Revision,
-    { revision: modified, created }: Former,
+    { revision: modified, created, lease }: Former,
   ): KeyVersion | undefined {
     const { sweep } = this.rows.stateOf(space, true);
     const isKnown = modified <= revision;
-    if (isKnown && (created === 0 || isHidden(sweep, { key, modified }, revision)))
+    if (isKnown && (created === 0 || isHidden(sweep, { key, modified, lease }, revision)))
       return undefined;
     const why = 'was lost to damage and replaced since; read it at a later revision';
     const loss = new LostVersion(space.bucket, why, space.prefix + newestRow(key));
     if (!isKnown) throw loss;
-    return lostVersion(key, loss);
+    return lostVersion(key, loss, lease);
   }
 
   /** Returns the committed row of a key. That of a deletion only matters before it. */

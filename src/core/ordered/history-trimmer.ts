@@ -24,8 +24,10 @@ import {
   unpackSweep,
   unpackVersion,
   valueRow,
+  watchableAfter,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
+import { namesOf } from './transaction-writes.js';
 
 /** Interval at which a namespace is looked at that has nothing to remove, ms. */
 const LOOK_MS = 1000;
@@ -37,6 +39,8 @@ const MOST_ENTRIES = 16;
 const PART = 1 / 8;
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
+/** The effects that leave a row outside of their block. */
+const ALL_ROWS = Effect.Deletes | Effect.ReplacesLarge;
 
 /**
  * Removes blocks of the history that no read needs any more, because all of their transactions are
@@ -51,6 +55,8 @@ export class HistoryTrimmer {
   private readonly nextMs = new Map<Key, number>();
   /** For each namespace, while a disk is full: its history then, and its parts since; bytes. */
   private readonly whenFull = new Map<Key, { readonly historyBytes: number; partBytes: number }>();
+  /** For each namespace, the last part that is known to have no values. */
+  private readonly stripped = new Map<Key, number>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -153,9 +159,9 @@ export class HistoryTrimmer {
     if (next.block === growing && !isGrowing && this.isLong(space, growing)) {
       next = { ...next, block: 0, blockBytes: 0 };
     }
-    const isIdle = next === state && !isGrowing;
-    if (isIdle && state.kept > 0 && this.host.quotas.isFull(namespaceOf(space.prefix))) {
-      // Only later writes would remove this row, so it could keep the namespace full for ever (Q1).
+    // Only later writes would remove this row and its parts, which a full namespace lacks (Q1).
+    const isFull = !isGrowing && this.host.quotas.isFull(namespaceOf(space.prefix));
+    if (next === state && state.kept > 0 && (isFull || this.keepsPartsOnFullDisk(state))) {
       removed.push({ key: blockRow(state.kept), value: null });
       next = { ...state, kept: 0 };
     }
@@ -163,6 +169,10 @@ export class HistoryTrimmer {
     removed.push({ key: Row.state, value: packState(next) });
     this.spaces.logRows(null, space, removed, answerAt(state.revision));
     return removedBytes > 0;
+  }
+
+  private keepsPartsOnFullDisk({ parts, trimmedParts }: SpaceState): boolean {
+    return this.log.isDiskFull && parts > trimmedParts;
   }
 
   /** True if the block that follows a revision is lost, or has begun before the history. */
@@ -185,7 +195,10 @@ export class HistoryTrimmer {
     }
   }
 
-  /** Removes the oldest part if its transaction was removed. Returns true if it did. */
+  /**
+   * Removes the oldest part if its transaction was removed. Returns true if there may be more. The
+   * parts of the compacted transaction lose only their values, so that a watch can start with it.
+   */
   private trimPart(space: Space): boolean {
     const { rows } = this.spaces;
     const state = rows.stateOf(space, false);
@@ -193,15 +206,33 @@ export class HistoryTrimmer {
     if (trimmedParts > rows.stateOf(space, true).parts) return false;
     const name = blockRow(-trimmedParts);
     const isLost = rows.isLost(space, name);
-    const part = isLost ? null : rows.committed(space, name);
+    const part = isLost ? null : rows.newest(space, name);
     // A lost part is no later than the latest range tombstone.
     const latest = isLost ? rows.newest(space, Row.sweep) : null;
-    if (latest !== null && unpackSweep(latest).revision > state.trimmed) return false;
-    if (part !== null && revisionOfPart(part) > state.trimmed) return false;
+    const revision = part ? revisionOfPart(part) : latest ? unpackSweep(latest).revision : 0;
+    if (revision > state.trimmed) return false;
+    if (revision > watchableAfter(state)) return this.removeValues(space, state);
     const removed: EntryWrite[] = [{ key: name, value: null }];
     if (part !== null) this.endOf(space, part, removed);
     removed.push({ key: Row.state, value: packState({ ...state, trimmedParts }) });
     this.spaces.logRows(null, space, removed, answerAt(state.revision));
+    return true;
+  }
+
+  /** Removes the values of the next part of the compacted transaction. Returns false at its end. */
+  private removeValues(space: Space, state: SpaceState): boolean {
+    const { rows } = this.spaces;
+    const number = Math.max(this.stripped.get(space.prefix) ?? 0, state.trimmedParts) + 1;
+    if (number > rows.stateOf(space, true).parts) return false;
+    const name = blockRow(-number);
+    const part = rows.isLost(space, name) ? null : rows.newest(space, name);
+    if (part !== null && revisionOfPart(part) > state.trimmed) return false;
+    this.stripped.set(space.prefix, number);
+    const value = part && namesOf(part, number);
+    if (part === null || value === null) return true;
+    const written: EntryWrite[] = [{ key: name, value }];
+    this.endOf(space, part, written, Effect.ReplacesLarge);
+    this.spaces.logRows(null, space, written, answerAt(state.revision));
     return true;
   }
 
@@ -218,13 +249,13 @@ export class HistoryTrimmer {
    * Adds the rows that are not needed without the block: those of deleted keys, and large values
    * that were replaced. Returns the size of the latter.
    */
-  endOf(space: Space, block: Uint8Array, removed: EntryWrite[]): number {
+  endOf(space: Space, block: Uint8Array, removed: EntryWrite[], wanted = ALL_ROWS): number {
     const { Deletes, ReplacesLarge } = Effect;
     const { rows } = this.spaces;
     let bytes = 0;
-    for (const { effects, name, former, row } of changesWith(block, Deletes | ReplacesLarge)) {
+    for (const { effects, name, former, row } of changesWith(block, wanted)) {
       const key = keyOfNewest(name);
-      if ((effects & Deletes) !== 0) {
+      if ((effects & wanted & Deletes) !== 0) {
         const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
         const { deleted, compacted } = rows.stateOf(space, false);
         const isLost = rows.isLost(space, deletedRow(name));

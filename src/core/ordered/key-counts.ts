@@ -1,54 +1,17 @@
-import type { Cache, CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
-import {
-  isInRange,
-  type KeyRange,
-  type KeyVersion,
-  type Revision,
-  type Space,
-} from '../common/ordered.js';
-import type { EntryWrite } from '../protocol/entry.js';
-import { changesIn, Effect, isTransaction } from '../records/history-block.js';
+import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import type { KeySegments, Segment } from './key-segments.js';
 import { isLostVersion } from './page.js';
-import type { NamedRow, RangeReader, Vantage } from './range-reader.js';
-import {
-  BEFORE_KEYS,
-  isHidden,
-  keyOfNewest,
-  newestRow,
-  type Sweep,
-  unpackVersion,
-} from './rows.js';
-import { doubtOf, type SpaceRows } from './space-rows.js';
+import type { RangeReader, Vantage } from './range-reader.js';
+import type { SpaceRows } from './space-rows.js';
 
-/** Keys of a new segment. */
-const SEGMENT_KEYS = 256;
-/** A segment with more keys is dropped. The next count divides its range. */
-const MOST_KEYS = 4 * SEGMENT_KEYS;
 /** Former revisions whose counts a segment keeps: one for each listing that is under way. */
 const FORMER_COUNTS = 16;
-/** Approximate memory of a segment beside its keys. */
-const SEGMENT_BYTES = 400;
-
-/** A range with the number of its keys in the newest committed state. */
-interface Segment extends KeyRange {
-  count: number;
-  /** No later transaction has created or deleted one of its keys. */
-  changedAt: Revision;
-  /** Counts before `changedAt`. */
-  former: Map<Revision, number> | null;
-}
-
-/** A page that is being read for a new segment. */
-interface Load {
-  /** Keys that the page may not show as they are now. */
-  readonly changed: Set<Key>;
-  /** The one from before the page was read. A later one drops all segments. */
-  readonly sweep: Sweep | null;
-  /** They get the end of the page if it has a lost key, so that it has no segment. */
-  readonly waiting: ((isWhole: boolean, lostUntil: Key | null) => void)[];
-}
+/** Counts that are remembered. */
+const MOST_KNOWN = 256;
+/** A count notes its progress after reading this number of keys. */
+const STEP_KEYS = 4096;
 
 /** What to count. */
 export interface Counting extends Vantage {
@@ -61,247 +24,129 @@ export interface Counting extends Vantage {
   readonly isForDelete?: boolean;
 }
 
-/** The segments of one namespace. */
-class Segments implements Cache {
-  bytes = 0;
-  /** In key order. They do not overlap. */
-  all: Segment[] = [];
-  /** By first key. */
-  readonly loads = new Map<Key, Load>();
-
-  constructor(private readonly budget: CacheBudget) {}
-
-  /** Returns the index of the segment that has the key, or of the next one. */
-  indexOf(key: Key): number {
-    let [low, high] = [0, this.all.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      const { end } = this.all[middle]!;
-      if (end !== '' && end <= key) low = middle + 1;
-      else high = middle;
-    }
-    return low;
-  }
-
-  /** Adds a segment in a gap. It joins the next one if both are small. */
-  add(segment: Segment): void {
-    const at = this.indexOf(segment.start);
-    const next = this.all[at];
-    let added = segment;
-    if (next?.start === segment.end && segment.count + next.count < 2 * SEGMENT_KEYS) {
-      const changedAt = Math.max(segment.changedAt, next.changedAt);
-      added = { ...segment, end: next.end, count: segment.count + next.count, changedAt };
-      this.remove(at);
-    }
-    this.all.splice(at, 0, added);
-    this.budget.charge(this, bytesOf(added));
-  }
-
-  /** `sign`: 1 if the transaction has created the key, and -1 if it has deleted it. */
-  change(key: Key, sign: number, revision: Revision): void {
-    for (const { changed } of this.loads.values()) changed.add(key);
-    const at = this.indexOf(key);
-    const segment = this.all[at];
-    if (segment === undefined || segment.start > key) return;
-    segment.count += sign;
-    segment.changedAt = revision;
-    if (segment.count === 0 || segment.count > MOST_KEYS) this.remove(at);
-  }
-
-  shrinkTo(): void {
-    this.all = [];
-    this.budget.charge(this, -this.bytes);
-  }
-
-  private remove(at: number): void {
-    this.budget.charge(this, -bytesOf(this.all.splice(at, 1)[0]!));
-  }
+/** A range has `sum` keys before `rest`. Null: these are all. */
+interface Progress {
+  readonly sum: number;
+  readonly rest: Key | null;
 }
 
+/** `count`: null if records are damaged. `rest`: see `Progress`. */
+type OnWalked = (count: number | null, rest: Key | null) => void;
+
 /**
- * Counts the keys of ranges. The first count of a range divides it into segments, whose counts each
- * commit keeps up to date. Later counts add these up, and read only the keys at both ends.
- *
- * A segment that was changed after the revision of a count is read once for that revision. So all
- * pages of a listing together read each key a constant number of times.
+ * Counts the keys of ranges. A count adds up `KeySegments`, and reads only the keys at both ends.
+ * A segment that was changed after the revision of a count is read once for that revision.
  */
 export class KeyCounts {
-  /** By namespace. */
-  private readonly known = new Map<Key, Segments>();
+  /** By `nameOf`, the oldest first. The next page of a listing, or a retry, continues from here. */
+  private readonly known = new Map<string, Progress>();
 
   constructor(
     private readonly rows: SpaceRows,
     private readonly reader: RangeReader,
-    private readonly host: Pick<ReplicationContext, 'now' | 'caches'>,
-    /** True while keys are added without transactions. */
-    private readonly isRestored: (space: Space) => boolean,
+    private readonly host: Pick<ReplicationContext, 'now'>,
+    /** Returns null while keys are added without transactions. */
+    private readonly segmentsOf: (space: Space) => KeySegments | null,
   ) {}
 
   /**
    * `done` gets null if records are damaged. The count is void if its time is over by then, or if
-   * its revision is compacted. `sum`: the keys before the range.
+   * its revision is compacted.
    */
-  count(space: Space, counting: Counting, done: (count: number | null) => void, sum = 0): void {
+  count(space: Space, counting: Counting, done: (count: number | null) => void): void {
     const { range, revision, untilMs } = counting;
-    if (this.host.now > untilMs || (range.end !== '' && range.start >= range.end)) {
-      done(sum);
-      return;
-    }
-    if (this.isRestored(space)) {
-      this.walk(space, counting, (count) => done(count === null ? null : sum + count));
-      return;
-    }
-    const segments = this.segmentsOf(space);
-    let { start } = range;
-    let total = sum;
-    const resume = (from: Key, count: number): void => {
-      this.count(space, { ...counting, range: { start: from, end: range.end } }, done, count);
+    const name = nameOf(space, revision, range);
+    const isKept = this.segmentsOf(space) !== null && this.rows.stateOf(space, true).doubted === 0;
+    const resume = (progress: Progress | null): void => {
+      if (progress !== null && isKept) this.note(name, progress);
+      if (progress === null) done(null);
+      else if (progress.rest === null || this.host.now > untilMs) done(progress.sum);
+      else this.step(space, counting, { ...progress, rest: progress.rest }, resume);
     };
+    const isEmpty = range.end !== '' && range.start >= range.end;
+    resume((isKept && this.known.get(name)) || { sum: 0, rest: isEmpty ? null : range.start });
+  }
+
+  /** Call with the first keys of a range, so that the count of the others is known, too. */
+  onListed(space: Space, revision: Revision, range: KeyRange, page: readonly KeyVersion[]): void {
+    const { sum = 0, rest } = this.known.get(nameOf(space, revision, range)) ?? {};
+    if (rest !== null || page.length === 0) return;
+    const others = { start: `${page.at(-1)!.key}\0`, end: range.end };
+    this.note(nameOf(space, revision, others), { sum: sum - page.length, rest });
+  }
+
+  forget(): void {
+    this.known.clear();
+  }
+
+  private note(name: string, progress: Progress): void {
+    const { known } = this;
+    if (!known.delete(name) && known.size === MOST_KNOWN) known.delete(known.keys().next().value!);
+    known.set(name, progress);
+  }
+
+  /** Adds up segments, up to the first range that must be read, and reads that. */
+  private step(
+    space: Space,
+    counting: Counting,
+    from: Progress & { readonly rest: Key },
+    done: (progress: Progress | null) => void,
+  ): void {
+    const { range, revision } = counting;
+    const segments = this.segmentsOf(space);
+    let { sum, rest: start } = from;
     const endsRange = (end: Key): boolean => end === '' || (range.end !== '' && end >= range.end);
-    const walkTo = (until: Key, onCounted?: (count: number) => void): void => {
+    const walkTo = (until: Key, whole?: Segment): void => {
       const end = endsRange(until) ? range.end : until;
-      this.walk(space, { ...counting, range: { start, end } }, (count) => {
-        if (count !== null && this.host.now <= untilMs) onCounted?.(count);
-        if (count === null) done(null);
-        else if (endsRange(until)) done(total + count);
-        else resume(end, total + count);
+      this.walk(space, { ...counting, range: { start, end } }, (count, rest) => {
+        if (count !== null && rest === null && whole !== undefined) keep(whole, revision, count);
+        const next = rest ?? (endsRange(until) ? null : end);
+        done(count === null ? null : { sum: sum + count, rest: next });
       });
     };
+    if (segments === null) return walkTo('');
     for (let at = segments.indexOf(start); ; at += 1) {
       const segment = segments.all[at];
       if (segment === undefined || segment.start > start) {
-        this.load(space, segments, start, (isWhole, until) => {
-          if (!isWhole) done(null);
-          else if (until === null) resume(start, total);
-          else walkTo(until);
+        return segments.load(start, (isWhole, lostUntil) => {
+          if (lostUntil !== null) walkTo(lostUntil);
+          else done(isWhole ? { sum, rest: start } : null);
         });
-        return;
       }
       const isLast = endsRange(segment.end);
-      const end = isLast ? range.end : segment.end;
-      const isWhole = segment.start === start && segment.end === end;
+      const isWhole = segment.start === start && (!isLast || segment.end === range.end);
       const kept = segment.changedAt <= revision ? segment.count : segment.former?.get(revision);
-      if (!isWhole || kept === undefined) {
-        const isKept = isWhole && counting.isForDelete !== true;
-        walkTo(end, isKept ? (count) => keep(segment, revision, count) : undefined);
-        return;
+      if (kept === undefined || (!isWhole && kept > 0)) {
+        return walkTo(segment.end, isWhole && counting.isForDelete !== true ? segment : undefined);
       }
-      total += kept;
-      start = end;
-      if (isLast) break;
-    }
-    done(total);
-  }
-
-  /** Call when a transaction is committed. `write`: the first one of its entry. */
-  onCommitted(prefix: Key, revision: Revision, write: EntryWrite): void {
-    const segments = this.known.get(prefix);
-    if (segments === undefined || !isTransaction(write)) return;
-    for (const { effects, name, former } of changesIn(write)) {
-      const isDeleted = (effects & Effect.Deletes) !== 0;
-      const isCreated = former.length === 0 || (effects & Effect.Recreates) !== 0;
-      if (isDeleted || isCreated) segments.change(keyOfNewest(name), isDeleted ? -1 : 1, revision);
+      sum += kept;
+      start = segment.end;
+      if (isLast) return done({ sum, rest: null });
     }
   }
 
-  forget(prefix: Key): void {
-    this.known.get(prefix)?.shrinkTo();
-    this.known.delete(prefix);
-  }
-
-  end(): void {
-    for (const prefix of this.known.keys()) this.forget(prefix);
-  }
-
-  private segmentsOf({ prefix }: Space): Segments {
-    const segments = this.known.get(prefix) ?? new Segments(this.host.caches);
-    this.known.set(prefix, segments);
-    return segments;
-  }
-
-  private walk(space: Space, counting: Counting, done: (count: number | null) => void): void {
+  private walk(space: Space, counting: Counting, done: OnWalked): void {
     const { range, revision, untilMs } = counting;
     let count = 0;
+    let rest: Key | null = null;
     const isInDoubt = counting.isForDelete !== true && this.rows.stateOf(space, true).doubted > 0;
     const visit = (version: KeyVersion): boolean => {
       if (isInDoubt && isLostVersion(version)) throw version.damage;
-      count += 1;
-      return this.host.now <= untilMs;
+      if (count === STEP_KEYS || this.host.now > untilMs) rest = version.key;
+      else count += 1;
+      return rest === null;
     };
-    this.reader.read(
-      space,
-      range,
-      revision,
-      visit,
-      (isWhole) => done(isWhole ? count : null),
-      counting,
-    );
+    const onRead = (isWhole: boolean): void => done(isWhole ? count : null, rest);
+    this.reader.read(space, range, revision, visit, onRead, counting);
   }
+}
 
-  /** Adds the segment that begins with a key. Calls with the same key share one read. */
-  private load(space: Space, segments: Segments, start: Key, done: Load['waiting'][0]): void {
-    const begun = segments.loads.get(start);
-    if (begun !== undefined) {
-      begun.waiting.push(done);
-      return;
-    }
-    // The page begins after the first key.
-    const changed = new Set(start === '' ? [] : [start]);
-    const load: Load = { changed, sweep: this.rows.stateOf(space, true).sweep, waiting: [done] };
-    segments.loads.set(start, load);
-    const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
-      segments.loads.delete(start);
-      const next = segments.all[segments.indexOf(start)]?.start;
-      const isNeeded = this.known.get(space.prefix) === segments && (next ?? `${start}\0`) > start;
-      let lostUntil: Key | null = null;
-      if (found !== null && isNeeded) {
-        const last = hasMore ? `${keyOfNewest(found.at(-1)!.name)}\0` : '';
-        const end = next !== undefined && (last === '' || next < last) ? next : last;
-        const segment = this.reader.unlessDamaged(() => {
-          return this.segmentOf(space, { start, end }, found, load);
-        });
-        if (segment === null) lostUntil = end;
-        else segments.add(segment);
-      }
-      for (const callback of load.waiting) callback(found !== null, lostUntil);
-    };
-    this.reader.names(space, start === '' ? BEFORE_KEYS : newestRow(start), onPage, SEGMENT_KEYS);
-  }
-
-  /** Throws DamagedBucket if a key is lost, because the revision of its creation is unknown. */
-  private segmentOf(
-    space: Space,
-    range: KeyRange,
-    page: readonly NamedRow[],
-    { changed, sweep }: Load,
-  ): Segment {
-    let count = 0;
-    const { deleted, doubted } = this.rows.stateOf(space, true);
-    let changedAt = deleted;
-    const note = (key: Key, row: Uint8Array | null): void => {
-      if (row === null || !isInRange(key, range)) return;
-      const version = unpackVersion(key, row);
-      if (isHidden(sweep, version)) return;
-      if (version.modified < doubted) throw doubtOf(space, key);
-      count += 1;
-      changedAt = Math.max(changedAt, version.created);
-    };
-    for (const { name, bytes, damage } of page) {
-      const key = keyOfNewest(name);
-      if (damage !== undefined && isInRange(key, range)) throw damage;
-      if (!changed.has(key)) note(key, bytes);
-    }
-    for (const key of changed) note(key, this.rows.peekCommitted(space, newestRow(key)));
-    return { start: range.start, end: range.end, count, changedAt, former: null };
-  }
+function nameOf({ prefix }: Space, revision: Revision, { start, end }: KeyRange): string {
+  return `${prefix}${revision} ${start.length} ${start}${end}`;
 }
 
 function keep(segment: Segment, revision: Revision, count: number): void {
   const former = (segment.former ??= new Map<Revision, number>());
   if (former.size === FORMER_COUNTS) former.delete(former.keys().next().value!);
   former.set(revision, count);
-}
-
-function bytesOf({ start, end }: KeyRange): number {
-  return SEGMENT_BYTES + start.length + end.length;
 }

@@ -6,6 +6,7 @@ import {
   answerAt,
   type KeyVersion,
   type LeaseId,
+  only,
   type OrderedAnswer,
   type Revision,
   type Space,
@@ -16,6 +17,7 @@ import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { isLostVersion } from './page.js';
+import { RESERVED } from './read-sets.js';
 import { type Former, isUnknown, keyWithin, newestRow, valueRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -53,12 +55,11 @@ export class KeyOperations {
   write(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;
     if (!log.admitWrite(request, operation)) return;
-    if (!spaces.reservations.isFreeFor(space, request)) {
-      const why = 'a transaction reads ranges of the namespace';
-      host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
+    const key = keyWithin(space.prefix, operation.key);
+    if (spaces.readSets.isReserved(space, request, () => [only(key)])) {
+      host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, space.prefix);
       return;
     }
-    const key = keyWithin(space.prefix, operation.key);
     const state = spaces.rows.stateOf(space, false);
     const { revision, sweep } = state;
     if (sweep !== null) spaces.sweep(space, [key]);

@@ -9,8 +9,13 @@ import type { LeaseRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keysShownBy } from './transaction-writes.js';
 
-/** Reads the committed keys of a lease. `done` gets null if they are damaged. */
-type ReadKeys = (space: Space, lease: LeaseId, done: (keys: readonly Key[] | null) => void) => void;
+/** See `Leases.walkHeld`. */
+type WalkKeys = (
+  space: Space,
+  lease: LeaseId,
+  visit: (keys: readonly Key[]) => boolean,
+  done: (isWhole: boolean) => void,
+) => void;
 
 /** For each lease whose keys were read for a request: true if its user may use the lease. */
 interface Verdicts {
@@ -47,7 +52,7 @@ export class LeaseAccess {
     private readonly spaces: Pick<SpaceWriter, 'rows'>,
     private readonly log: Pick<OrderedLog, 'id'>,
     private readonly host: ServerContext,
-    private readonly readKeys: ReadKeys,
+    private readonly walkKeys: WalkKeys,
   ) {}
 
   /**
@@ -108,13 +113,15 @@ export class LeaseAccess {
       return;
     }
     const { identity } = operation;
-    const isOwner = this.spaces.rows.intactLeaseOf(space, lease)?.owner === identity;
-    this.readKeys(space, lease, (keys) => {
-      if (keys === null) {
+    let isAllowed = this.spaces.rows.intactLeaseOf(space, lease)?.owner === identity;
+    const visit = (keys: readonly Key[]): boolean =>
+      (isAllowed = this.mayDelete(identity, space, keys));
+    this.walkKeys(space, lease, visit, (isWhole) => {
+      if (!isWhole) {
         host.onDamaged(request, operation, this.log.id);
         return;
       }
-      byLease.set(lease, keys.length === 0 ? isOwner : this.mayDelete(identity, space, keys));
+      byLease.set(lease, isAllowed);
       this.read(operation, space, unread, verdicts);
     });
   }

@@ -6,7 +6,7 @@ import { Shares } from '../common/shares.js';
 const PERIOD_MS = 32;
 
 interface Timer {
-  /** 0: the lease is revoked. */
+  /** 0: the lease is revoked, or being ended. */
   readonly ttlMs: number;
   readonly endMs: number;
   /** Number of the period at whose beginning the lease is due. */
@@ -66,6 +66,11 @@ export class LeaseTimers {
     this.put(lease, { ttlMs: 0, endMs: -Infinity, revoker, owner });
   }
 
+  /** Marks a lease that is due as being ended. It is not due any more. */
+  setAside(lease: LeaseId): void {
+    this.put(lease, { ...this.timers.get(lease)!, ttlMs: 0 }, Infinity);
+  }
+
   /** Removes the timer, and ends the turn of its user. */
   delete(lease: LeaseId): void {
     const timer = this.timers.get(lease);
@@ -86,12 +91,13 @@ export class LeaseTimers {
     return schedule;
   }
 
-  private put(lease: LeaseId, { ttlMs, endMs, revoker, owner }: Omit<Timer, 'period'>): void {
+  private put(lease: LeaseId, timer: Omit<Timer, 'period'>, dueMs = timer.endMs): void {
+    const { ttlMs, endMs, revoker, owner } = timer;
     const former = this.timers.get(lease);
     if (former !== undefined) this.remove(lease, former);
     const schedule = this.schedules.get(owner) ?? { periods: new Map(), first: this.begun };
     this.schedules.set(owner, schedule);
-    const period = Math.max(schedule.first, Math.ceil(endMs / PERIOD_MS));
+    const period = Math.max(schedule.first, Math.ceil(dueMs / PERIOD_MS));
     this.timers.set(lease, { ttlMs, endMs, period, revoker, owner });
     this.shares.add(owner, 1);
     const others = schedule.periods.get(period);

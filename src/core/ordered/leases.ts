@@ -5,6 +5,8 @@ import type { Operation } from '../common/operation.js';
 import {
   answerAt,
   hasEnded,
+  type KeyRange,
+  type KeyVersion,
   type LeaseGrant,
   type LeaseId,
   type LeaseStatus,
@@ -32,12 +34,14 @@ import {
   unpackLease,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { keysShownBy } from './transaction-writes.js';
+import { keysShownBy, loggedBytes } from './transaction-writes.js';
 import { deletionOf, meets } from '../records/range-lists.js';
 import { justAfter } from '../records/scan-pages.js';
 
-/** Leases that end one after the other while writes wait. */
+/** Leases that end in one step, and leases whose keys are read for their end at one time. */
 const ENDED_AT_ONCE = 64;
+/** The end of a lease lists at most this many times `deletedAtOnce` keys: see `Sweep`. */
+const LISTED = 4;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
 
@@ -51,8 +55,11 @@ interface Table {
   readonly unlogged: LeaseTimers;
   /** The last entry that cleared checkpoints. */
   clearedAt: Sequence;
-  /** The number with which the namespace is reserved to end leases, if some are due. */
-  ending: { readonly holder: number; isReading: boolean } | null;
+  /**
+   * Leases that take no further keys, because theirs must be read for their end. Each has the entry
+   * that must be committed before; Infinity during the read.
+   */
+  readonly ending: Map<LeaseId, Sequence>;
   /** Set if damage has stopped the loading of leases after this row. */
   stoppedAfter: string | null;
 }
@@ -67,7 +74,6 @@ interface Table {
  */
 export class Leases {
   private readonly tables = new Map<Key, Table>();
-  private lastHolder = 0;
   /** Namespaces in which operations wait for the end of a lease. */
   private readonly awaited = new Set<Key>();
   private readonly access: LeaseAccess;
@@ -78,9 +84,7 @@ export class Leases {
     private readonly host: ReplicationContext,
     private readonly reader: RangeReader,
   ) {
-    this.access = new LeaseAccess(spaces, log, host, (space, lease, done) => {
-      this.readHeld(space, lease, LIMITS.scanRecords, '', [], done);
-    });
+    this.access = new LeaseAccess(spaces, log, host, (...walk) => this.walkHeld(...walk));
   }
 
   /** True if the lease exists, also if it is not committed yet. */
@@ -104,7 +108,13 @@ export class Leases {
     if (sweep === null || rows.isLost(space, name)) return false;
     const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
     const { keys, start } = row === null ? ENDED_LEASE : unpackLease(row);
-    return keys > 0 && meets(sweep.ranges, { start, end: justAfter(start) });
+    const { lease: swept = lease } = sweep.ranges[0]!;
+    return keys > 0 && swept === lease && meets(sweep.ranges, rangeWith(start));
+  }
+
+  /** True while keys of an ended lease are hidden. They would count for a new one with its id. */
+  isSwept(space: Space, lease: LeaseId): boolean {
+    return this.spaces.rows.stateOf(space, false).sweep?.ranges[0]!.lease === lease;
   }
 
   /** Creates a lease, unless it exists. */
@@ -116,6 +126,10 @@ export class Leases {
     }
     if (rows.committed(space, leaseRow(lease)) !== null) {
       this.awaitEnd(request, operation, space, lease);
+      return;
+    }
+    if (this.isSwept(space, lease)) {
+      this.spaces.awaitSweep(request, operation, space);
       return;
     }
     if (this.refusesNew(request, operation, space)) return;
@@ -172,7 +186,7 @@ export class Leases {
 
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
   keepPace(space: Space): void {
-    this.host.guarded(() => this.endSmall(space, this.tableOf(space)));
+    this.host.guarded(() => this.endDue(space, this.tableOf(space)));
   }
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
@@ -319,9 +333,10 @@ export class Leases {
       return;
     }
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
-    this.readHeld(space, lease, LIMITS.scanRecords, '', [], (held) => {
+    const held: Key[] = [];
+    this.walkHeld(space, lease, (keys) => held.push(...keys) > 0, (isWhole) => {
       const { identity } = operation;
-      if (held === null || !this.areCertain(space, held))
+      if (!isWhole || !this.areCertain(space, held))
         host.onDamaged(request, operation, log.id);
       else if (!log.mayAnswer(request)) host.route(request, operation);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
@@ -463,10 +478,10 @@ export class Leases {
     if (table.timers.any) this.log.keepTime();
   }
 
-  /** Call when no other operation has reserved the namespace any more. */
+  /** Call when a reservation of the namespace may have ended. */
   onFree(space: Space): void {
     const table = this.tables.get(space.prefix);
-    if (table !== undefined && table.ending !== null) this.endNext(space, table);
+    if (table !== undefined) this.host.guarded(() => this.endNext(space, table));
   }
 
   /** Call when an entry of the namespace is committed, which may be the end of a lease. */
@@ -474,7 +489,7 @@ export class Leases {
     if (this.awaited.delete(prefix)) this.host.parking.retry(this.log.id, [prefix]);
     const table = this.tables.get(prefix);
     // The next end may have waited for this entry.
-    if (table !== undefined && table.ending !== null) this.endNext(table.space, table);
+    if (table !== undefined && table.ending.size > 0) this.endNext(table.space, table);
   }
 
   /** Stops the timers of a namespace. Its next use loads them from the store. */
@@ -509,7 +524,7 @@ export class Leases {
       timers: new LeaseTimers(this.host.now, Shares.of('leases', this.host.settings.bounds)),
       unlogged: new LeaseTimers(this.host.now),
       clearedAt: 0,
-      ending: null,
+      ending: new Map(),
       stoppedAfter: null,
     };
     this.tables.set(space.prefix, table);
@@ -539,122 +554,185 @@ export class Leases {
     });
   }
 
-  /**
-   * Ends leases that are due and have one key or none, as most have. Nothing must be read for that,
-   * so no write waits.
-   */
-  private endSmall(space: Space, { timers }: Table): void {
-    const { reservations, rows } = this.spaces;
-    for (let ended = 0; ended < ENDED_AT_ONCE; ended += 1) {
-      const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
-      if (lease === null || !reservations.isFreeFor(space, 0)) return;
-      if (rows.isLost(space, leaseRow(lease))) return;
-      const keys = keysShownBy(rows.leaseOf(space, lease) ?? ENDED_LEASE);
-      if (keys === null) return;
-      this.finish(space, timers, lease, keys);
-    }
-  }
-
-  /** Reserves the namespace if a lease is due, and ends it once the reservation is there. */
   private endNext(space: Space, table: Table): void {
-    if (!this.log.mayAct) return;
-    const { reservations, rows } = this.spaces;
-    if (table.ending === null) {
-      this.endSmall(space, table);
-      if (table.timers.due(this.log.servedMs) === null) return;
-      this.lastHolder -= 1;
-      table.ending = { holder: this.lastHolder, isReading: false };
+    this.endDue(space, table);
+    for (const [lease, sequence] of table.ending) {
+      if (this.log.mayAct && sequence <= this.log.commitPoint) this.endWithRead(table, lease);
     }
-    const { ending } = table;
-    if (ending.isReading || !reservations.take(space, ending.holder)) return;
-    // The keys that a lease holds are certain when all transactions are committed.
-    if (rows.pendingRevisionIn(space) > 0) return;
-    ending.isReading = true;
-    this.endDue(space, table, ending.holder, ENDED_AT_ONCE);
   }
 
-  /** Ends up to `most` leases that are due. */
-  private endDue(space: Space, table: Table, holder: number, most: number): void {
+  /** Ends leases that are due and have one key or none, as most have. Others begin to end. */
+  private endDue(space: Space, { timers, ending }: Table): void {
     const { rows } = this.spaces;
-    const lease = most > 0 && this.log.mayAct ? table.timers.due(this.log.servedMs) : null;
-    if (lease === null) {
-      table.ending = null;
-      this.spaces.release(space, holder);
-      return;
+    for (let left = ENDED_AT_ONCE; left > 0; left -= 1) {
+      const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
+      if (lease === null) return;
+      const row = rows.intactLeaseOf(space, lease);
+      const keys = row === undefined || ending.has(lease) ? null : keysShownBy(row ?? ENDED_LEASE);
+      if (keys !== null && !this.mustWait(space, row)) this.finish(space, timers, lease, keys);
+      else if (ending.has(lease) || ending.size < ENDED_AT_ONCE) {
+        timers.setAside(lease);
+        if (!ending.has(lease)) ending.set(lease, rows.pendingIn(space));
+      } else return;
     }
-    const { revision } = rows.stateOf(space, false);
-    const { keys: count = LIMITS.scanRecords } = rows.intactLeaseOf(space, lease) ?? {};
-    this.readHeld(space, lease, count, '', [], (keys) => {
+  }
+
+  /** True if a transaction has reserved keys of the lease, or its range tombstone must wait. */
+  private mustWait(space: Space, row: LeaseRow | null | undefined): boolean {
+    const { keys = 1, start = '', heldBytes = 0 } = row ?? {};
+    const { rows, readSets } = this.spaces;
+    if (keys === 0) return false;
+    if (this.isLarge(keys, heldBytes) && rows.stateOf(space, false).sweep !== null) return true;
+    return readSets.isReserved(space, 0, () => [rangeWith(start)]);
+  }
+
+  private isLarge(keys: number, heldBytes: number): boolean {
+    return keys > LISTED * this.host.settings.deletedAtOnce || heldBytes > LIMITS.orderedBytes;
+  }
+
+  /** Reads the keys of a lease, as far as its end must list or check them. No write waits. */
+  private endWithRead(table: Table, lease: LeaseId): void {
+    const { space, timers, ending } = table;
+    const { rows } = this.spaces;
+    const timer = timers.get(lease);
+    // It may have ended with its last key.
+    if (timer?.ttlMs !== 0) ending.delete(lease);
+    const row = rows.intactLeaseOf(space, lease);
+    if (timer?.ttlMs !== 0 || this.mustWait(space, row)) return;
+    const { users } = this.host.view;
+    const user = timer.revoker?.identity;
+    const mayDelete = (some: readonly Key[]) =>
+      user === undefined || this.access.mayDelete(user, space, some);
+    const isChecked = mayDelete([row?.start ?? '']);
+    const keys: Key[] = [];
+    let [heldBytes, isAll, isAllowed] = [0, true, true];
+    const visit = (page: readonly Key[]): boolean => {
+      for (const key of page) {
+        heldBytes += loggedBytes([{ key, value: null }]);
+        isAll &&= !this.isLarge(keys.length + 1, heldBytes);
+        if (isAll) keys.push(key);
+      }
+      isAllowed &&= isChecked || mayDelete(page);
+      return isAll || (isAllowed && !isChecked);
+    };
+    ending.set(lease, Infinity);
+    this.walkHeld(space, lease, visit, (isWhole) => {
       if (this.tables.get(space.prefix) !== table) return;
-      table.ending = null;
-      // After a long time other writes go on, and may have given the lease more keys.
-      const isOurs = this.spaces.reservations.isFreeFor(space, holder);
-      const isCertain = isOurs && keys !== null && rows.stateOf(space, false).revision === revision;
-      const isDue = (table.timers.get(lease)?.endMs ?? Infinity) <= this.log.servedMs;
-      if (isCertain && isDue && this.log.mayAct) this.finish(space, table.timers, lease, keys);
-      table.ending = { holder, isReading: true };
-      this.endDue(space, table, holder, isCertain ? most - 1 : 0);
+      ending.set(lease, 0);
+      const { ttlMs, revoker } = timers.get(lease) ?? {};
+      const isSame = ttlMs === 0 && revoker?.identity === user && this.host.view.users === users;
+      if (!isWhole || !isSame || !this.log.mayAct) return;
+      if (this.mustWait(space, rows.intactLeaseOf(space, lease))) return;
+      if (isAll) this.finish(space, timers, lease, keys);
+      else if (!isAllowed) this.keep(space, timers, lease);
+      else if (!this.finishLarge(space, timers, lease, keys)) return;
+      ending.delete(lease);
+      this.endNext(space, table);
     });
   }
 
   private finish(space: Space, timers: LeaseTimers, lease: LeaseId, keys: readonly Key[]): void {
     const { rows } = this.spaces;
     const modified = rows.stateOf(space, false).revision + 1;
-    const held = keys.filter((key) => {
-      if (rows.isLostKey(space, key)) return true;
-      return rows.bareVersionOf(space, key, false)?.lease === lease;
-    });
-    // A write that replaces a lost key does not know its lease.
-    const stale = keys.filter((key) => rows.formerOf(space, newestRow(key))?.lease !== lease);
-    const row = rows.intactLeaseOf(space, lease) ?? ENDED_LEASE;
+    const held = keys.filter((key) => this.isHeld(space, lease, key));
+    const stale = this.staleRows(space, lease, keys);
     const { revoker = null } = timers.get(lease) ?? {};
     // The keys or the permissions may have changed since the lease was revoked.
     if (revoker !== null && !this.access.mayDelete(revoker.identity, space, held)) {
-      if (rows.isLost(space, leaseRow(lease))) timers.delete(lease);
-      else this.start(space, lease, row.ttlMs, this.leftOf(row));
+      this.keep(space, timers, lease);
       return;
     }
+    const user = revoker?.identity ?? rows.intactLeaseOf(space, lease)?.owner ?? '';
     // Otherwise the sweep would count hidden keys against the next lease with this id.
     if (held.length < keys.length) this.spaces.sweep(space, keys);
     const deleted = held.map((key) => deletionOf(key, modified));
-    const names = [leaseRow(lease), ...stale.map((key) => heldRow(lease, key))];
-    const end = names.map((key) => ({ key, value: null }));
+    const end = [{ key: leaseRow(lease), value: null }, ...stale];
     if (deleted.length > 0) this.spaces.write(revoker, space, deleted, {}, end);
     else this.spaces.logRows(revoker, space, end, answerAt(modified - 1));
-    timers.delete(lease);
-    this.tableOf(space).unlogged.delete(lease);
-    if (held.length === 0) return;
-    this.host.outbox.deleted({
-      cause: revoker === null ? 'ExpireLease' : 'RevokeLease',
-      user: revoker?.identity ?? row.owner,
-      keys: held.map((key) => space.prefix + key),
-      revision: modified,
-      lease,
-    });
+    this.onEnded(space, lease, deleted, { user, isExpiry: revoker === null });
   }
 
-  /** Reads the `count` keys that a lease holds. `done` gets null if they are damaged. */
-  private readHeld(
+  /** Ends a lease with a range tombstone. `keys`: its first ones. Returns false if it must wait. */
+  private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): boolean {
+    const { spaces } = this;
+    const { revision, sweep } = spaces.rows.stateOf(space, false);
+    if (sweep !== null) return false;
+    // The record of a transaction is logged as a write of one of its keys.
+    const first = keys.find((key) => this.isHeld(space, lease, key));
+    if (first === undefined) {
+      const stale = this.staleRows(space, lease, keys);
+      const { sequence } = spaces.logRows(null, space, stale, answerAt(revision));
+      this.tableOf(space).ending.set(lease, sequence);
+      return false;
+    }
+    const { start, owner } = spaces.rows.intactLeaseOf(space, lease) ?? ENDED_LEASE;
+    const { revoker } = timers.get(lease)!;
+    const cause = { user: revoker?.identity ?? owner, isExpiry: revoker === null };
+    const large = { ranges: [{ start: first, end: justAfter(start), lease }], counts: new Map() };
+    const deleted = [deletionOf(first, revision + 1)];
+    const stale = this.staleRows(space, lease, [first]);
+    const end = [{ key: leaseRow(lease), value: null }, ...stale];
+    spaces.writeWithRanges(revoker, space, deleted, { ...large, ...cause }, {}, end);
+    this.onEnded(space, lease, deleted, cause);
+    return true;
+  }
+
+  private isHeld(space: Space, lease: LeaseId, key: Key): boolean {
+    const { rows } = this.spaces;
+    return rows.isLostKey(space, key) || rows.bareVersionOf(space, key, false)?.lease === lease;
+  }
+
+  /** Returns removals of held rows that no write removes, because a lost key names no lease. */
+  private staleRows(space: Space, lease: LeaseId, keys: readonly Key[]): EntryWrite[] {
+    return keys
+      .filter((key) => this.spaces.rows.formerOf(space, newestRow(key))?.lease !== lease)
+      .map((key) => ({ key: heldRow(lease, key), value: null }));
+  }
+
+  /** Lets a lease continue that its revoker may not end. */
+  private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
+    const row = this.spaces.rows.intactLeaseOf(space, lease);
+    if (row === undefined || row === null) timers.delete(lease);
+    else this.start(space, lease, row.ttlMs, this.leftOf(row));
+  }
+
+  private onEnded(
     space: Space,
     lease: LeaseId,
-    count: number,
-    after: Key,
-    before: readonly Key[],
-    done: (keys: readonly Key[] | null) => void,
+    deleted: readonly KeyVersion[],
+    { user, isExpiry }: { readonly user: string; readonly isExpiry: boolean },
+  ): void {
+    const { timers, unlogged } = this.tableOf(space);
+    timers.delete(lease);
+    unlogged.delete(lease);
+    if (deleted.length === 0) return;
+    const keys = deleted.map(({ key }) => space.prefix + key);
+    const cause = isExpiry ? 'ExpireLease' : 'RevokeLease';
+    this.host.outbox.deleted({ cause, user, keys, revision: deleted[0]!.modified, lease });
+  }
+
+  /**
+   * Passes the committed keys of a lease to `visit`, in pages that are not empty, until it returns
+   * false. `done` gets false if they are damaged.
+   */
+  private walkHeld(
+    space: Space,
+    lease: LeaseId,
+    visit: (keys: readonly Key[]) => boolean,
+    done: (isWhole: boolean) => void,
+    after: Key = '',
   ): void {
     const start = heldRow(lease, '');
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
-      if (rows === null) {
-        done(null);
-        return;
-      }
-      const own = rows.filter(({ name }) => name.startsWith(start));
-      const keys = [...before, ...own.map(({ name }) => heldKeyIn(name))];
-      const last = own.at(-1);
-      if (!hasMore || last === undefined || own.length < rows.length) done(keys);
-      else this.readHeld(space, lease, count, heldKeyIn(last.name), keys, done);
+      const keys = rows?.map(({ name }) => heldKeyIn(name)) ?? [];
+      if (keys.length > 0 && visit(keys) && hasMore) {
+        this.walkHeld(space, lease, visit, done, keys.at(-1));
+      } else done(rows !== null);
     };
-    // One more row shows that these are all.
-    this.reader.names(space, start + after, onPage, Math.min(count + 1, LIMITS.scanRecords));
+    this.reader.names(space, start + after, onPage, LIMITS.scanRecords, false, justAfter(start));
   }
+}
+
+function rangeWith(prefix: Key): KeyRange {
+  return { start: prefix, end: justAfter(prefix) };
 }

@@ -2,6 +2,7 @@ import type { Space, Revision } from '../common/ordered.js';
 import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
+import type { KeySegments } from './key-segments.js';
 
 /** An ordered namespace with the history that it keeps. */
 export interface KeptSpace extends Space {
@@ -27,6 +28,8 @@ export interface OrderedLog {
   readonly isDiskFull: boolean;
   /** Renewals that arrived before this time wait for no beacon any more, monotonic ms. */
   readonly servedMs: number;
+  /** Returns null if the role has ended. */
+  segmentsOf(space: Space): KeySegments | null;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
   /** Returns false if the write was answered, refused, or waits. */

@@ -1,6 +1,6 @@
 import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
-import type { Key } from '../common/ids.js';
+import type { Key, Sequence } from '../common/ids.js';
 import {
   type ConditionalWrite,
   isOfBucket,
@@ -39,7 +39,7 @@ import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
 import { Readings } from './readings.js';
-import { rangeQueueOf, Reservations } from './reservations.js';
+import { isChangedBy, rangeQueueOf, ReadSets } from './read-sets.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -61,10 +61,7 @@ import { SweepSearch } from './sweep-search.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';
-import { covers } from '../records/range-lists.js';
-
-/** Stands for all operations without a reservation. */
-const NO_HOLDER = 0;
+import { covers, deletes, type RangeList } from '../records/range-lists.js';
 
 /** A logged transaction until it is committed. */
 interface Logged {
@@ -83,7 +80,7 @@ export class OrderedSpaces implements SpaceWriter {
   readonly rows: SpaceRows;
   private readonly former: FormerVersions;
   private readonly reader: RangeReader;
-  readonly reservations: Reservations;
+  readonly readSets: ReadSets;
   private readonly transactions: OrderedTransactions;
   private readonly keys: KeyOperations;
   private readonly newest: NewestReader;
@@ -118,7 +115,7 @@ export class OrderedSpaces implements SpaceWriter {
     );
     this.reader = new RangeReader(host, bareOf, this.rows, this.former);
     this.newest = new NewestReader(this.rows, this.reader, host.caches);
-    this.reservations = new Reservations(host);
+    this.readSets = new ReadSets(host);
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
@@ -128,16 +125,16 @@ export class OrderedSpaces implements SpaceWriter {
       onEnded: (space) => this.leftovers.lookAgain(space),
     });
     this.counts = new KeyCounts(this.rows, this.reader, host, (space) =>
-      this.restores.isUnderWay(space),
+      this.restores.isUnderWay(space) ? null : log.segmentsOf(space),
     );
     const { newest, former, counts } = this;
     const readings = new Readings(this, host, this.reader, { newest, former, counts });
     this.keys = new KeyOperations(this, log, host, this.former, this.leases);
-    this.reads = new RangeReads(this, log, host, readings, { newest, former });
+    this.reads = new RangeReads(this, log, host, readings, { newest, former, counts });
     this.transactions = new OrderedTransactions(this, log, host, this.reads, this.leases);
     this.restores = new Restores(this, log, host, (space) => {
       this.leases.suspend(space);
-      this.counts.forget(space.prefix);
+      this.counts.forget();
       // Routes the waiting watchers anew, which refuses those of this namespace.
       this.feed.end();
     });
@@ -254,12 +251,8 @@ export class OrderedSpaces implements SpaceWriter {
     if (change === null && this.rows.knownRevision(prefix) !== known) this.feed.end();
     if (change !== null) {
       assert(this.rows.isAt(prefix, change.revision), 'revisions are committed one by one');
-      if (change.deleted !== undefined) {
-        this.newest.forget(prefix);
-        this.counts.forget(prefix);
-      }
+      if (change.deleted !== undefined) this.newest.forget(prefix);
       this.newest.onCommitted(prefix, change);
-      this.counts.onCommitted(prefix, change.revision, writes[0]!);
       this.feed.onCommitted(prefix, change);
     }
     this.host.guarded(() => this.leases.onCommitted(prefix));
@@ -376,8 +369,8 @@ export class OrderedSpaces implements SpaceWriter {
     this.rows.clear();
     this.former.forget();
     this.newest.end();
-    this.counts.end();
-    this.reservations.clear();
+    this.counts.forget();
+    this.readSets.clear();
     this.logged.clear();
   }
 
@@ -452,14 +445,21 @@ export class OrderedSpaces implements SpaceWriter {
     return revision === rows.stateOf(space, false).revision && left >= 0 ? versions : undefined;
   }
 
-  release(space: Space, holder: number): void {
-    if (this.reservations.end(space, holder)) this.onFree(space);
+  pendingIn(space: Space, ranges: RangeList): Sequence {
+    for (let at = this.rows.pendingIn(space); at > this.log.commitPoint; at -= 1) {
+      const { prefix, change } = this.logged.get(at) ?? {};
+      if (prefix === space.prefix && change && isChangedBy(ranges, change)) return at;
+    }
+    return 0;
+  }
+
+  release(space: Space, request: number): void {
+    if (this.readSets.end(space, request) !== null) this.onFree(space);
   }
 
   onFree(space: Space): void {
     // Ends of leases come first, because requests may follow each other without a pause.
-    if (this.reservations.isFreeFor(space, NO_HOLDER)) this.leases.onFree(space);
-    if (!this.reservations.isFreeFor(space, NO_HOLDER)) return;
+    this.leases.onFree(space);
     this.host.parking.retry(this.log.id, [space.prefix, rangeQueueOf(space)]);
   }
 
@@ -494,15 +494,17 @@ export class OrderedSpaces implements SpaceWriter {
     operation: Operation | null,
     space: Space,
     versions: readonly KeyVersion[],
-    { ranges, counts }: Pick<Sweep, 'ranges' | 'counts'>,
+    large: Partial<Sweep> & Pick<Sweep, 'ranges' | 'counts'>,
     answer: Partial<OrderedAnswer> = {},
+    more: readonly EntryWrite[] = [],
   ): Entry {
     const { prefix, user = '' } = space;
+    const { ranges } = large;
     const before = this.before(space);
     assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
     const written = rowsOf(versions, before, this.log.clockMs, ranges);
-    for (const { key, value } of sweepRowsOf({ revision, ranges, counts, user })) {
+    for (const { key, value } of [...sweepRowsOf({ user, ...large, revision }), ...more]) {
       written.push({ key: prefix + key, value });
     }
     const { block } = headOf(written[0] as TransactionWrite);
@@ -516,18 +518,20 @@ export class OrderedSpaces implements SpaceWriter {
     if (sweep === null) return null;
     const keys = named.filter((key) => {
       const former = covers(sweep.ranges, key) ? rows.formerOf(space, newestRow(key)) : null;
-      return former !== null && former.created > 0 && former.revision < sweep.revision;
+      if (former === null || former.created === 0 || former.revision >= sweep.revision) return false;
+      return deletes(sweep.ranges, key, former.lease);
     });
     if (keys.length === 0) return null;
     const written = partRowsOf(keys, this.before(space), this.log.clockMs);
     const entry = this.logStored(null, space, written, answerAt(revision), null);
     this.history.onPart(space, written[0]!.value!.length);
+    const { lease = 0 } = sweep.ranges[0]!;
     host.outbox.deleted({
-      cause: 'DeleteRange',
+      cause: lease === 0 ? 'DeleteRange' : sweep.isExpiry === true ? 'ExpireLease' : 'RevokeLease',
       user: sweep.user,
       keys: keys.map((key) => space.prefix + key),
       revision: sweep.revision,
-      lease: 0,
+      lease,
       isSwept: true,
     });
     return entry;
@@ -573,6 +577,7 @@ export class OrderedSpaces implements SpaceWriter {
     const entry = this.log.logRows(operation, prefix, all, answer.revision);
     this.rows.onLogged(entry, space, all);
     if (stored.length > 1) this.leases.onWritten(space, stored);
+    if (change !== null) this.readSets.onLogged(prefix, change);
     this.logged.set(entry.sequence, { prefix, answer, change, replaced });
     return entry;
   }

@@ -3,6 +3,7 @@ import { LIMITS } from '../common/limits.js';
 import {
   Field,
   type KeyVersion,
+  type LeaseId,
   type ReadOptions,
   type RevisionFilter,
   type StepResult,
@@ -25,20 +26,21 @@ export class Room {
 
 /**
  * Returns a version of which only the key can be read; all other fields throw. So counts and
- * deletes pass a lost key, and no reader can take a made-up value for a real one (D7).
+ * deletes pass a lost key, and no reader can take a made-up value for a real one (D7). `heldBy`:
+ * its lease, as far as a range tombstone depends on it.
  */
-export function lostVersion(key: Key, damage: DamagedBucket): KeyVersion {
+export function lostVersion(key: Key, damage: DamagedBucket, heldBy: LeaseId = 0): KeyVersion {
   const get = (): never => {
     throw damage;
   };
   const fields = ['value', 'created', 'modified', 'writes', 'lease'];
   const lost = Object.fromEntries(fields.map((field) => [field, { get, enumerable: true }]));
-  return Object.defineProperties({ key, damage }, lost) as unknown as KeyVersion;
+  return Object.defineProperties({ key, damage, heldBy }, lost) as unknown as KeyVersion;
 }
 
 export function isLostVersion(
   version: KeyVersion | undefined,
-): version is KeyVersion & { readonly damage: DamagedBucket } {
+): version is KeyVersion & { readonly damage: DamagedBucket; readonly heldBy: LeaseId } {
   return version !== undefined && 'damage' in version;
 }
 
@@ -58,7 +60,7 @@ export class Page {
   take(version: KeyVersion): boolean {
     const { options, room, versions } = this;
     if (versions.length < mostOf(options.limit, room.keys)) {
-      const named = options.namesOnly === true ? deletionOf(version.key, 0) : version;
+      const named = options.namesOnly === true ? nameOf(version) : version;
       const shown = options.keysOnly ? withoutValue(named) : this.whole(version);
       const bytes = bytesOf(shown);
       if (bytes <= room.bytes) {
@@ -175,6 +177,11 @@ export function passes({ created, modified }: KeyVersion, filter: RevisionFilter
 /** Returns the most keys of one page of a read. */
 export function mostOf(limit: number, keys: number = LIMITS.rangeKeys): number {
   return limit === 0 || limit > keys ? keys : limit;
+}
+
+function nameOf(version: KeyVersion): KeyVersion {
+  const lease = isLostVersion(version) ? version.heldBy : version.lease;
+  return { ...deletionOf(version.key, 0), lease };
 }
 
 function withoutValue(version: KeyVersion): KeyVersion {

@@ -136,7 +136,7 @@ export class RangeReader {
       });
       done(found, completion.more);
     };
-    const request = { ...rows, buckets: [bucket], bytes: PAGE_BYTES };
+    const request = { ...rows, buckets: [bucket], bytes: PAGE_BYTES, mayWait: true };
     const begin = (): void => {
       const token = this.tokenFor(user, onRead);
       this.host.outbox.scan(token, request);

@@ -11,16 +11,13 @@ import {
 } from '../common/ordered.js';
 import { Code } from '../common/codes.js';
 import { RunsResult } from '../common/kept-run.js';
-import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
-import { LATE_SCAN } from '../records/scan-pages.js';
+import { LATE_SCAN, restOf } from '../records/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { FormerVersions } from './former-versions.js';
-import type { NewestReader } from './newest-reader.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, Room } from './page.js';
-import type { Outcome, Readings } from './readings.js';
-import { readableFrom } from './rows.js';
+import type { Outcome, Readings, Sources } from './readings.js';
+import { forNames, readableFrom } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -30,9 +27,6 @@ type Read = Extract<OrderedRequest, { type: 'read' }>;
 const MOST_LOADS = 8;
 /** A sorted read waits for loads only if its range has fewer keys than one turn may pass. */
 const MOST_SORTED_KEYS = 4096;
-const PASSES_TOO_MUCH =
-  `the ranges of a transaction that writes have more than ${LIMITS.judgedKeys} keys in all; ` +
-  'nothing was changed; read them with a limit, or in a request of their own';
 
 /** Reads of ranges, as the newest committed transaction or a former one left them (O1). */
 export class RangeReads {
@@ -41,7 +35,7 @@ export class RangeReads {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     readonly readings: Readings,
-    private readonly sources: { readonly newest: NewestReader; readonly former: FormerVersions },
+    private readonly sources: Sources,
   ) {}
 
   /** `loads`: times that this read has taken keys into memory. */
@@ -152,7 +146,8 @@ export class RangeReads {
     begin: (base: Base) => Reading<T>,
     onRead: (value: T) => void,
   ): void {
-    const run = { ...at, untilMs: this.host.now + operation.timeoutMs, isBounded: false };
+    const untilMs = this.host.now + operation.timeoutMs;
+    const run = { ...at, untilMs, isForNames: isForNames(operation) };
     this.readings.inPages(run, begin, (outcome) => {
       if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
       else if (this.log.mayAnswer(request)) onRead(outcome.value);
@@ -166,6 +161,12 @@ export class RangeReads {
     page: { asked: Read; revision: Revision; result: StepResult; hasMore: boolean },
   ): void {
     const { asked, revision, result, hasMore } = page;
+    const { after, sortBy, filter, isReverse, withTotal } = asked.options;
+    const isListed = hasMore && sortBy === undefined && filter === undefined && !isReverse;
+    if (isListed && (withTotal === true || after !== undefined)) {
+      const range = after === undefined ? asked.range : restOf(asked.range, after, false);
+      this.sources.counts.onListed(space, revision, range, result.versions);
+    }
     const answer = answerAt(revision, { results: [result] });
     const newest =
       asked.options.revision === 0 ? 0 : this.spaces.rows.stateOf(space, true).revision;
@@ -177,8 +178,6 @@ export class RangeReads {
     const { host, log } = this;
     if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id);
     else if (outcome.type === 'late') host.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
-    else if (outcome.type === 'tooLarge')
-      host.refuse(request, log.id, Code.TooLarge, PASSES_TOO_MUCH);
     else if (
       outcome.type !== 'unreadable' ||
       this.isReadable(request, operation, space, outcome.revision)
@@ -191,7 +190,8 @@ export class RangeReads {
   isReadable(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
     if (this.log.unleased(request, operation)) return false;
     const state = this.spaces.rows.stateOf(space, true);
-    const oldest = readableFrom(state, wanted);
+    const isNamed = isForNames(operation) && readableFrom(forNames(state), wanted) === wanted;
+    const oldest = isNamed ? wanted : readableFrom(state, wanted);
     if (wanted <= state.revision && wanted === oldest) return true;
     this.refuse(request, wanted, oldest, state.revision);
     return false;
@@ -206,4 +206,11 @@ export class RangeReads {
       host.refuse(request, log.id, Code.Compacted, why, compacted);
     }
   }
+}
+
+/** True for a plain read of names. Other options would show what is left of a removed revision. */
+function isForNames({ ordered }: Operation): boolean {
+  if (ordered?.type !== 'read') return false;
+  const { namesOnly = false, keysOnly, countOnly, withTotal = false } = ordered.options;
+  return namesOnly && keysOnly && !countOnly && !withTotal;
 }

@@ -1,5 +1,4 @@
 import type { Key } from '../common/ids.js';
-import { LIMITS } from '../common/limits.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { restOf } from '../records/scan-pages.js';
@@ -8,7 +7,7 @@ import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
-import { APART, readableFrom, valueRow } from './rows.js';
+import { APART, forNames, readableFrom, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -26,7 +25,7 @@ export type Outcome<T> =
   /** It names a revision that is compacted, or later than its base. */
   | { readonly type: 'unreadable'; readonly revision: Revision }
   /** `compacted`: versions were removed while they were read. */
-  | { readonly type: 'compacted' | 'damaged' | 'late' | 'tooLarge' };
+  | { readonly type: 'compacted' | 'damaged' | 'late' };
 
 /** Where and for how long a reading from the store runs. */
 export interface Run extends Vantage {
@@ -35,10 +34,17 @@ export interface Run extends Vantage {
   readonly revision: Revision;
   /** When the client stops waiting, monotonic ms. */
   readonly untilMs: number;
-  /** True if writes wait for it. Then it may pass at most `LIMITS.judgedKeys`. */
-  readonly isBounded: boolean;
+  /** See `ReadOptions.namesOnly`. */
+  readonly isForNames?: boolean;
   /** True if the next transaction is evaluated again. It may have replaced lost keys (D4). */
   readonly isRetry?: boolean;
+}
+
+/** What readings use beside the rows. */
+export interface Sources {
+  readonly newest: NewestReader;
+  readonly former: FormerVersions;
+  readonly counts: KeyCounts;
 }
 
 class MeteredBase implements Base {
@@ -91,11 +97,7 @@ export class Readings {
     private readonly spaces: Pick<SpaceWriter, 'rows' | 'uncommittedIn'>,
     private readonly host: Pick<ServerContext, 'now'>,
     private readonly reader: RangeReader,
-    private readonly sources: {
-      readonly newest: NewestReader;
-      readonly former: FormerVersions;
-      readonly counts: KeyCounts;
-    },
+    private readonly sources: Sources,
   ) {}
 
   /**
@@ -159,8 +161,9 @@ export class Readings {
     const reading = begin(base);
     let oldest = newest;
     const resume = (count: number | null): void => {
-      const state = rows.stateOf(space, true);
-      const stop = count === null ? 'damaged' : this.objection(run, base);
+      const committed = rows.stateOf(space, true);
+      const state = run.isForNames === true ? forNames(committed) : committed;
+      const stop = count === null ? 'damaged' : this.isLate(run) ? 'late' : null;
       if (stop !== null || state.compacted > oldest) {
         done({ type: stop ?? 'compacted' });
         return;
@@ -182,9 +185,8 @@ export class Readings {
     resume(0);
   }
 
-  private objection({ untilMs, isBounded }: Run, base: MeteredBase): 'late' | 'tooLarge' | null {
-    if (isBounded && base.workBytes > LIMITS.judgedKeys * KEY_BYTES) return 'tooLarge';
-    return this.host.now > untilMs ? 'late' : null;
+  private isLate({ untilMs }: Run): boolean {
+    return this.host.now > untilMs;
   }
 
   /** `done` gets null if records are damaged. */
@@ -198,7 +200,7 @@ export class Readings {
     let rest: KeyRange | null = null;
     const visit = (version: KeyVersion): boolean => {
       base.spend(KEY_BYTES);
-      if (this.objection(run, base) !== null || !need.visit(version)) return false;
+      if (this.isLate(run) || !need.visit(version)) return false;
       // One page of rows may name hundreds of large values.
       if (base.isUsedUp) rest = restOf(range, version.key, isReverse);
       return rest === null;

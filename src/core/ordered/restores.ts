@@ -6,7 +6,6 @@ import {
   answerAt,
   FIRST_REVISION,
   type KeyVersion,
-  type LeaseId,
   RAISE,
   type RestorePart,
   versionsOf,
@@ -110,9 +109,8 @@ export class Restores {
       host.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
-    const obstacle = isOurs
-      ? (this.addKeys(space, part) ?? this.addChanges(space, part))
-      : OTHER_BACKUP;
+    if (isOurs) this.addKeys(space, part);
+    const obstacle = isOurs ? this.addChanges(space, part) : OTHER_BACKUP;
     if (obstacle === null) this.conclude(request, operation, space, part);
     else if (obstacle === SWEEPING) spaces.awaitSweep(request, operation, space);
     else host.refuse(request, log.id, Code.Invalid, obstacle);
@@ -146,20 +144,18 @@ export class Restores {
     this.onBegun(space);
   }
 
-  /** Logs the missing keys of the oldest revision. Returns why they are refused, or null. */
-  private addKeys(space: Space, { keys, oldest }: RestorePart): string | null {
+  /** Logs the missing keys of the oldest revision. */
+  private addKeys(space: Space, { keys, oldest }: RestorePart): void {
     const { rows } = this.spaces;
     const state = rows.stateOf(space, false);
     // An earlier attempt has sent all keys before its first transaction.
-    if (state.revision > oldest) return null;
+    if (state.revision > oldest) return;
     const missing = keys.filter(({ key }) => {
       return rows.isLostKey(space, key) || rows.formerOf(space, newestRow(key)) === null;
     });
-    const why = this.overfullLease(space, missing);
-    if (missing.length === 0 || why !== null) return why;
+    if (missing.length === 0) return;
     const written = oldestRowsOf(missing, state, (lease) => rows.intactLeaseOf(space, lease));
     this.spaces.logRows(null, space, written, answerAt(oldest));
-    return null;
   }
 
   /** Logs the missing transactions. Returns why one of them is refused, or null. */
@@ -176,9 +172,7 @@ export class Restores {
       }
       if (revision < next) continue;
       if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;
-      const why = this.overfullLease(space, versions);
-      if (state.sweep !== null && (why !== null || ranges !== undefined)) return SWEEPING;
-      if (why !== null) return why;
+      if (state.sweep !== null && ranges !== undefined) return SWEEPING;
       if (ranges === undefined) this.spaces.write(null, space, versions);
       else this.spaces.writeWithRanges(null, space, versions, { ranges, counts: new Map() });
     }
@@ -215,20 +209,6 @@ export class Restores {
     const entry = this.spaces.logRows(operation, space, written, answerAt(state.revision));
     if (part.isLast) this.underWay.set(space.prefix, false);
     this.log.awaits(entry.sequence, request, operation, 'written');
-  }
-
-  /** Returns a reason if a lease would hold more keys than one entry can delete, or null. */
-  private overfullLease(space: Space, versions: readonly KeyVersion[]): string | null {
-    const { rows } = this.spaces;
-    const held = new Map<LeaseId, number>();
-    for (const { key, lease } of versions) {
-      if (lease === 0 || rows.formerOf(space, newestRow(key))?.lease === lease) continue;
-      const before = held.get(lease) ?? rows.intactLeaseOf(space, lease)?.heldBytes ?? 0;
-      const bytes = before + loggedBytes([{ key, value: null }]);
-      if (bytes > LIMITS.orderedBytes) return `the backup gives lease ${lease} too many keys`;
-      held.set(lease, bytes);
-    }
-    return null;
   }
 }
 

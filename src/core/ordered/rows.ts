@@ -14,7 +14,7 @@ import {
 } from '../records/history-block.js';
 import { packed, Packer, Unpacker } from '../records/packing.js';
 import { justBefore } from '../records/scan-pages.js';
-import { covers, packRanges, type RangeList, unpackRanges } from '../records/range-lists.js';
+import { deletes, packRanges, type RangeList, unpackRanges } from '../records/range-lists.js';
 import {
   DEFAULT_NAMESPACE,
   isOrdered,
@@ -89,9 +89,9 @@ export const APART = new Uint8Array(0);
 export type BareOf = (record: StoredRecord) => Uint8Array;
 
 /**
- * A range tombstone: a transaction has deleted ranges with more keys than its entry lists. Their
- * rows are hidden from then on, until `Sweeps` or a write of the key moves them into the history.
- * A namespace has one at a time.
+ * A range tombstone: a transaction has deleted ranges, or ended a lease, with more keys than its
+ * entry lists. Their rows are hidden from then on, until `Sweeps` or a write of the key moves them
+ * into the history. A namespace has one at a time.
  */
 export interface Sweep {
   readonly revision: Revision;
@@ -99,22 +99,24 @@ export interface Sweep {
   readonly ranges: RangeList;
   /** The keys that these deletes counted, by the index of their results, for retries (D4). */
   readonly counts: ReadonlyMap<number, number>;
-  /** The user of the transaction, for the audit log. */
+  /** For the audit log: the user of the transaction, or the owner of the expired lease. */
   readonly user: string;
+  readonly isExpiry?: boolean;
 }
 
 /** True if the version in the row of a key is deleted at a revision, by default the newest one. */
 export function isHidden(
   sweep: Sweep | null,
-  { key, modified }: Pick<KeyVersion, 'key' | 'modified'>,
+  { key, modified, lease }: Pick<KeyVersion, 'key' | 'modified' | 'lease'>,
   revision = Infinity,
 ): boolean {
   if (sweep === null || modified >= sweep.revision || revision < sweep.revision) return false;
-  return covers(sweep.ranges, key);
+  return deletes(sweep.ranges, key, lease);
 }
 
-function packSweep({ revision, ranges, counts, user }: Sweep): Uint8Array {
-  packRanges(packer.stamp().number(revision), ranges).text(user).number(counts.size);
+function packSweep({ revision, ranges, counts, user, isExpiry = false }: Sweep): Uint8Array {
+  packRanges(packer.stamp().number(revision), ranges).text(user);
+  packer.number(Number(isExpiry)).number(counts.size);
   for (const [index, count] of counts) packer.number(index).number(count);
   return packer.take();
 }
@@ -140,11 +142,12 @@ export function unpackDoubt(bytes: Uint8Array): Revision {
 export function unpackSweep(bytes: Uint8Array): Sweep {
   const from = new Unpacker(bytes);
   const [revision, ranges, user] = [from.number(), unpackRanges(from), from.text()];
+  const isExpiry = from.number() > 0;
   const pairs = Array.from(
     { length: from.number() },
     () => [from.number(), from.number()] as const,
   );
-  return { revision, ranges, counts: new Map(pairs), user };
+  return { revision, ranges, counts: new Map(pairs), user, ...(isExpiry && { isExpiry }) };
 }
 
 /**
@@ -242,11 +245,16 @@ export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revisi
   return compacted > trimmed || kept > 0 ? compacted - 1 : compacted;
 }
 
+/** Returns the state for a read of the keys of a `DeletedRange`: see `HistoryTrimmer.trimPart`. */
+export function forNames(state: SpaceState): SpaceState {
+  return { ...state, compacted: watchableAfter(state) };
+}
+
 export interface LeaseRow {
   readonly ttlMs: number;
   /** Checkpoint: the end by the clock of the log. 0 while renewals are not logged. */
   readonly endMs: number;
-  /** Upper bound of the bytes of the entry that deletes its keys. */
+  /** Upper bound of the bytes of an entry that lists its keys. */
   readonly heldBytes: number;
   /** Number of its keys. */
   readonly keys: number;
@@ -540,12 +548,20 @@ export function unpackFormer(row: Uint8Array): Former {
 /**
  * Returns a *stand-in*: the row, without its stamp, that the history has in place of a lost one. It
  * only shows whether the key exists from `revision` on. All else about the key is unknown (O1).
+ * `lease`: the one whose range tombstone has deleted the key.
  */
-export function standInRow(revision: Revision, exists: boolean): Uint8Array {
+export function standInRow(revision: Revision, exists: boolean, lease: LeaseId = 0): Uint8Array {
   const row = new Packer();
   const [value, created] = exists ? [APART, revision] : [null, 0];
-  const version = { key: '', value, created, modified: revision, writes: 0, lease: 0 };
+  const version = { key: '', value, created, modified: revision, writes: 0, lease };
   packVersion(row, version, { revision, block: revision, changes: 0, skips: [] });
+  return row.take().slice(STAMP_BYTES);
+}
+
+/** Returns a row of a key, without its stamp, with an empty value. */
+export function withoutValue(former: Former): Uint8Array {
+  const row = new Packer();
+  packVersion(row, { ...former, key: '', value: APART, modified: former.revision }, former);
   return row.take().slice(STAMP_BYTES);
 }
 

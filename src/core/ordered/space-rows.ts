@@ -22,6 +22,7 @@ import {
   doubtRowOf,
   EMPTY_ROW,
   type Former,
+  heldRow,
   isHidden,
   isUnknown,
   keyOfNewest,
@@ -140,15 +141,6 @@ export class SpaceRows {
     return sequence > this.commitPoint() ? sequence : 0;
   }
 
-  /**
-   * Like `pendingIn`, but 0 if all revisions are committed. The holder of a reservation waits only
-   * for these, because entries without a revision, such as grants, continue meanwhile.
-   */
-  pendingRevisionIn(space: Space): Sequence {
-    const isCommitted = this.stateOf(space, false).revision === this.stateOf(space, true).revision;
-    return isCommitted ? 0 : this.pendingIn(space);
-  }
-
   /** True if no replica has an intact copy of the row, and no logged entry replaces it (D7). */
   isLost(space: Space, name: string): boolean {
     return this.isLostRecord(storedKey(space.prefix, name)) && this.pendingAt(space, name) === 0;
@@ -160,7 +152,7 @@ export class SpaceRows {
     const state = this.stateOf(space, false);
     if (state.doubted === 0 && !this.isLost(space, name)) return false;
     const former = this.formerOf(space, name);
-    return isUnknown(former, state) && !isHidden(state.sweep, { key, modified: former!.revision });
+    return isUnknown(former, state) && !isHidden(state.sweep, { ...former!, key, modified: former!.revision });
   }
 
   /** True if the row of the key is lost, and the open range tombstone has deleted it. */
@@ -170,9 +162,12 @@ export class SpaceRows {
     if (!isCommitted && this.pendingAt(space, name) > 0) return false;
     const { sweep } = this.stateOf(space, isCommitted);
     if (sweep === null || !covers(sweep.ranges, key)) return false;
-    const marker = newerRow(key, sweep.revision);
-    if (!isCommitted) return !this.has(space, marker);
-    return !this.isLostRecord(space.prefix + marker) && this.committed(space, marker) === null;
+    const has = (row: string): boolean => {
+      if (!isCommitted) return this.has(space, row);
+      return this.isLostRecord(space.prefix + row) || this.committed(space, row) !== null;
+    };
+    const { lease } = sweep.ranges[0]!;
+    return !has(newerRow(key, sweep.revision)) && (lease === undefined || has(heldRow(lease, key)));
   }
 
   /** True if the newest logged state has the row, intact or lost. */
@@ -356,13 +351,13 @@ export class SpaceRows {
   /** Returns the stand-in for the lost row of a key. The key exists, or did until the tombstone. */
   standInOf(space: Space, key: Key, isCommitted: boolean): Uint8Array {
     const { revision, sweep } = this.stateOf(space, isCommitted);
-    const isDeleted = this.hidesLost(space, key, isCommitted);
-    return standInRow(isDeleted ? sweep!.revision - 1 : revision, true);
+    if (!this.hidesLost(space, key, isCommitted)) return standInRow(revision, true);
+    return standInRow(sweep!.revision - 1, true, sweep!.ranges[0]!.lease);
   }
 
   private deletionOf(space: Space, name: string): Uint8Array | null {
-    const { deleted, trimmed } = this.stateOf(space, false);
-    if (deleted <= trimmed) return null;
+    const { deleted, trimmed, parts, trimmedParts } = this.stateOf(space, false);
+    if (deleted <= trimmed && parts === trimmedParts) return null;
     if (this.isLost(space, deletedRow(name))) return standInRow(deleted, false);
     return this.peekAt(space, deletedRow(name), false);
   }

@@ -1,20 +1,23 @@
 import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
-import type { Key } from '../common/ids.js';
+import type { Key, Sequence } from '../common/ids.js';
 import type { Former, Sweep } from './rows.js';
 import type { Operation } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { Reservations } from './reservations.js';
+import type { RangeList } from '../records/range-lists.js';
+import type { ReadSets } from './read-sets.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Writes to the ordered namespaces of a log, for their transactions, leases and history. */
 export interface SpaceWriter {
   readonly rows: SpaceRows;
-  readonly reservations: Reservations;
+  readonly readSets: ReadSets;
   /** Returns the newest versions that are not committed; undefined if more than `most`. */
   uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined;
-  /** Ends a reservation, if the holder has one, and goes on with what waited for it. */
-  release(space: Space, holder: number): void;
-  /** Goes on with what waits for reservations of the namespace, unless there is another one. */
+  /** Returns the last uncommitted entry that changes a key of the ranges; 0 if there is none. */
+  pendingIn(space: Space, ranges: RangeList): Sequence;
+  /** Ends the read set of a request, if it has one, and continues what waited for it. */
+  release(space: Space, request: number): void;
+  /** Continues what waits for read sets of the namespace. */
   onFree(space: Space): void;
   /**
    * Logs new versions as the next transaction, and `more` rows. `operation`: null for the server's
@@ -34,8 +37,9 @@ export interface SpaceWriter {
     operation: Operation | null,
     space: Space,
     versions: readonly KeyVersion[],
-    large: Pick<Sweep, 'ranges' | 'counts'>,
+    large: Partial<Sweep> & Pick<Sweep, 'ranges' | 'counts'>,
     answer?: Partial<OrderedAnswer>,
+    more?: readonly EntryWrite[],
   ): Entry;
   /** Moves those of the keys that are hidden into the history. Returns null if there are none. */
   sweep(space: Space, keys: readonly Key[]): Entry | null;

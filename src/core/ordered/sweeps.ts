@@ -1,9 +1,9 @@
 import type { Key, Sequence } from '../common/ids.js';
-import { answerAt, isInRange, type Revision, type Space } from '../common/ordered.js';
+import { answerAt, type DeletedRange, isInRange, type Revision, type Space } from '../common/ordered.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, Row, sweepRowsOf } from './rows.js';
+import { beforeNewest, keyOfNewest, Row, sweepRowsOf, unpackFormer } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** How far this primary has come with the sweep of a namespace. */
@@ -84,7 +84,7 @@ export class Sweeps {
       // Otherwise the next tick reads the page again.
       if (rows === null || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
-      const own = keys.filter((key) => isInRange(key, range));
+      const own = keys.filter((key, at) => isInRange(key, range) && mayBeHeld(rows[at]!, range));
       progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
       const isEnd = !hasMore || (range.end !== '' && keys.at(-1)! >= range.end);
       progress.after = isEnd ? null : rows.at(-1)!.name;
@@ -102,4 +102,8 @@ export class Sweeps {
     if (this.running.get(prefix) !== progress || !this.log.mayAct) return false;
     return this.log.spaces.some((one) => one.prefix === prefix);
   }
+}
+
+function mayBeHeld({ bytes, damage }: NamedRow, { lease }: DeletedRange): boolean {
+  return lease === undefined || damage !== undefined || unpackFormer(bytes).lease === lease;
 }

@@ -2,7 +2,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Change, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
+import { BLOCK_BYTES, Effect, recordsIn, summaryOf, TransactionPacker } from '../records/history-block.js';
 import { packed, Packer } from '../records/packing.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import {
@@ -24,7 +24,10 @@ import {
   Row,
   type SpaceState,
   storedKey,
+  unpackFormer,
+  unpackVersion,
   valueRow,
+  withoutValue,
 } from './rows.js';
 import { bytesOfRanges, covers, deletionOf, NO_RANGES } from '../records/range-lists.js';
 
@@ -104,11 +107,30 @@ export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): 
   const isRead = revision > state.trimmed;
   const formerOf = (name: string): Former | null => {
     const former = before.formerOf(name);
-    // Without the history, a former row is needed only to find its large value.
-    return isRead || former === null || former.apartBytes > 0 ? former : { ...former, row: NO_ROW };
+    // Without the history, a former row is needed only for its key, and to find its large value.
+    if (isRead || former === null || former.apartBytes > 0) return former;
+    return { ...former, row: withoutValue(former) };
   };
   packKeys(versions, { revision, block: -parts }, { ...before, formerOf }, rows);
   return [{ key: prefix + newestRow(keys[0]!), value: packer.end() }, ...rows];
+}
+
+/**
+ * Returns a stored part without the values of its keys, or null if it has none. `part`: without its
+ * stamp.
+ */
+export function namesOf(part: Uint8Array, number: number): Uint8Array | null {
+  const [changes = []] = recordsIn(part);
+  const formers = changes.map(({ former }) => unpackFormer(former));
+  const hasValue = ({ row, apartBytes }: Former): boolean =>
+    apartBytes > 0 || unpackVersion('', row).value!.length > 0;
+  if (!formers.some(hasValue)) return null;
+  packer.begin(-number, summaryOf(part).lastMs, changes.length);
+  for (const [at, { name, row }] of changes.entries()) {
+    packer.beginRow(Effect.Deletes, name, withoutValue(formers[at]!)).add(row);
+    packer.endRow();
+  }
+  return packer.end();
 }
 
 /**
@@ -195,11 +217,11 @@ export function keptRowsOf({ versions, previous = [] }: Change, state: SpaceStat
 }
 
 function effectsOf({ value }: KeyVersion, former: Former | null): number {
-  if (former === null) return value === null ? Effect.Deletes : 0;
+  if (former === null) return value === null ? Effect.Deletes : Effect.Creates;
   const isRecreated = value !== null && former.created === 0;
   return (
     (value === null ? Effect.Deletes : 0) |
-    (isRecreated ? Effect.Recreates : 0) |
+    (isRecreated ? Effect.Creates | Effect.Recreates : 0) |
     (former.apartBytes > 0 ? Effect.ReplacesLarge : 0)
   );
 }

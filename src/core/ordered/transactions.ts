@@ -3,6 +3,7 @@ import {
   answerAt,
   conditionsIn,
   type HeldLock,
+  type KeyRange,
   type LeaseId,
   type LeaseStatus,
   onlyKeyOf,
@@ -17,6 +18,7 @@ import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, OperationKind, Result } from '../common/operation.js';
 import type { Entry } from '../protocol/entry.js';
+import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
@@ -24,7 +26,7 @@ import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { RangeReads } from './range-reads.js';
-import { rangeQueueOf } from './reservations.js';
+import { rangeQueueOf, RESERVED } from './read-sets.js';
 import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
@@ -41,6 +43,8 @@ const CHANGES_TOO_MUCH =
 export class OrderedTransactions {
   /** Set while a request is routed again after its ranges were read from the store. */
   private fetched: { readonly request: number; readonly evaluation: Evaluation } | null = null;
+  /** Operations whose keys were written while they read them. They reserve them next. */
+  private readonly conflicted = new WeakSet<Operation>();
   /** The sweep that an operation waits for, so that it is not evaluated at each tick. */
   private readonly awaited = new WeakMap<Operation, Revision>();
 
@@ -66,15 +70,17 @@ export class OrderedTransactions {
       spaces.release(space, request);
       return;
     }
-    if (isWrite && !spaces.reservations.isFreeFor(space, request)) {
-      const why = 'a transaction reads ranges of the namespace';
+    if (isWrite && spaces.readSets.isReserved(space, request, () => writtenBy(transaction))) {
       const queue = hasRange(transaction) ? rangeQueueOf(space) : space.prefix;
-      this.host.parking.add(request, operation, log.id, Code.Unavailable, why, queue);
+      this.conflicted.add(operation);
+      spaces.readSets.end(space, request);
+      this.host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, queue);
       return;
     }
     const { sweep } = spaces.rows.stateOf(space, false);
     if (sweep !== null && this.awaited.get(operation) === sweep.revision) {
       spaces.awaitSweep(request, operation, space);
+      spaces.release(space, request);
       return;
     }
     const { under } = transaction;
@@ -104,9 +110,9 @@ export class OrderedTransactions {
     isWrite: boolean,
   ): void {
     const { log, spaces } = this;
-    const { base, succeeded, steps, results, changed, deleted: ranges, counts } = evaluation;
+    const { revision, succeeded, steps, results, changed, deleted: ranges, counts } = evaluation;
     if (!isWrite) {
-      spaces.answer(request, space, answerAt(base.revision, { succeeded, results }));
+      spaces.answer(request, space, answerAt(revision, { succeeded, results }));
       return;
     }
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
@@ -116,7 +122,7 @@ export class OrderedTransactions {
     if (ranges.length > 0) {
       entry = spaces.writeWithRanges(operation, space, versions, { ranges, counts }, answer);
     } else if (versions.length > 0) entry = spaces.write(operation, space, versions, answer);
-    else entry = spaces.logRows(operation, space, [], answerAt(base.revision, answer));
+    else entry = spaces.logRows(operation, space, [], answerAt(revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
     this.reportRanges(operation, steps, changed);
     if (evaluation.grants.length > 0) this.leases.keepPace(space);
@@ -137,7 +143,6 @@ export class OrderedTransactions {
       space,
       revision: base,
       untilMs: host.now + operation.timeoutMs,
-      isBounded: false,
       isRetry: hasChanged,
     };
     // Counting millions of keys in the history would outlast each attempt.
@@ -217,13 +222,14 @@ export class OrderedTransactions {
       return true;
     }
     if (deleted.length > 0 && this.awaitsSweep(request, operation, space)) return true;
-    const bytes = loggedBytes(changed.values(), deleted);
-    let why = bytes > LIMITS.orderedBytes ? CHANGES_TOO_MUCH : '';
     for (const step of steps) {
       const named = leaseNamedBy(step);
       const grant = grants.find((one) => one.lease === named);
       const lease = step.type === 'put' ? step.lease : (grant?.lease ?? 0);
       if (lease === 0) continue;
+      if (grant && this.leases.isSwept(space, lease)) {
+        return this.awaitsSweep(request, operation, space);
+      }
       if (grant ? this.leases.isEnding(space, lease) : !this.leases.isThere(space, lease)) {
         this.leases.refuse(request, operation, space, lease);
         return true;
@@ -235,16 +241,14 @@ export class OrderedTransactions {
         this.host.refuse(request, this.log.id, Code.NotAllowed, forbidden);
         return true;
       }
-      // One entry must be able to delete all of its keys.
-      const { heldBytes = 0, endsWithKeys = false } = row ?? {};
-      const isFull = heldBytes + bytes > LIMITS.orderedBytes;
-      if ((isFull || endsWithKeys) && this.leases.mayHoldHidden(space, lease, false)) {
+      if (row?.endsWithKeys === true && this.leases.mayHoldHidden(space, lease, false)) {
         return this.awaitsSweep(request, operation, space);
       }
-      if (isFull) why = `the transaction gives lease ${lease} too many keys`;
     }
-    if (why === '') return grants.length > 0 && this.leases.refusesNew(request, operation, space);
-    this.host.refuse(request, this.log.id, Code.TooLarge, why);
+    if (loggedBytes(changed.values(), deleted) <= LIMITS.orderedBytes) {
+      return grants.length > 0 && this.leases.refusesNew(request, operation, space);
+    }
+    this.host.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
     return true;
   }
 
@@ -282,12 +286,12 @@ export class OrderedTransactions {
     const { fetched } = this;
     if (fetched?.request === request) {
       const { revision } = this.spaces.rows.stateOf(space, false);
-      if (!isWrite || fetched.evaluation.base.revision === revision) return fetched.evaluation;
+      if (!isWrite || fetched.evaluation.moveTo(revision)) return fetched.evaluation;
     }
     return this.reads.readings.atOnce(space, !isWrite, this.evaluating(transaction));
   }
 
-  /** Evaluates a transaction with the store, then routes it again. Other writes wait for it. */
+  /** Evaluates a transaction with the store, then routes it again: see `ReadSets`. */
   private fetch(
     request: number,
     operation: Operation,
@@ -296,24 +300,41 @@ export class OrderedTransactions {
     isWrite: boolean,
   ): void {
     const { host, log, reads, spaces } = this;
-    if (isWrite) spaces.reservations.take(space, request);
-    const pending = isWrite ? spaces.rows.pendingRevisionIn(space) : 0;
-    if (pending > 0) {
-      log.awaits(pending, request, operation, 'again');
-      return;
-    }
+    if (isWrite && !this.beginsReadSet(request, operation, space, transaction)) return;
     const { revision } = spaces.rows.stateOf(space, true);
-    const run = { space, revision, untilMs: host.now + operation.timeoutMs, isBounded: isWrite };
+    const run = { space, revision, untilMs: host.now + operation.timeoutMs };
     reads.readings.inPages(run, this.evaluating(transaction), (outcome) => {
-      // The operation reserves the namespace again if it must read again.
-      spaces.reservations.end(space, request);
-      if (outcome.type === 'read') {
+      const isValid = !isWrite || spaces.readSets.end(space, request) === true;
+      if (outcome.type !== 'read') reads.onFailed(request, operation, space, outcome);
+      else if (isValid) {
         this.fetched = { request, evaluation: outcome.value };
         host.route(request, operation);
         this.fetched = null;
-      } else reads.onFailed(request, operation, space, outcome);
-      spaces.onFree(space);
+      } else {
+        this.conflicted.add(operation);
+        host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, rangeQueueOf(space));
+      }
+      if (isWrite) spaces.onFree(space);
     });
+  }
+
+  /** Returns false if the transaction waits, because it reads only committed keys. */
+  private beginsReadSet(
+    request: number,
+    operation: Operation,
+    space: Space,
+    transaction: TransactRequest,
+  ): boolean {
+    const { host, log, spaces } = this;
+    const ranges = unionOf(rangesOf(transaction));
+    const pending = spaces.pendingIn(space, ranges);
+    if (pending > 0) this.conflicted.add(operation);
+    if (!spaces.readSets.begin(space, request, ranges, this.conflicted.has(operation))) {
+      host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, rangeQueueOf(space));
+      return false;
+    }
+    if (pending > 0) log.awaits(pending, request, operation, 'again');
+    return pending === 0;
   }
 
   private evaluating(
@@ -332,12 +353,19 @@ function leaseNamedBy(step: Step): LeaseId {
   return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;
 }
 
-function hasRange(transaction: TransactRequest): boolean {
-  const ranges = [
+function rangesOf(transaction: TransactRequest): KeyRange[] {
+  return [
     ...stepsIn(transaction).map(rangeOfStep),
     ...conditionsIn(transaction).map(({ range }) => range),
   ];
-  return ranges.some((range) => onlyKeyOf(range) === null);
+}
+
+function writtenBy(transaction: TransactRequest): KeyRange[] {
+  return stepsIn(transaction).flatMap((step) => (step.type === 'read' ? [] : rangeOfStep(step)));
+}
+
+function hasRange(transaction: TransactRequest): boolean {
+  return rangesOf(transaction).some((range) => onlyKeyOf(range) === null);
 }
 
 function isSorted(step: Step): boolean {

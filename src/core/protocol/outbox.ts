@@ -171,6 +171,8 @@ export interface PageRequest extends KeyRange {
    * this is set, a page may also end at a deleted key, after many others.
    */
   readonly rows?: number;
+  /** True if the page may show the records of a later instant than that of the request. */
+  readonly mayWait?: boolean;
   /** True for a pass over all records, most of which must come from the disk. */
   readonly isBulk?: boolean;
   /**

@@ -36,8 +36,9 @@ export const Effect = {
   Deletes: 1,
   Recreates: 2,
   ReplacesLarge: 4,
-  DeletesRanges: 8,
-  IsPart: 16,
+  Creates: 8,
+  DeletesRanges: 16,
+  IsPart: 32,
 } as const;
 
 /** Length of a number in the name of a row. */
@@ -176,6 +177,7 @@ function isWhole({ value }: TransactionWrite): boolean {
   for (let left = hasRanges ? 2 * from.number() : 0; left > 0; left -= 1) {
     const boundBytes = from.number();
     from.at += boundBytes;
+    if (left % 2 === 1) from.int64();
     if (boundBytes > 2 * LIMITS.keyBytes || !(from.at <= value.length)) return false;
   }
   return from.isAtEnd;

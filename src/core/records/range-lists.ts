@@ -1,9 +1,9 @@
 import type { Key } from '../common/ids.js';
-import type { Change, KeyRange, KeyVersion, Revision } from '../common/ordered.js';
+import type { Change, DeletedRange, KeyRange, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { Packer, Unpacker } from './packing.js';
 
 /** Ranges in key order, of which none is empty and no two overlap. */
-export type RangeList = readonly KeyRange[];
+export type RangeList = readonly DeletedRange[];
 
 export const NO_RANGES: RangeList = [];
 
@@ -28,6 +28,12 @@ export function covers(list: RangeList, key: Key): boolean {
   return next !== undefined && next.start <= key;
 }
 
+/** True if the deleted ranges have the key, and apply to its lease. */
+export function deletes(list: RangeList, key: Key, lease: LeaseId): boolean {
+  const next = list[indexOf(list, key)];
+  return next !== undefined && next.start <= key && (next.lease ?? lease) === lease;
+}
+
 /** True if the list has a key of the range. */
 export function meets(list: RangeList, { start, end }: KeyRange): boolean {
   const next = list[indexOf(list, start)];
@@ -35,13 +41,14 @@ export function meets(list: RangeList, { start, end }: KeyRange): boolean {
 }
 
 /** Returns the parts of the list that are inside the range. */
-export function inside(list: RangeList, range: KeyRange): KeyRange[] {
-  const parts: KeyRange[] = [];
+export function inside(list: RangeList, range: KeyRange): DeletedRange[] {
+  const parts: DeletedRange[] = [];
   for (let at = indexOf(list, range.start); at < list.length; at += 1) {
     const one = list[at]!;
     const start = one.start > range.start ? one.start : range.start;
     if (!isBefore(start, range.end)) break;
     parts.push({
+      ...one,
       start,
       end: one.end !== '' && isBefore(one.end, range.end) ? one.end : range.end,
     });
@@ -69,6 +76,18 @@ export function including(list: RangeList, range: KeyRange): RangeList {
   });
 }
 
+/** Returns the keys of all ranges. */
+export function unionOf(ranges: readonly KeyRange[]): RangeList {
+  const list: KeyRange[] = [];
+  for (const { start, end } of ranges.toSorted((one, other) => (one.start < other.start ? -1 : 1))) {
+    const last = list.at(-1);
+    if (!isBefore(start, end)) continue;
+    if (last === undefined || !isBefore(start, last.end)) list.push({ start, end });
+    else if (last.end !== '' && isBefore(last.end, end)) list[list.length - 1] = { ...last, end };
+  }
+  return list;
+}
+
 /** Returns about the memory of the ranges, which is more than their size in a message. */
 export function bytesOfRanges(list: RangeList = NO_RANGES): number {
   return list.reduce((sum, { start, end }) => sum + 64 + start.length + end.length, 0);
@@ -76,19 +95,25 @@ export function bytesOfRanges(list: RangeList = NO_RANGES): number {
 
 export function packRanges(into: Packer, list: RangeList): Packer {
   into.number(list.length);
-  for (const { start, end } of list) into.text(start).text(end);
+  for (const { start, end, lease = 0 } of list) into.text(start).text(end).int64(lease);
   return into;
 }
 
 export function unpackRanges(from: Unpacker): RangeList {
-  return Array.from({ length: from.number() }, () => ({ start: from.text(), end: from.text() }));
+  return Array.from({ length: from.number() }, () => {
+    const [start, end, lease] = [from.text(), from.text(), from.int64()];
+    return lease === 0 ? { start, end } : { start, end, lease };
+  });
 }
 
 export function deletionOf(key: Key, modified: Revision): KeyVersion {
   return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
 }
 
-/** Returns what a transaction made of a key that existed before it; undefined if nothing. */
+/**
+ * Returns what a transaction made of a key that existed before it; undefined if nothing. The end of
+ * a lease counts as a deletion of all keys in its range.
+ */
 export function changeOf(change: Change, key: Key): KeyVersion | undefined {
   const { versions, revision, deleted = NO_RANGES } = change;
   const listed = versions.find((one) => one.key === key);

@@ -40,7 +40,7 @@ import {
 import { bare, expiryOf } from '../records/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
 import { placeInPool } from '../view/key-location.js';
-import { isNamed } from '../view/namespace.js';
+import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
 
 /** How keys are spread over the buckets of a pool. */
 export type KeySpace = Parameters<typeof placeInPool>[1];
@@ -48,6 +48,13 @@ export type KeySpace = Parameters<typeof placeInPool>[1];
 /** A transaction's identity as a map key. */
 export function transactionKey(client: ClientId, clientSequence: number): string {
   return `${clientSequence}:${client}`;
+}
+
+/** What is computed from the records of a namespace, and kept up to date with its writes. */
+export interface DerivedState {
+  onApplied(write: EntryWrite): void;
+  /** Called when the records have changed in another way. */
+  drop(): void;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -126,6 +133,9 @@ export class ReplicaState {
   dirty = false;
   /** A damaged record to which an entry could not be applied, until it is reported. */
   damage: DamagedBucket | null = null;
+
+  /** By the prefix of an ordered namespace. */
+  readonly derived = new Map<Key, DerivedState>();
 
   /** Version that the last applied set replaced. */
   private replaced: Version = 0;
@@ -418,8 +428,10 @@ export class ReplicaState {
   ): void {
     try {
       applyTransaction(write, version, bucket, store);
+      this.derivedOf(write.key)?.onApplied(write);
     } catch (error) {
       if (!(error instanceof DamagedBucket)) throw error;
+      this.derivedOf(write.key)?.drop();
       this.damage = error;
       // The block lacks this transaction now, so a copy with its fingerprint does not repair it.
       if (error.key !== undefined && isBlock(error.key)) store.put(bucket, damageMark(error.key));
@@ -432,7 +444,21 @@ export class ReplicaState {
       const bucket = this.bucketOf(key);
       if (isTransaction(write)) this.applyTransaction(write, version, bucket, store);
       else if (value === null) store.remove(bucket, key);
-      else this.put(store, bucket, { key, value, version });
+      else {
+        this.put(store, bucket, { key, value, version });
+        this.derivedOf(key)?.onApplied(write);
+      }
+    }
+  }
+
+  derivedOf(key: Key): DerivedState | undefined {
+    return this.derived.size > 0 && isOrdered(key) ? this.derived.get(placedPart(key)) : undefined;
+  }
+
+  /** Default: that of all namespaces. */
+  dropDerived(only?: Key): void {
+    for (const [prefix, derived] of this.derived) {
+      if ((only ?? prefix) === prefix && this.derived.delete(prefix)) derived.drop();
     }
   }
 
@@ -478,6 +504,7 @@ export class ReplicaState {
 
   /** Replaces the state by `meta` (null: empty) and drops the prepared entries. */
   load(meta: ReplicaMeta | null): void {
+    this.dropDerived();
     this.runs = [];
     this.written = null;
     this.list.reset(meta?.sequence ?? 0);

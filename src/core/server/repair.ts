@@ -395,7 +395,9 @@ export class Repair {
       return true;
     }
     for (const key of work.strays) {
-      if (this.own(bucket, key) === 'damaged') host.store.remove(bucket, key);
+      if (this.own(bucket, key) !== 'damaged') continue;
+      host.store.remove(bucket, key);
+      this.onChanged(bucket, key);
     }
     this.hasNews = true;
     this.comparedMs.set(bucket, Infinity);
@@ -419,6 +421,7 @@ export class Repair {
       const { key } = mark;
       if (written.has(key) || this.own(bucket, key) !== undefined) continue;
       this.host.store.put(bucket, damageMark(key, fingerprintIn(mark)));
+      this.onChanged(bucket, key);
       work.waiting.add(key);
     }
     work.cursors!.set(donor, next);
@@ -435,6 +438,12 @@ export class Repair {
   private install(bucket: BucketId, copy: StoredRecord): void {
     const own = this.own(bucket, copy.key);
     this.host.store.put(bucket, typeof own === 'object' && !isBehind(own, copy) ? own : copy);
+    if (typeof own !== 'object' || isBehind(own, copy)) this.onChanged(bucket, copy.key);
+  }
+
+  private onChanged(bucket: BucketId, key: Key): void {
+    const row = this.rowOf(bucket);
+    if (row !== undefined) this.callbacks.heldLog(row.log)?.derivedOf(key)?.drop();
   }
 
   private request(work: Work, state: ReplicaState, donor: Ordinal, keys: Key[], start: Key): void {

@@ -754,6 +754,7 @@ export class Replicas {
 
   private forget(replica: Replica): void {
     this.endRoles(replica);
+    replica.state.dropDerived();
     this.byLog.delete(replica.state.id);
     this.forgotten = replica.state;
     this.gaveUp.add(replica.state.id);

@@ -72,6 +72,7 @@ import { CopyCheck, CopyRelease } from './copy-release.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
 import { lossOf, Repair } from './repair.js';
 import { describeRecord } from '../ordered/rows.js';
+import { SegmentLoader } from '../ordered/segment-loader.js';
 import { mayRead } from '../view/access.js';
 import { Scrub } from './scrub.js';
 import { TickSchedule } from './tick-schedule.js';
@@ -126,6 +127,7 @@ export class StorageServer implements ReplicationContext {
     (log) => this.replicas.get(log)?.state,
     (buckets) => this.repair.mayLackRows(buckets),
   );
+  private readonly segments = new SegmentLoader(this, (log) => this.replicas.get(log)?.state);
   readonly release = new CopyRelease(this);
   readonly copyCheck: CopyCheck;
   readonly parking: ParkedOperations;
@@ -350,6 +352,7 @@ export class StorageServer implements ReplicationContext {
     }
     this.repair.tick();
     this.release.tick();
+    this.segments.tick();
     this.scrub.tick(this.replicas.primaries);
     this.quotas.tick();
     this.reporter.tick(earlyMs);

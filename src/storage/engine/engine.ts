@@ -342,6 +342,8 @@ export class Engine implements StateStore {
   /** See `Outbox.scan`. Rejects with DamagedBucket. */
   async scan(request: PageRequest): Promise<ScanPage> {
     const { isBulk = false, isHead = false } = request;
+    const sorted = request.mayWait === true ? this.sortForScan(request.buckets) : null;
+    if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
     // Counts and sweeps take turns. Moves have a limit of their own.

@@ -50,6 +50,11 @@ export const FIELDS = {
     start: [1, 'bytes'],
     end: [2, 'bytes'],
   },
+  DeletedRange: {
+    start: [1, 'bytes'],
+    end: [2, 'bytes'],
+    lease: [3, 'int64'],
+  },
   KeyVersion: {
     key: [1, 'bytes'],
     value: [2, 'bytes'],
@@ -199,7 +204,7 @@ export const FIELDS = {
     revision: [1, 'uint64'],
     versions: [2, 'KeyVersion', 'repeated'],
     previous: [3, 'KeyVersion', 'repeated'],
-    deleted: [4, 'KeyRange', 'repeated'],
+    deleted: [4, 'DeletedRange', 'repeated'],
   },
   LeaseStatus: {
     lease: [1, 'int64'],
@@ -408,7 +413,7 @@ export const FIELDS = {
   BackupChange: {
     revision: [1, 'uint64'],
     versions: [2, 'BackupVersion', 'repeated'],
-    deleted: [3, 'KeyRange', 'repeated'],
+    deleted: [3, 'DeletedRange', 'repeated'],
     recreated: [4, 'uint32', 'repeated'],
   },
   BackupEnd: {

@@ -11,6 +11,7 @@ import type { Key } from '../../../core/common/ids.js';
 import {
   answerAt,
   type Change,
+  type DeletedRange,
   type OrderedAnswer,
   type OrderedRequest,
   PLAIN_READ,
@@ -195,9 +196,9 @@ export class OrderedCaller {
       return;
     }
     const { revision, versions, previous = [], deleted = [] } = change;
-    const [range, ...others] = deleted;
+    const [{ lease, ...range }, ...others] = deleted as [DeletedRange, ...DeletedRange[]];
     const options = { ...PLAIN_READ, revision: revision - 1 };
-    const request = { type: 'read', range: range!, options } as const;
+    const request = { type: 'read', range, options } as const;
     this.send(request, this.world.settings.attemptMs, ignore, (result) => {
       if (result?.code !== Code.Ok) {
         const isCompacted = result?.code === Code.Compacted;
@@ -205,8 +206,8 @@ export class OrderedCaller {
         done(null, isCompacted);
         return;
       }
-      const former = result.ordered!.results[0]!.versions.filter(({ key }) => {
-        return !versions.some((one) => one.key === key);
+      const former = result.ordered!.results[0]!.versions.filter(({ key, lease: own }) => {
+        return own === (lease ?? own) && !versions.some((one) => one.key === key);
       });
       const listed: Change = {
         revision,

@@ -14,7 +14,8 @@ import {
   unpackFormer,
   type SpaceState,
 } from '../../../core/ordered/rows.js';
-import { KeyCounts } from '../../../core/ordered/key-counts.js';
+import { KeySegments } from '../../../core/ordered/key-segments.js';
+import { ReadSets } from '../../../core/ordered/read-sets.js';
 import { SpaceRows } from '../../../core/ordered/space-rows.js';
 import { OrderedTransactions } from '../../../core/ordered/transactions.js';
 import { Watchers } from '../../../core/watches/watchers.js';
@@ -277,7 +278,13 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'count-stale',
     breaks: 'O1: the count of a range misses keys that were created or deleted since the last one',
     ordered: CLIENTS,
-    install: () => wrap(KeyCounts.prototype, 'onCommitted', () => undefined),
+    install: () => wrap(KeySegments.prototype, 'onApplied', () => undefined),
+  },
+  {
+    name: 'read-set-unchecked',
+    breaks: 'O1: a transaction is logged although the keys that it read have changed since',
+    ordered: CLIENTS,
+    install: () => wrap(ReadSets.prototype, 'onLogged', () => undefined),
   },
   {
     name: 'range-misses-logged',

@@ -6,7 +6,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { KeyRange, KeyVersion, RestoredLease } from "./ordered.js";
+import { DeletedRange, KeyVersion, RestoredLease } from "./ordered.js";
 import { View } from "./view.js";
 
 export const protobufPackage = "kvs.v1";
@@ -84,7 +84,7 @@ export interface BackupChange {
   revision: number;
   versions: BackupVersion[];
   /** See `OrderedChange`. */
-  deleted: KeyRange[];
+  deleted: DeletedRange[];
   /**
    * Only for the oldest revision: indexes of the versions whose keys the transaction deleted and
    * created again. The backup lacks their former versions.
@@ -659,7 +659,7 @@ export const BackupChange: MessageFns<BackupChange> = {
       BackupVersion.encode(v!, writer.uint32(18).fork()).join();
     }
     for (const v of message.deleted) {
-      KeyRange.encode(v!, writer.uint32(26).fork()).join();
+      DeletedRange.encode(v!, writer.uint32(26).fork()).join();
     }
     if (message.recreated.length !== 0) {
       writer.uint32(34).fork();
@@ -705,7 +705,7 @@ export const BackupChange: MessageFns<BackupChange> = {
               break;
             }
 
-            message.deleted.push(KeyRange.decode(reader, reader.uint32()));
+            message.deleted.push(DeletedRange.decode(reader, reader.uint32()));
             continue;
           }
           case 4: {
@@ -745,7 +745,7 @@ export const BackupChange: MessageFns<BackupChange> = {
     const message = createBaseBackupChange();
     message.revision = object.revision ?? 0;
     message.versions = object.versions?.map((e) => BackupVersion.fromPartial(e)) || [];
-    message.deleted = object.deleted?.map((e) => KeyRange.fromPartial(e)) || [];
+    message.deleted = object.deleted?.map((e) => DeletedRange.fromPartial(e)) || [];
     message.recreated = object.recreated?.map((e) => e) || [];
     return message;
   },

@@ -34,6 +34,14 @@ export interface KeyRange {
   end: Buffer;
 }
 
+/** A range whose keys a transaction has deleted. */
+export interface DeletedRange {
+  start: Buffer;
+  end: Buffer;
+  /** If not 0, only the keys that had this lease were deleted. */
+  lease: string;
+}
+
 /** The state of a key after a transaction. */
 export interface KeyVersion {
   key: Buffer;
@@ -161,7 +169,11 @@ export interface OrderedRead {
     | undefined;
   /** Continues after this key of the range, in the order of the read. */
   after: Buffer;
-  /** With `keys_only`: all numbers of the versions are 0, so that lost keys can be listed. */
+  /**
+   * With `keys_only`, for the keys of a `DeletedRange`. Versions have no number but their lease, so
+   * that lost keys can be listed. The revision may be the one before the compacted one; the result
+   * may then lack the keys that the compacted transaction lists.
+   */
   namesOnly: boolean;
 }
 
@@ -352,7 +364,7 @@ export interface OrderedChange {
    * The transaction also deleted all other keys of these ranges, which are in key order. A read at
    * the previous revision returns these keys, which may be none.
    */
-  deleted: KeyRange[];
+  deleted: DeletedRange[];
 }
 
 export interface LeaseStatus {
@@ -451,6 +463,85 @@ export const KeyRange: MessageFns<KeyRange> = {
     const message = createBaseKeyRange();
     message.start = object.start ?? Buffer.alloc(0);
     message.end = object.end ?? Buffer.alloc(0);
+    return message;
+  },
+};
+
+function createBaseDeletedRange(): DeletedRange {
+  return { start: Buffer.alloc(0), end: Buffer.alloc(0), lease: "0" };
+}
+
+export const DeletedRange: MessageFns<DeletedRange> = {
+  encode(message: DeletedRange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.start.length !== 0) {
+      writer.uint32(10).bytes(message.start);
+    }
+    if (message.end.length !== 0) {
+      writer.uint32(18).bytes(message.end);
+    }
+    if (message.lease !== "0") {
+      writer.uint32(24).int64(message.lease);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeletedRange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeletedRange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.start = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.end = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.lease = reader.int64().toString();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<DeletedRange>): DeletedRange {
+    return DeletedRange.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DeletedRange>): DeletedRange {
+    const message = createBaseDeletedRange();
+    message.start = object.start ?? Buffer.alloc(0);
+    message.end = object.end ?? Buffer.alloc(0);
+    message.lease = object.lease ?? "0";
     return message;
   },
 };
@@ -2764,7 +2855,7 @@ export const OrderedChange: MessageFns<OrderedChange> = {
       KeyVersion.encode(v!, writer.uint32(26).fork()).join();
     }
     for (const v of message.deleted) {
-      KeyRange.encode(v!, writer.uint32(34).fork()).join();
+      DeletedRange.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2811,7 +2902,7 @@ export const OrderedChange: MessageFns<OrderedChange> = {
               break;
             }
 
-            message.deleted.push(KeyRange.decode(reader, reader.uint32()));
+            message.deleted.push(DeletedRange.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -2834,7 +2925,7 @@ export const OrderedChange: MessageFns<OrderedChange> = {
     message.revision = object.revision ?? 0;
     message.versions = object.versions?.map((e) => KeyVersion.fromPartial(e)) || [];
     message.previous = object.previous?.map((e) => KeyVersion.fromPartial(e)) || [];
-    message.deleted = object.deleted?.map((e) => KeyRange.fromPartial(e)) || [];
+    message.deleted = object.deleted?.map((e) => DeletedRange.fromPartial(e)) || [];
     return message;
   },
 };
