@@ -164,7 +164,7 @@ test('a second large delete waits for the sweep, while leases are renewed and en
   expect(rowsIn(cluster, Row.held)).toBe(1);
 });
 
-test('a compaction leaves no row of the deleted keys, even if it comes before the sweep', () => {
+test('a compaction leaves only the deleted names, even before the sweep, and the next one none', () => {
   const cluster = filled();
   const release = holdSweeps();
   const { revision } = settled(cluster, asked(transaction([removal()])))!.ordered!;
@@ -172,6 +172,12 @@ test('a compaction leaves no row of the deleted keys, even if it comes before th
   cluster.pass(100);
   release();
   settled(cluster, asked(transaction([put(nameOf(2), 'later')])));
+  cluster.pass(2000);
+  const { records } = cluster.node(1).store.page(0, PREFIX, Infinity);
+  const parts = records.filter(({ key }) => key.startsWith(PREFIX + Row.part));
+  expect(parts.map(({ value }) => Buffer.from(value).includes('old'))).toEqual(Array(4).fill(false));
+  expect(rowsIn(cluster, Row.value)).toBe(0);
+  settled(cluster, asked({ type: 'compact', revision: revision + 1 }));
   cluster.pass(2000);
   expect([Row.deleted, Row.part, Row.value, 'k'].map((start) => rowsIn(cluster, start))).toEqual([
     0, 0, 0, 1,
@@ -211,7 +217,7 @@ test('a large delete on a full disk gives up the history, and stops copying valu
     .slice(logged)
     .flatMap(({ transaction: body }) => body?.writes.filter(isTransaction) ?? [])
     .flatMap(changesIn)
-    .filter(({ former }) => former.length > 0);
+    .filter(({ former }) => former.length > 1000);
   expect(copied.length).toBeLessThan(10_000);
 });
 

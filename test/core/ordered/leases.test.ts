@@ -79,16 +79,16 @@ test('many leases that are due end soon after each other', () => {
   expect(keysOf(cluster.run(1, asked(read())))).toEqual([]);
 });
 
-test('a lease holds only as many keys as one entry can delete', () => {
+test('a lease holds more keys than one entry can delete', () => {
   const cluster = ordered();
   cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
   const long = 'x'.repeat(4000);
-  const codes = Array.from({ length: 12 }, (_, round) => {
+  const codes = Array.from({ length: 14 }, (_, round) => {
     const steps = Array.from({ length: 120 }, (__, at) => put(`${long}${round}-${at}`, '', LEASE));
     return cluster.run(1, asked(transaction(steps)))?.code;
   });
-  const { Ok, TooLarge } = Code;
-  expect(codes).toEqual([...codes.slice(0, -1).map(() => Ok), TooLarge]);
+  const { Ok } = Code;
+  expect(new Set(codes)).toEqual(new Set([Ok]));
   expect(renew(cluster, LEASE)).toEqual([{ lease: LEASE, ttlMs: 60_000 }]);
   const revoked = cluster.submit(1, asked({ type: 'revoke', lease: LEASE }));
   cluster.pass(500);

@@ -123,13 +123,13 @@ test('a watch starts at the oldest revision of a backup that has its transaction
   ]);
 });
 
-test('a lease gets no more keys than one entry can delete', () => {
+test('a lease gets more keys than one entry can delete', () => {
   const cluster = ordered();
   const details = [1, 2].map((round) => {
     const names = Array.from({ length: 700 }, (_, at) => `${round} ${at}`.padEnd(4096));
     return cluster.run(1, part({ keys: names.map((key) => ({ ...KEY, key, lease: 7 })) }))?.detail;
   });
-  expect(details).toEqual(['', 'the backup gives lease 7 too many keys']);
+  expect(details).toEqual(['', '']);
 });
 
 test('a part is refused if its entry would not fit into a message between servers', () => {

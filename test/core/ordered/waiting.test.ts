@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 
 import { Code, CODES } from '../../../src/core/common/codes.js';
+import { PLAIN_READ } from '../../../src/core/common/ordered.js';
 import { ALL, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -106,12 +107,13 @@ test('nothing is read for a client that does not wait any more', () => {
     const steps = Array.from({ length: 250 }, (_, at) => put(`${round}-${at}`, 'v'));
     cluster.run(1, asked(transaction(steps)));
   }
+  cluster.pass(1500);
   const node = cluster.node(1);
   const scan = node.scan.bind(node);
   // A large namespace: each page comes after 1 s.
   const pages: (() => void)[] = [];
   node.scan = (...parts) => void pages.push(() => scan(...parts));
-  const options = { revision: 0, limit: 1, isReverse: false, keysOnly: false, countOnly: true };
+  const options = { ...PLAIN_READ, revision: 2, countOnly: true };
   cluster.submit(1, asked({ type: 'read', range: ALL, options }));
   for (let second = 0; second < 6; second += 1) {
     pages.shift()?.();
