@@ -376,13 +376,13 @@ export class Handle implements Record<Method, unknown> {
     const held: Buffer[] = [];
     for (let after: string | undefined; ;) {
       const page = after === undefined ? request : { ...request, after };
-      const { ordered, more } = await this.#callOrdered('inspectLease', options, (store, left) =>
+      const answer = await this.#callOrdered('inspectLease', options, (store, left) =>
         store.ask(page, left),
       );
-      const [state] = ordered.leases;
+      const [state] = answer.ordered.leases;
       if (state === undefined || state.ttlMs === 0) return null;
       for (const key of state.held ?? []) held.push(Buffer.from(key, 'latin1'));
-      if (!more) return { ...infoOf(state), ...(withKeys && { keys: held.length, held }) };
+      if (!answer.more) return { ...infoOf(state), ...(withKeys && { keys: held.length, held }) };
       after = state.held!.at(-1);
     }
   }

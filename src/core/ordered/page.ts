@@ -4,6 +4,7 @@ import {
   Field,
   type KeyVersion,
   lengthAsValue,
+  type LeaseId,
   type ReadOptions,
   type RevisionFilter,
   type StepResult,
@@ -27,20 +28,21 @@ export class Room {
 
 /**
  * Returns a version of which only the key can be read; all other fields throw. So counts and
- * deletes pass a lost key, and no reader can take a made-up value for a real one (D7).
+ * deletes pass a lost key, and no reader can take a made-up value for a real one (D7). `heldBy`:
+ * its lease, as far as a range tombstone depends on it.
  */
-export function lostVersion(key: Key, damage: DamagedBucket): KeyVersion {
+export function lostVersion(key: Key, damage: DamagedBucket, heldBy: LeaseId = 0): KeyVersion {
   const get = (): never => {
     throw damage;
   };
   const fields = ['value', 'created', 'modified', 'writes', 'lease'];
   const lost = Object.fromEntries(fields.map((field) => [field, { get, enumerable: true }]));
-  return Object.defineProperties({ key, damage }, lost) as unknown as KeyVersion;
+  return Object.defineProperties({ key, damage, heldBy }, lost) as unknown as KeyVersion;
 }
 
 export function isLostVersion(
   version: KeyVersion | undefined,
-): version is KeyVersion & { readonly damage: DamagedBucket } {
+): version is KeyVersion & { readonly damage: DamagedBucket; readonly heldBy: LeaseId } {
   return version !== undefined && 'damage' in version;
 }
 
@@ -79,7 +81,7 @@ export class Page {
 
   private withoutValue(version: KeyVersion): KeyVersion {
     const { namesOnly, withLengths } = this.options;
-    if (namesOnly === true) return { ...deletionOf(version.key, 0), value: NO_BYTES };
+    if (namesOnly === true) return nameOf(version);
     const { key, created, modified, writes, lease } = version;
     if (withLengths !== true) return { key, value: NO_BYTES, created, modified, writes, lease };
     const length = valueBytesOf(version) ?? this.whole(version).value!.length;
@@ -185,6 +187,11 @@ export function passes({ created, modified }: KeyVersion, filter: RevisionFilter
 /** Returns the most keys of one page of a read. */
 export function mostOf(limit: number, keys: number = LIMITS.rangeKeys): number {
   return limit === 0 || limit > keys ? keys : limit;
+}
+
+function nameOf(version: KeyVersion): KeyVersion {
+  const lease = isLostVersion(version) ? version.heldBy : version.lease;
+  return { ...deletionOf(version.key, 0), value: NO_BYTES, lease };
 }
 
 function bytesOf({ key, value }: KeyVersion): number {

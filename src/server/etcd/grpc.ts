@@ -53,7 +53,7 @@ function serveUnary(
   const call = new EtcdCall(server, unary);
   unary.onCancelled = () => call.end(ERRORS.cancelled);
   const send: Send<unknown> = ([message], written) =>
-    unary.answerInParts(message as PartedMessage, written!);
+    void unary.answerInParts(message as PartedMessage, written!);
   call.run(method, request, send).then((response) => answer(null, response), answer);
 }
 

@@ -177,12 +177,14 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     };
     const queued: Queued[] = [];
     this.queued = queued;
-    void sendParts(this.stream, message, { beforeWrite }).then((error) => {
+    const send = async (): Promise<void> => {
+      const error = await sendParts(this.stream, message, { beforeWrite });
       this.queued = null;
       if (error !== null && !this.isOver) this.fail(error);
-      for (const next of queued) this.dequeue(next);
+      for (const later of queued) this.dequeue(later);
       written?.(error && new Error(error.details));
-    });
+    };
+    void send();
   }
 
   private enqueue(queued: Queued): void {

@@ -224,7 +224,7 @@ export class UnaryCall implements StreamOwner {
   }
 
   /** Answers the call. `written` is called when it has ended, with or without success. */
-  answerInParts(message: PartedMessage, written: OnWritten): void {
+  async answerInParts(message: PartedMessage, written: OnWritten): Promise<void> {
     const { stream, method, sender } = this;
     let hasHead = false;
     const beforeWrite = (bytes: number): void => {
@@ -234,11 +234,10 @@ export class UnaryCall implements StreamOwner {
       hasHead = true;
     };
     this.isParted = true;
-    void sendParts(stream, message, { beforeWrite }).then((error) => {
-      this.giveBack();
-      stream.end(error === null ? OK_BLOCK : statusBlock(error, !hasHead));
-      written(error && new Error(error.details));
-    });
+    const error = await sendParts(stream, message, { beforeWrite });
+    this.giveBack();
+    stream.end(error === null ? OK_BLOCK : statusBlock(error, !hasHead));
+    written(error && new Error(error.details));
   }
 
   private answer(value: unknown): void {
