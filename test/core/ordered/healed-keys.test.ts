@@ -10,6 +10,7 @@ import {
   PLAIN_READ,
   type Step,
 } from '../../../src/core/common/ordered.js';
+import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
 import { deletedRow } from '../../../src/core/ordered/rows.js';
 import type { Cluster } from '../cluster.js';
 import {
@@ -85,6 +86,8 @@ test('a lost deletion is not forgotten with an earlier deletion of its key', () 
   const again = transaction([put('c', 'x'.repeat(2000))]);
   const history = [FIVE, deleting(only('c')), again, deleting(only('c'))];
   const cluster = loseRows(withSmallPages(history), [deletedRow('c')]);
+  // Until then, the new primary removes no history.
+  cluster.pass(HOLD_MS / 2);
   expect(ask(cluster, read(only('c'), 4)).code).toBe(Code.Damaged);
   ask(cluster, { type: 'compact', revision: 4 });
   expect(ask(cluster, read(only('c'), 4)).code).toBe(Code.Damaged);

@@ -236,8 +236,15 @@ test('a query lists all keys of a lease, also more than a page', () => {
   for (let at = 0; at < held.length; at += 250) {
     cluster.run(1, asked(transaction(held.slice(at, at + 250).map((key) => put(key, '', LEASE)))));
   }
-  const answer = answerOf(cluster, 1, asked({ type: 'timeToLive', lease: LEASE, withKeys: true }));
-  expect(answer?.ordered?.leases).toMatchObject([{ keys: held.length, held }]);
+  const query = { type: 'timeToLive', lease: LEASE, withKeys: true } as const;
+  const pages = [query, { ...query, after: held[1023]! }].map((one) => {
+    const answer = answerOf(cluster, 1, asked(one))!;
+    return { ...answer.ordered!.leases[0], more: answer.more };
+  });
+  expect(pages).toMatchObject([
+    { keys: held.length, held: held.slice(0, 1024), more: true },
+    { keys: held.length, held: held.slice(1024), more: false },
+  ]);
 });
 
 test('a restart of all servers costs a lease at most 5 s of its count', () => {
