@@ -20,19 +20,19 @@ export const ANSWER_BYTES = {
   /** The largest message of etcd. */
   most: 2 ** 31 - 1,
 } as const;
-/** Without spare memory, a page is read only if this number of pages fits. Small calls need some. */
+/** Without spare memory, a page is read only if this number fits, so small calls have room. */
 const FREE_PAGES = 3;
 const LOOK_MS = 20;
 
 /** Encoded elements of a list, and those that follow them. */
-export interface Page {
+export interface ListPage {
   readonly bytes: Buffer;
-  readonly rest: Pages | null;
+  readonly rest: ListPages | null;
 }
 
 /** The elements of a list from some position on. Each call of `read` returns the same page. */
-export interface Pages {
-  read(): Promise<Page>;
+export interface ListPages {
+  read(): Promise<ListPage>;
   /** Resolves to the size of all pages. `sentBytes`: the size of the elements before them. */
   measure(sentBytes: number): Promise<number>;
 }
@@ -40,7 +40,7 @@ export interface Pages {
 /** A repeated field of an answer: its pages in memory, and the others. */
 export class List {
   readonly kept: Buffer[] = [];
-  rest: Pages | null = null;
+  rest: ListPages | null = null;
   restBytes = 0;
 }
 
@@ -75,7 +75,7 @@ export class LongAnswer {
   ) {}
 
   /** Adds a list whose first page has arrived. `all` reads it again if it cannot be kept. */
-  add({ bytes, rest }: Page, all: Pages): List {
+  add({ bytes, rest }: ListPage, all: ListPages): List {
     const list = new List();
     this.lists.push(list);
     this.call.store.connection.release();
@@ -103,7 +103,8 @@ export class LongAnswer {
     const pieces = piecesOf();
     const bytes = bytesOf(pieces);
     if (bytes > ANSWER_BYTES.most) {
-      const why = `grpc: trying to send message larger than max (${bytes} vs. ${ANSWER_BYTES.most})`;
+      const sizes = `${bytes} vs. ${ANSWER_BYTES.most}`;
+      const why = `grpc: trying to send message larger than max (${sizes})`;
       throw this.errorOf(new EtcdError(STATUS.RESOURCE_EXHAUSTED, why));
     }
     if (bytes > ANSWER_BYTES.whole || this.lists.some(({ rest }) => rest !== null)) {
@@ -153,10 +154,10 @@ export class LongAnswer {
   /** Yields pages that are counted. With spare memory, the next one is read while one is sent. */
   private async *pagesOf(list: List): AsyncGenerator<Buffer> {
     while (list.kept.length > 0) yield list.kept.shift()!;
-    let ahead: Promise<Page> | null = null;
+    let ahead: Promise<ListPage> | null = null;
     while (list.rest !== null) {
       if (ahead === null) await this.awaitRoom();
-      const { bytes, rest }: Page = await (ahead ?? this.read(list.rest));
+      const { bytes, rest }: ListPage = await (ahead ?? this.read(list.rest));
       list.rest = rest;
       ahead = rest !== null && this.takeSpare(ANSWER_BYTES.page) ? this.read(rest) : null;
       // Nothing waits for it if the client is gone.
@@ -166,7 +167,7 @@ export class LongAnswer {
   }
 
   /** The caller has counted a whole page. */
-  private async read(pages: Pages): Promise<Page> {
+  private async read(pages: ListPages): Promise<ListPage> {
     const page = await pages.read();
     this.count(page.bytes.length - ANSWER_BYTES.page);
     return page;
@@ -205,25 +206,25 @@ export interface CursorPage<Cursor> {
   readonly next: Cursor | undefined;
 }
 
-/** Pages of a list that has no revision. Its answer fails if its size changes between the passes. */
-export class CursorPages<Cursor> implements Pages {
+/** Pages of a list that has no revision. Its answer fails if its size changes meanwhile. */
+export class CursorPages<Cursor> implements ListPages {
   constructor(
     private readonly readAfter: (after: Cursor) => Promise<CursorPage<Cursor>>,
     private readonly after: Cursor,
   ) {}
 
-  async read(): Promise<Page> {
+  async read(): Promise<ListPage> {
     return this.pageOf(await this.readAfter(this.after));
   }
 
-  /** Resolves to the message with the fields in `head` and the list, whose first page has arrived. */
+  /** Resolves to the message of the fields in `head` and the list that begins with `first`. */
   answer(call: EtcdCall, head: Buffer, first: CursorPage<Cursor>): Promise<PartedMessage | Buffer> {
     const answer = new LongAnswer(call);
     const list = answer.add(this.pageOf(first), this);
     return answer.finish(() => [head, list]);
   }
 
-  private pageOf({ bytes, next }: CursorPage<Cursor>): Page {
+  private pageOf({ bytes, next }: CursorPage<Cursor>): ListPage {
     return { bytes, rest: next === undefined ? null : new CursorPages(this.readAfter, next) };
   }
 

@@ -18,7 +18,7 @@ import { KvsError } from '../../runtime/kvs-error.js';
 import type { EarlierWrites } from './earlier-writes.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
 import { encodeKeyValues, keyValueBytes } from './key-values.js';
-import type { Page, Pages } from './long-answer.js';
+import type { ListPage, ListPages } from './long-answer.js';
 
 const RETRY_MS = 50;
 const NO_BYTES = new Uint8Array(0);
@@ -64,7 +64,7 @@ export interface LongRead {
   readonly range: KeyRange;
   /** With the revision of all pages. */
   readonly options: ReadOptions;
-  /** Of the list in the answer. */
+  /** Tag of the list in the answer. */
   readonly tag: number;
   /** Steps of its transaction that the read sees, and that revision lacks. */
   writes?: EarlierWrites;
@@ -78,7 +78,7 @@ interface Found {
 }
 
 /** The keys of a read after a version that the store has returned. */
-export class RangePages implements Pages {
+export class RangePages implements ListPages {
   constructor(
     private readonly whole: LongRead,
     private readonly last?: KeyVersion,
@@ -86,7 +86,7 @@ export class RangePages implements Pages {
     private readonly left = whole.options.limit || Infinity,
   ) {}
 
-  async read(): Promise<Page> {
+  async read(): Promise<ListPage> {
     const { options, writes } = this.whole;
     const isByNumber = options.sortBy !== undefined && options.sortBy !== Field.Value;
     if (isByNumber && !options.keysOnly && writes === undefined) {
@@ -155,7 +155,7 @@ export class RangePages implements Pages {
 }
 
 /** Sorted keys whose values are still to be read, so that one walk of the range serves 10,000. */
-class RankedPages implements Pages {
+class RankedPages implements ListPages {
   constructor(
     private readonly whole: LongRead,
     /** With lengths for their values. */
@@ -163,7 +163,7 @@ class RankedPages implements Pages {
     private readonly from: number,
   ) {}
 
-  async read(): Promise<Page> {
+  async read(): Promise<ListPage> {
     const { whole, ranked, from } = this;
     const wanted: KeyVersion[] = [];
     let bytes = 0;

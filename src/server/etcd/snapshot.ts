@@ -23,7 +23,7 @@ import { holdHistory } from './range-pages.js';
 import { type Ask, askPatiently, newestRevision } from './streams/requests.js';
 
 const ALL_KEYS = { start: '', end: '' } as const;
-/** Of `SnapshotResponse.blob`. */
+/** Tag of `SnapshotResponse.blob`. */
 const BLOB_TAG = 0x1a;
 /** etcdctl keeps only a file that is as long as whole sectors and a SHA-256 hash. */
 const SECTOR_BYTES = 512;

@@ -212,7 +212,7 @@ function checkPrevious({ server, served, sender }: EtcdCall, transaction: Branch
 
 const LIST_TAGS = { read: TAGS.rangeKvs, put: TAGS.putPrevKv, delete: TAGS.deletePrevKvs } as const;
 
-/** The keys of a large answer. What did not fit into the store's answer is read from the history. */
+/** The keys of a large answer. What the store's answer lacks is read from the history. */
 class Lists {
   private readonly answer: LongAnswer;
   private readonly revision: Revision;
