@@ -305,7 +305,7 @@ export class Lock implements PublicLock, Fence {
         if (answer.changes.some(({ deleted }) => deleted?.[0]?.lease !== undefined)) return null;
         const versions = answer.changes.flatMap((change) => {
           if (change.deleted === undefined) return change.versions;
-          return sorted.flatMap((key) => changeOf(change, key) ?? []);
+          return sorted.flatMap((key) => changeOf(change, key, 0) ?? []);
         });
         for (const version of versions) if (version.key === own) this.#verify(version);
         after = answer.revision;

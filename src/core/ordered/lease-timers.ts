@@ -66,9 +66,9 @@ export class LeaseTimers {
     this.put(lease, { ttlMs: 0, endMs: -Infinity, revoker, owner });
   }
 
-  /** Marks a lease that is due as being ended. It is not due any more. */
-  setAside(lease: LeaseId): void {
-    this.put(lease, { ...this.timers.get(lease)!, ttlMs: 0 }, Infinity);
+  /** Marks a lease that is due as being ended. It is due again at `dueMs`. */
+  setAside(lease: LeaseId, dueMs = Infinity): void {
+    this.put(lease, { ...this.timers.get(lease)!, ttlMs: 0 }, dueMs);
   }
 
   /** Removes the timer, and ends the turn of its user. */

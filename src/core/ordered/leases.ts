@@ -10,13 +10,14 @@ import {
   type LeaseGrant,
   type LeaseId,
   type LeaseStatus,
+  only,
   type OrderedRequest,
   type Space,
 } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { mayRead } from '../view/access.js';
+import { mayRead, type Users } from '../view/access.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -42,10 +43,29 @@ import { justAfter } from '../records/scan-pages.js';
 const ENDED_AT_ONCE = 64;
 /** The end of a lease lists at most this many times `deletedAtOnce` keys: see `Sweep`. */
 const LISTED = 4;
+/** A larger lease looks at this interval whether the sweep of another one has ended, ms. */
+const SWEEP_WAIT_MS = 100;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
 
 type TimeToLive = Extract<OrderedRequest, { type: 'timeToLive' }>;
+
+/** A lease that takes no further keys, because its keys must be read for its end. */
+interface Ending {
+  /** The entry that must be committed before the read; Infinity once that has begun. */
+  sequence: Sequence;
+  found: FoundKeys | null;
+}
+
+interface FoundKeys {
+  /** All keys of the lease, or else the first ones. */
+  readonly keys: Key[];
+  isAll: boolean;
+  /** False if `user` may not delete one of the keys. Undefined for `user`: the lease has expired. */
+  isAllowed: boolean;
+  readonly user: string | undefined;
+  readonly users: Users;
+}
 
 /** The leases of one namespace at the primary. */
 interface Table {
@@ -55,11 +75,7 @@ interface Table {
   readonly unlogged: LeaseTimers;
   /** The last entry that cleared checkpoints. */
   clearedAt: Sequence;
-  /**
-   * Leases that take no further keys, because theirs must be read for their end. Each has the entry
-   * that must be committed before; Infinity during the read.
-   */
-  readonly ending: Map<LeaseId, Sequence>;
+  readonly ending: Map<LeaseId, Ending>;
   /** Set if damage has stopped the loading of leases after this row. */
   stoppedAfter: string | null;
 }
@@ -186,7 +202,7 @@ export class Leases {
 
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
   keepPace(space: Space): void {
-    this.host.guarded(() => this.endDue(space, this.tableOf(space)));
+    this.host.guarded(() => this.endNext(space, this.tableOf(space)));
   }
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
@@ -195,6 +211,7 @@ export class Leases {
     const written = [{ key: leaseRow(lease), value: packLease(row) }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
     const entry = this.spaces.logRows(operation, space, written, answer);
+    this.tableOf(space).ending.delete(lease);
     this.start(space, lease, ttlMs);
     return entry;
   }
@@ -555,9 +572,15 @@ export class Leases {
   }
 
   private endNext(space: Space, table: Table): void {
+    const { ending, timers } = table;
+    for (const [lease, { found }] of ending) {
+      // It may have ended with its last key.
+      if (timers.get(lease)?.ttlMs !== 0) ending.delete(lease);
+      else if (found !== null && this.log.mayAct) this.endWith(table, lease, found);
+    }
     this.endDue(space, table);
-    for (const [lease, sequence] of table.ending) {
-      if (this.log.mayAct && sequence <= this.log.commitPoint) this.endWithRead(table, lease);
+    for (const [lease, one] of ending) {
+      if (one.sequence <= this.log.commitPoint) this.readKeys(table, lease, one);
     }
   }
 
@@ -568,67 +591,69 @@ export class Leases {
       const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
       if (lease === null) return;
       const row = rows.intactLeaseOf(space, lease);
-      const keys = row === undefined || ending.has(lease) ? null : keysShownBy(row ?? ENDED_LEASE);
-      if (keys !== null && !this.mustWait(space, row)) this.finish(space, timers, lease, keys);
-      else if (ending.has(lease) || ending.size < ENDED_AT_ONCE) {
+      const keys = row === undefined ? null : keysShownBy(row ?? ENDED_LEASE);
+      if (ending.has(lease)) timers.setAside(lease);
+      else if (keys !== null) {
+        if (this.spaces.readSets.isReserved(space, 0, () => keys.map(only))) return;
+        this.finish(space, timers, lease, keys);
+      } else if (row && this.isLarge(row) && rows.stateOf(space, false).sweep !== null) {
+        timers.setAside(lease, this.host.now + SWEEP_WAIT_MS);
+      } else if (ending.size < ENDED_AT_ONCE) {
         timers.setAside(lease);
-        if (!ending.has(lease)) ending.set(lease, rows.pendingIn(space));
+        ending.set(lease, { sequence: rows.pendingIn(space), found: null });
       } else return;
     }
   }
 
-  /** True if a transaction has reserved keys of the lease, or its range tombstone must wait. */
-  private mustWait(space: Space, row: LeaseRow | null | undefined): boolean {
-    const { keys = 1, start = '', heldBytes = 0 } = row ?? {};
-    const { rows, readSets } = this.spaces;
-    if (keys === 0) return false;
-    if (this.isLarge(keys, heldBytes) && rows.stateOf(space, false).sweep !== null) return true;
-    return readSets.isReserved(space, 0, () => [rangeWith(start)]);
-  }
-
-  private isLarge(keys: number, heldBytes: number): boolean {
+  private isLarge({ keys, heldBytes }: Pick<LeaseRow, 'keys' | 'heldBytes'>): boolean {
     return keys > LISTED * this.host.settings.deletedAtOnce || heldBytes > LIMITS.orderedBytes;
   }
 
   /** Reads the keys of a lease, as far as its end must list or check them. No write waits. */
-  private endWithRead(table: Table, lease: LeaseId): void {
-    const { space, timers, ending } = table;
-    const { rows } = this.spaces;
-    const timer = timers.get(lease);
-    // It may have ended with its last key.
-    if (timer?.ttlMs !== 0) ending.delete(lease);
-    const row = rows.intactLeaseOf(space, lease);
-    if (timer?.ttlMs !== 0 || this.mustWait(space, row)) return;
-    const { users } = this.host.view;
-    const user = timer.revoker?.identity;
-    const mayDelete = (some: readonly Key[]) =>
+  private readKeys(table: Table, lease: LeaseId, ending: Ending): void {
+    const { space, timers } = table;
+    const user = timers.get(lease)?.revoker?.identity;
+    const mayDelete = (some: readonly Key[]): boolean =>
       user === undefined || this.access.mayDelete(user, space, some);
-    const isChecked = mayDelete([row?.start ?? '']);
-    const keys: Key[] = [];
-    let [heldBytes, isAll, isAllowed] = [0, true, true];
+    const isChecked = mayDelete([this.spaces.rows.intactLeaseOf(space, lease)?.start ?? '']);
+    const { users } = this.host.view;
+    const found: FoundKeys = { keys: [], isAll: true, isAllowed: true, user, users };
+    let heldBytes = 0;
     const visit = (page: readonly Key[]): boolean => {
       for (const key of page) {
         heldBytes += loggedBytes([{ key, value: null }]);
-        isAll &&= !this.isLarge(keys.length + 1, heldBytes);
-        if (isAll) keys.push(key);
+        found.isAll &&= !this.isLarge({ keys: found.keys.length + 1, heldBytes });
+        if (found.isAll) found.keys.push(key);
       }
-      isAllowed &&= isChecked || mayDelete(page);
-      return isAll || (isAllowed && !isChecked);
+      found.isAllowed &&= isChecked || mayDelete(page);
+      return found.isAll || (found.isAllowed && !isChecked);
     };
-    ending.set(lease, Infinity);
+    ending.sequence = Infinity;
     this.walkHeld(space, lease, visit, (isWhole) => {
-      if (this.tables.get(space.prefix) !== table) return;
-      ending.set(lease, 0);
-      const { ttlMs, revoker } = timers.get(lease) ?? {};
-      const isSame = ttlMs === 0 && revoker?.identity === user && this.host.view.users === users;
-      if (!isWhole || !isSame || !this.log.mayAct) return;
-      if (this.mustWait(space, rows.intactLeaseOf(space, lease))) return;
-      if (isAll) this.finish(space, timers, lease, keys);
-      else if (!isAllowed) this.keep(space, timers, lease);
-      else if (!this.finishLarge(space, timers, lease, keys)) return;
-      ending.delete(lease);
+      if (this.tables.get(space.prefix) !== table || table.ending.get(lease) !== ending) return;
+      if (isWhole) ending.found = found;
+      else this.endLater(table, lease);
       this.endNext(space, table);
     });
+  }
+
+  private endWith(table: Table, lease: LeaseId, found: FoundKeys): void {
+    const { space, timers } = table;
+    const { keys, isAll, isAllowed, user, users } = found;
+    const { start = '' } = this.spaces.rows.intactLeaseOf(space, lease) ?? {};
+    const ranges = () => (isAll ? keys.map(only) : [rangeWith(start)]);
+    if (this.spaces.readSets.isReserved(space, 0, ranges)) return;
+    const isChecked = timers.get(lease)!.revoker?.identity === user && this.host.view.users === users;
+    // Also if the end meets damage.
+    this.endLater(table, lease);
+    if (isAll) this.finish(space, timers, lease, keys);
+    else if (isChecked && isAllowed) this.finishLarge(space, timers, lease, keys);
+    else if (isChecked) this.keep(space, timers, lease);
+  }
+
+  private endLater({ ending, timers }: Table, lease: LeaseId): void {
+    ending.delete(lease);
+    if (timers.get(lease)?.ttlMs === 0) timers.setAside(lease, this.host.now + SWEEP_WAIT_MS);
   }
 
   private finish(space: Space, timers: LeaseTimers, lease: LeaseId, keys: readonly Key[]): void {
@@ -652,18 +677,16 @@ export class Leases {
     this.onEnded(space, lease, deleted, { user, isExpiry: revoker === null });
   }
 
-  /** Ends a lease with a range tombstone. `keys`: its first ones. Returns false if it must wait. */
-  private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): boolean {
+  /** Ends a lease with a range tombstone. `keys`: its first ones. */
+  private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): void {
     const { spaces } = this;
     const { revision, sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null) return false;
+    if (sweep !== null) return;
     // The record of a transaction is logged as a write of one of its keys.
     const first = keys.find((key) => this.isHeld(space, lease, key));
     if (first === undefined) {
-      const stale = this.staleRows(space, lease, keys);
-      const { sequence } = spaces.logRows(null, space, stale, answerAt(revision));
-      this.tableOf(space).ending.set(lease, sequence);
-      return false;
+      spaces.logRows(null, space, this.staleRows(space, lease, keys), answerAt(revision));
+      return;
     }
     const { start, owner } = spaces.rows.intactLeaseOf(space, lease) ?? ENDED_LEASE;
     const { revoker } = timers.get(lease)!;
@@ -674,7 +697,6 @@ export class Leases {
     const end = [{ key: leaseRow(lease), value: null }, ...stale];
     spaces.writeWithRanges(revoker, space, deleted, { ...large, ...cause }, {}, end);
     this.onEnded(space, lease, deleted, cause);
-    return true;
   }
 
   private isHeld(space: Space, lease: LeaseId, key: Key): boolean {

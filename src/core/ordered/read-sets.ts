@@ -3,8 +3,8 @@ import type { Change, KeyRange, Space } from '../common/ordered.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { covers, meets, type RangeList } from '../records/range-lists.js';
 
-/** A reservation ends after this time, so that one request cannot stop the writers of a range. */
-const RESERVED_MS = 5000;
+/** Longest reservation of a user that may not write all keys of the namespace. */
+export const RESERVED_MS = 5000;
 /** Read sets of a namespace. Each write is compared with all of them. */
 const MOST_SETS = 32;
 
@@ -50,16 +50,20 @@ export class ReadSets {
     return reserved !== undefined && ranges().some((range) => meets(reserved.ranges, range));
   }
 
-  /** Returns false if the request must wait. A reservation that it has already keeps its end. */
-  begin(space: Space, request: number, ranges: RangeList, reserves: boolean): boolean {
+  /**
+   * Returns false if the request must wait. `reservedMs`: 0 for no reservation. One that the request
+   * has already keeps its end.
+   */
+  begin(space: Space, request: number, ranges: RangeList, reservedMs: number): boolean {
     const { host } = this;
+    const reserves = reservedMs > 0;
     const sets = this.open.get(space.prefix) ?? new Map<number, ReadSet>();
     // A request may be refused while it waits, for example because it lost its permission.
     for (const other of sets.keys()) if (!host.isOpen(other)) sets.delete(other);
     if (!sets.has(request) && sets.size >= MOST_SETS) return false;
     if (reserves && this.reservationIn(space, request) !== undefined) return false;
     const { reservedUntilMs: earlier = 0 } = sets.get(request) ?? {};
-    const reservedUntilMs = earlier || (reserves ? host.now + RESERVED_MS : 0);
+    const reservedUntilMs = earlier || (reserves ? host.now + reservedMs : 0);
     this.open.set(space.prefix, sets.set(request, { ranges, reservedUntilMs, isChanged: false }));
     return true;
   }

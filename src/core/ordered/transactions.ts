@@ -21,12 +21,13 @@ import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { mayChange } from '../view/access.js';
 import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
 import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { RangeReads } from './range-reads.js';
-import { rangeQueueOf, RESERVED } from './read-sets.js';
+import { rangeQueueOf, RESERVED, RESERVED_MS } from './read-sets.js';
 import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
@@ -327,9 +328,14 @@ export class OrderedTransactions {
   ): boolean {
     const { host, log, spaces } = this;
     const ranges = unionOf(rangesOf(transaction));
-    const pending = spaces.pendingIn(space, ranges);
+    // After `moveTo` has failed, a read at the same revision would fail again.
+    const isStale = this.fetched?.request === request;
+    const pending = isStale ? spaces.rows.pendingIn(space) : spaces.pendingIn(space, ranges);
     if (pending > 0) this.conflicted.add(operation);
-    if (!spaces.readSets.begin(space, request, ranges, this.conflicted.has(operation))) {
+    // Other users must not keep writers waiting for long (R2).
+    const isTrusted = mayChange(host.view.users, operation.identity, space.prefix);
+    const mostMs = Math.max(RESERVED_MS, isTrusted ? operation.timeoutMs : 0);
+    if (!spaces.readSets.begin(space, request, ranges, this.conflicted.has(operation) ? mostMs : 0)) {
       host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, rangeQueueOf(space));
       return false;
     }

@@ -110,12 +110,9 @@ export function deletionOf(key: Key, modified: Revision): KeyVersion {
   return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
 }
 
-/**
- * Returns what a transaction made of a key that existed before it; undefined if nothing. The end of
- * a lease counts as a deletion of all keys in its range.
- */
-export function changeOf(change: Change, key: Key): KeyVersion | undefined {
+/** Returns what a transaction made of a key that existed with this lease; undefined if nothing. */
+export function changeOf(change: Change, key: Key, lease: LeaseId): KeyVersion | undefined {
   const { versions, revision, deleted = NO_RANGES } = change;
   const listed = versions.find((one) => one.key === key);
-  return listed ?? (covers(deleted, key) ? deletionOf(key, revision) : undefined);
+  return listed ?? (deletes(deleted, key, lease) ? deletionOf(key, revision) : undefined);
 }

@@ -20,6 +20,7 @@ import {
   type KeyStep,
   type KeyVersion,
   nestedIn,
+  type DeletedRange,
   FIRST_REVISION,
   type LeaseGrant,
   type OrderedRequest,
@@ -290,9 +291,10 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   return leases.map(grantObjection).find((problem) => problem !== null) ?? null;
 }
 
-/** True if no range is empty, and each ends before the next one begins. */
-function areInOrder(ranges: readonly KeyRange[]): boolean {
-  return ranges.every(({ start, end }, at) => {
+/** True if no range is empty, each ends before the next one begins, and a lease has only one. */
+function areInOrder(ranges: readonly DeletedRange[]): boolean {
+  return ranges.every(({ start, end, lease }, at) => {
+    if (lease !== undefined && ranges.length > 1) return false;
     const next = ranges[at + 1];
     return end === '' ? next === undefined : start < end && end <= (next?.start ?? end);
   });

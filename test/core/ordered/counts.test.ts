@@ -2,7 +2,7 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { type KeyRange, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
+import { type KeyRange, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
 import type { Cluster } from '../cluster.js';
 import { ALL, answerOf, asked, loseRows, ordered, put, settled, transaction } from './namespace.js';
 
@@ -107,4 +107,38 @@ test('after a conflict a transaction reads again, and only writes of its range w
   next();
   expect(answer()?.results[1]?.versions.map(({ key }) => key)).toEqual(['k0', 'k1', 'k2']);
   expect(cluster.results.get(inside)?.version).toBe(answer()!.revision + 1);
+});
+
+test('a filter that names the next revision waits for the entries before the transaction', () => {
+  const cluster = filled(250);
+  cluster.submit(1, setting('other'));
+  const filter = { minCreated: 0, maxCreated: 3, minModified: 0, maxModified: 0 };
+  const steps: Step[] = [
+    { type: 'read', range: RANGE, options: { ...PLAIN_READ, countOnly: true } },
+    put('x', ''),
+    { type: 'read', range: only('x'), options: { ...PLAIN_READ, filter } },
+  ];
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  const request = cluster.submit(1, asked(transaction(steps)));
+  cluster.pass(100);
+  cluster.lost = () => false;
+  cluster.pass(1000);
+  expect(cluster.results.get(request)?.ordered).toMatchObject({
+    revision: 4,
+    results: [{ count: 250 }, {}, { versions: [] }],
+  });
+});
+
+test('leases end between the reservations of a queue of transactions', () => {
+  const cluster = ordered();
+  for (const lease of [7, 8]) settled(cluster, asked({ type: 'grant', lease, ttlMs: 60_000 }));
+  const keys = [put('k1', 'x'.repeat(2000)), put('k2', '', 7), put('k3', '', 7), put('k4', '', 8)];
+  settled(cluster, asked(transaction(keys)));
+  const reading = transaction([{ type: 'read', range: RANGE }, put('k0', '')]);
+  const queue = Array.from({ length: 30 }, () => cluster.submit(1, asked(reading)));
+  const done = (requests: number[]) => requests.filter((one) => cluster.results.has(one)).length;
+  while (done(queue) < 3) cluster.step();
+  const ends = [7, 8].map((lease) => cluster.submit(1, asked({ type: 'revoke', lease })));
+  while (done(ends) < 2 && done(queue) < 30) cluster.step();
+  expect(done(queue)).toBeLessThan(10);
 });

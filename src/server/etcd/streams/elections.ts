@@ -166,7 +166,7 @@ async function contend(
       // Only the next contender wakes when a key goes.
       const waitMs = further === undefined ? WAIT_MS : QUIET_MS;
       for await (const change of changesOf(ask, only(before.key), revision, waitMs)) {
-        if (changeOf(change, before.key)!.value === null) break;
+        if (change.deleted !== undefined || change.versions[0]!.value === null) break;
       }
     }
   } catch (error) {
@@ -223,10 +223,12 @@ async function* leadersOf(ask: Ask, range: KeyRange): AsyncGenerator<[KeyVersion
     // After a compaction the same leader is read again.
     if (leader.modified !== last) yield [leader, revision];
     last = leader.modified;
+    let { lease } = leader;
     for await (const change of changesOf(ask, only(leader.key), revision)) {
-      const version = changeOf(change, leader.key)!;
+      const version = changeOf(change, leader.key, lease);
+      if (version === undefined) continue;
       if (version.value === null) break;
-      last = version.modified;
+      ({ modified: last, lease } = version);
       yield [version, last];
     }
   }
