@@ -548,6 +548,7 @@ export class OrderedSpaces implements SpaceWriter {
     return {
       prefix: space.prefix,
       state: rows.stateOf(space, false),
+      historyBytes: this.host.view.namespaces.get(namespaceOf(space.prefix))?.history?.bytes,
       formerOf: (name) => (former === undefined ? rows.formerOf(space, name) : former),
       leaseOf: (lease) => rows.intactLeaseOf(space, lease),
     };

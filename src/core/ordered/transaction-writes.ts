@@ -36,6 +36,8 @@ export interface Before {
   /** Beginning of the namespace's stored keys. */
   readonly prefix: Key;
   readonly state: SpaceState;
+  /** Size that the history may have. */
+  readonly historyBytes?: number | undefined;
   /** Returns what the newest row of a key has, or null. */
   readonly formerOf: (name: string) => Former | null;
   /** Returns undefined if the row is lost. It then stays lost. */
@@ -49,6 +51,8 @@ interface MovedKey {
   readonly to: LeaseId;
 }
 
+/** A value of this part of the history begins a block. A block has a few hundred values. */
+const LARGE_PART = 1 / 8192;
 const packer = new TransactionPacker();
 const NO_ROW = new Uint8Array(0);
 /** Stands for a replaced version that a backup lacks. It only shows that the key existed. */
@@ -71,7 +75,8 @@ export function rowsOf(
   const { prefix, state } = before;
   const revision: Revision = state.revision + 1;
   // A block with large values may be all that the history is allowed to have.
-  const isLarge = versions.some(({ value }) => (value?.length ?? 0) > COPIED_BYTES);
+  const largeBytes = Math.max(COPIED_BYTES, (before.historyBytes ?? 0) * LARGE_PART);
+  const isLarge = versions.some(({ value }) => (value?.length ?? 0) > largeBytes);
   const isFirst = isLarge || state.block === 0 || state.blockBytes >= BLOCK_BYTES;
   const block = isFirst ? revision : state.block;
   /** Rows beside those of the keys. */
