@@ -31,7 +31,7 @@ const NO_BYTES = new Uint8Array(0);
 const PAGE_BYTES = 512 * 1024;
 /** Rows of the first page of a range. Each further one has four times as many, up to the limit. */
 const FIRST_ROWS = 32;
-/** A former version of each of them may have to be read from the history. */
+/** At a former revision. The version of each of them may have to be read from the history. */
 const MOST_ROWS = 256;
 
 /** A row without the prefix of its namespace. */
@@ -185,7 +185,8 @@ export class RangeReader {
     { isReverse = false, since }: Vantage & { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
-    const { sweep } = this.rows.stateOf(space, true);
+    const { sweep, revision: newest } = this.rows.stateOf(space, true);
+    const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       if (key < start || (end !== '' && key >= end)) return true;
@@ -212,7 +213,7 @@ export class RangeReader {
         const isEnd = page && this.unlessDamaged(ends);
         if (page === null || isEnd === null) done(false);
         else if (isEnd || page.last === null) done(true);
-        else next(page.last, Math.min(4 * limit, MOST_ROWS));
+        else next(page.last, Math.min(4 * limit, mostRows));
       });
     };
     if (isReverse) next(end === '' ? '' : newestRow(end), FIRST_ROWS);

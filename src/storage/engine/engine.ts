@@ -228,15 +228,22 @@ export class Engine implements StateStore {
   }
 
   get(bucket: BucketId, key: Key): StoredRecord | undefined {
-    const record = this.peek(bucket, key);
-    return record === undefined ? undefined : { ...record, value: Buffer.from(record.value) };
+    const place = this.memory.find(bucket, key);
+    if (place === NOWHERE) return this.load(bucket, key, false);
+    return unmarked(bucket, this.memory.record(place, key));
   }
 
   /** Throws DamagedBucket. */
   peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const { memory } = this;
     const place = memory.find(bucket, key);
-    if (place !== NOWHERE) return unmarked(bucket, memory.peek(place, key));
+    if (place === NOWHERE) return this.load(bucket, key, isHead);
+    return unmarked(bucket, memory.peek(place, key));
+  }
+
+  /** Reads a record that is not in memory. Its value stays valid. */
+  private load(bucket: BucketId, key: Key, isHead: boolean): StoredRecord | undefined {
+    const { memory } = this;
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     const record = row === undefined ? undefined : this.values.decode(rowKey, row, isHead);
