@@ -88,6 +88,11 @@ const LEAVE_MS = 3000;
 const STOP_MS = 1000;
 /** Least interval at which the free space and the readiness are checked. */
 const LOOK_MS = 200;
+/**
+ * The disk is also measured when `Storage.writtenBytes` has grown by this part of `minFreeBytes`,
+ * because the writes between two measurements take their space from the half for deletes.
+ */
+const LOOK_SHARE = 1 / 16;
 /** A resting server with enough free space adjusts its reserve at this interval. */
 const RESERVE_MS = 5000;
 
@@ -360,7 +365,8 @@ export class ServerProcess {
   private lookWithTicks(driver: Driver, disk: DiskWatch): void {
     const { storage, listener } = this;
     const { machine } = driver;
-    let [lookedMs, adjustedMs] = [machine.now, -Infinity];
+    let [lookedMs, lookedBytes, adjustedMs] = [machine.now, 0, -Infinity];
+    const lookBytes = LOOK_SHARE * this.options.minFreeBytes;
     disk.onLook = (freeBytes, extraBytes) => {
       const mayWait = machine.ticks.isResting && !storage.isShort;
       if (mayWait && machine.now - adjustedMs < RESERVE_MS) return;
@@ -368,8 +374,9 @@ export class ServerProcess {
       storage.adjustReserve(freeBytes, extraBytes);
     };
     driver.onTick = () => {
-      if (machine.now - lookedMs < LOOK_MS) return;
-      lookedMs = machine.now;
+      const { writtenBytes } = storage;
+      if (machine.now - lookedMs < LOOK_MS && writtenBytes - lookedBytes < lookBytes) return;
+      [lookedMs, lookedBytes] = [machine.now, writtenBytes];
       void disk.look(machine.ticks.isResting);
       listener.health.tell();
     };

@@ -25,6 +25,17 @@ export async function releaseReserve(path: string, minFreeBytes: number): Promis
   }
 }
 
+/** Frees `bytes` of the reserve, or all of it, for a start that lacks them. Never throws. */
+export async function shrinkReserve(path: string, bytes: number): Promise<void> {
+  if (bytes <= 0) return;
+  try {
+    const file = join(path, RESERVE);
+    await truncate(file, Math.max(0, Math.floor((await stat(file)).size - bytes)));
+  } catch {
+    // There is none.
+  }
+}
+
 /**
  * A file without content that keeps space for a server, because other programs can fill its disk,
  * and a start, a delete and a compaction all write before they free anything.
@@ -38,6 +49,8 @@ export async function releaseReserve(path: string, minFreeBytes: number): Promis
 export class Reserve {
   private readonly file: string;
   private adjusting: Promise<void> | null = null;
+  /** The adjustment for a newer measurement. It ends the growth that an older one allowed. */
+  private next: (() => Promise<void>) | null = null;
   private isClosed = false;
 
   constructor(
@@ -52,16 +65,22 @@ export class Reserve {
    * that LevelDB has. `extraBytes`: see `Storage.extraFreeBytes`. Never rejects.
    */
   adjust(freeBytes: number, usedBytes: number, tableBytes = 0, extraBytes = 0): Promise<void> {
-    this.adjusting ??= this.resize(freeBytes, usedBytes, tableBytes, extraBytes)
-      // The next call tries again, and a broken disk is reported by the writes that matter.
-      .catch(() => undefined)
-      .finally(() => (this.adjusting = null));
-    return this.adjusting;
+    this.next = () => this.resize(freeBytes, usedBytes, tableBytes, extraBytes);
+    return (this.adjusting ??= this.follow());
   }
 
   async close(): Promise<void> {
     this.isClosed = true;
     await this.adjusting;
+  }
+
+  private async follow(): Promise<void> {
+    for (let resize = this.next; resize !== null; resize = this.next) {
+      this.next = null;
+      // The next call tries again, and a broken disk is reported by the writes that matter.
+      await resize().catch(() => undefined);
+    }
+    this.adjusting = null;
   }
 
   private async resize(
@@ -101,6 +120,7 @@ export class Reserve {
         size += (await file.write(noise.subarray(0, wanted - size))).bytesWritten;
         // In steps, because one large flush would hold up those of the log.
         await file.datasync();
+        if (this.next !== null) break;
       }
     } finally {
       await file.close();

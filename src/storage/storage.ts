@@ -18,7 +18,7 @@ import type { LogFiles } from './log/files.js';
 import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
 import type { LogSettings } from './log/log.js';
 import { Reclaimer } from './reclaimer.js';
-import { releaseReserve, Reserve } from './reserve.js';
+import { releaseReserve, Reserve, shrinkReserve } from './reserve.js';
 import { damaged, remedyFor, StorageError, toError, typed } from './storage-error.js';
 
 export interface StorageSettings {
@@ -66,6 +66,9 @@ const FOR_LEARNERS = { share: 1 / 2, mostBytes: 2 * 2 ** 30 } as const;
 /** With this free space, the engine is not asked for its tables, because that takes its mutex. */
 const AMPLE_BYTES = 8 * 2 ** 30;
 
+/** Rows take up to this multiple of their size in files, with indexes and checksums. */
+const FORMAT_FACTOR = 17 / 16;
+
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
@@ -93,7 +96,9 @@ export async function openStorage(
     const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal, mark });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
-    const log = await Log.open(join(path, LOG), settings.log, { ...ports, onFatal }, replayFrom);
+    // Zeros are written faster than the disk is measured, and must not make it full.
+    const logSettings = { ...settings.log, ...(minFreeBytes > 0 && { zeroBytes: minFreeBytes }) };
+    const log = await Log.open(join(path, LOG), logSettings, { ...ports, onFatal }, replayFrom);
     opened.push(log);
     checkSpan(path, log, replayFrom, store.saved.loadLogEnd());
     store.follow(() => log.flushedEnd);
@@ -101,14 +106,16 @@ export async function openStorage(
     await store.saved.makeKnown();
     const view = store.saved.loadView();
     const metas = await store.saved.loadMetas();
-    const isShort = (await freeBytesAt(path)) < minFreeBytes;
+    const freeBytes = await freeBytesAt(path);
+    // The replay also writes the rows again that the engine got after the last checkpoint.
+    await shrinkReserve(path, store.growthBytes(log.end - replayFrom) - freeBytes);
     const { pauseAfter } = store.housekeeping;
     const uses = (): number => store.housekeeping.uses + store.layeredBytes;
     if (settings.trustsTables !== true) scrub.start(() => store.tables(), uses, pauseAfter);
     const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
     const storage = new Storage(directory, guards, log, store, metas, view);
     // Before the first write, because the zeros ahead of the log would take the last space.
-    if (isShort) storage.isShort = true;
+    if (freeBytes < minFreeBytes) storage.isShort = true;
     return storage;
   } catch (error) {
     for (const part of opened.toReversed()) await part.close().catch(() => undefined);
@@ -154,6 +161,8 @@ export class Storage {
   private checkpointedRows = 0;
   /** `Engine.layeredLargeBytes` at the last checkpoint. */
   private checkpointedLarge = 0;
+  /** The same three numbers for the last checkpoint that is complete. */
+  private durable: { readonly end: number; readonly rows: number; readonly large: number };
   private lastCheckpointBytes = 0;
   private saves = false;
   private readonly reclaimer: Reclaimer;
@@ -170,6 +179,7 @@ export class Storage {
   ) {
     this.replayFrom = store.saved.loadReplayFrom();
     this.checkpointedEnd = this.replayFrom;
+    this.durable = { end: this.replayFrom, rows: 0, large: 0 };
     for (const [bucket, meta] of metas) this.applied.set(bucket, meta.sequence);
     this.reclaimer = new Reclaimer(store, join(directory.path, LOG));
     this.reclaimer.start();
@@ -230,11 +240,17 @@ export class Storage {
 
   /**
    * Returns the space that must stay free beyond `minFreeBytes`. Half of that is for deletes, and
-   * the other half may be too little for the next compaction.
+   * the other half may be too little for what the engine does with the writes accepted so far.
    */
   extraFreeBytes(freeBytes: number, minFreeBytes: number): number {
     if (freeBytes > 2 * minFreeBytes + AMPLE_BYTES) return 0;
-    return Math.max(0, this.store.compactionBytes - minFreeBytes / 2);
+    const { store, durable } = this;
+    // Rows since the checkpoint are still in memory, or are written again after a crash.
+    const largeBytes = store.layeredLargeBytes - durable.large;
+    // Only the log shows rows that grew in their layer, and only the layers show a backfill.
+    const rowBytes = Math.max(store.layeredBytes - durable.rows, this.log.end - durable.end);
+    const growthBytes = largeBytes + store.growthBytes(Math.max(0, rowBytes - largeBytes));
+    return Math.max(0, Math.ceil(FORMAT_FACTOR * growthBytes - minFreeBytes / 2));
   }
 
   /** Call it with each measurement of the free space: see `Reserve`. */
@@ -280,6 +296,11 @@ export class Storage {
     return this.log.readEntries(log, from, limitBytes, isFormer);
   }
 
+  /** Grows with every write, by its size in the log and that of its rows. */
+  get writtenBytes(): number {
+    return this.log.end + this.store.layeredBytes;
+  }
+
   /** Bytes appended since the last checkpoint began, which a restart may have to replay. */
   get bytesSinceCheckpoint(): number {
     return this.log.end - this.checkpointedEnd;
@@ -319,11 +340,13 @@ export class Storage {
     this.checkpointedEnd = end;
     this.checkpointedRows = this.store.layeredBytes;
     this.checkpointedLarge = this.store.layeredLargeBytes;
+    const included = { end, rows: this.checkpointedRows, large: this.checkpointedLarge };
     // The engine must never be ahead of the log, because a crash could then bring back effects
     // without their entries.
     await new Promise<void>((resolve) => this.log.whenDurable(resolve));
     this.lastCheckpointBytes = await this.store.checkpoint(metas, view, replayFrom, end, unread);
     this.replayFrom = replayFrom;
+    this.durable = included;
     await this.log.truncateBefore(replayFrom, this.bytesForLearners(view));
   }
 

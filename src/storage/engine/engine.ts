@@ -18,10 +18,10 @@ import {
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import {
-  compactionBytes,
   compactRows,
   type Database,
   flushRows,
+  growthBytes,
   markClosed,
   markOpen,
   type StoredCounts,
@@ -222,7 +222,7 @@ export class Engine implements StateStore {
     return this.bytesTaken + this.active.cost;
   }
 
-  /** The part of `layeredBytes` that rows with large values have. */
+  /** The part of `layeredBytes` that large values have, which go into no table. */
   get layeredLargeBytes(): number {
     return this.largeTaken + this.active.largeBytes;
   }
@@ -263,7 +263,9 @@ export class Engine implements StateStore {
     if (memory.version(place) === 0) unmarked(bucket, memory.peek(place, key));
     const before = memory.size(place);
     const { active } = this;
-    if (memory.list(place)) active.add(bucket, place, memory.memoryOf(place));
+    if (memory.list(place)) {
+      active.add(bucket, place, memory.memoryOf(place), (before ?? 0) - key.length);
+    }
     const grown = memory.append(place, key, value, version);
     if (grown !== place) {
       // All of the new room counts, because a block may end long before it is full.
@@ -309,8 +311,11 @@ export class Engine implements StateStore {
   /** Counts a write that replaced a record of size `before`, and lists its row. */
   private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
     const { memory } = this;
-    this.countsOf(bucket).change(key, before, memory.size(place));
-    if (memory.list(place)) this.active.add(bucket, place, memory.memoryOf(place));
+    const size = memory.size(place);
+    this.countsOf(bucket).change(key, before, size);
+    if (memory.list(place)) {
+      this.active.add(bucket, place, memory.memoryOf(place), (size ?? 0) - key.length);
+    }
     this.startDrain();
   }
 
@@ -527,9 +532,9 @@ export class Engine implements StateStore {
     return removeReplacedTables(this.database);
   }
 
-  /** See `compactionBytes`. */
-  get compactionBytes(): number {
-    return compactionBytes(this.database, this.layeredBytes);
+  /** See `growthBytes`. */
+  growthBytes(comingBytes: number): number {
+    return growthBytes(this.database, comingBytes, this.bytesTaken);
   }
 
   /** Total bytes of all records. */

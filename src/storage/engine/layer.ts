@@ -100,7 +100,7 @@ export class Layer {
   bytes = 0;
   /** The part of `bytes` that rows took to grow by appends. */
   appendedBytes = 0;
-  /** The part of `bytes` that rows with large values have. */
+  /** The part of `bytes` that large values have. */
   largeBytes = 0;
   /** Orders by the buckets that were read together. */
   private readonly orders = new Map<string, RowOrder>();
@@ -117,11 +117,11 @@ export class Layer {
     return this.buckets.size === 0;
   }
 
-  add(bucket: BucketId, place: RowPlace, bytes: number): void {
+  add(bucket: BucketId, place: RowPlace, bytes: number, valueBytes = 0): void {
     this.bucket(bucket).rows.push(place);
     this.added += 1;
     this.bytes += bytes;
-    if (bytes >= LARGE_BYTES) this.largeBytes += bytes;
+    if (valueBytes >= LARGE_BYTES) this.largeBytes += valueBytes;
   }
 
   clear(bucket: BucketId): void {

@@ -105,23 +105,44 @@ export function tablesOf(database: Database): [number, number][] {
   return Array.from(lines, ([, number, bytes]) => [Number(number), Number(bytes)]);
 }
 
-/**
- * Returns the most space that the next compaction takes before it frees any. LevelDB begins one by
- * itself, and accepts no write after one has failed. `rowBytes`: at least the size of the rows
- * that are in no table yet.
- */
-export function compactionBytes(database: Database, rowBytes: number): number {
+/** Returns the size of all tables, and of those that a compaction of level 0 may merge. */
+function levelsOf(database: Database): { allBytes: number; upperBytes: number } {
   // Each line has a level, its number of tables, and their size, rounded to MiB.
   const lines = database.getProperty('leveldb.stats').matchAll(/^ +(\d+) +\d+ +(\d+) /gm);
   let [upperBytes, allBytes] = [0, 0];
   for (const [, level, size] of lines) {
     const bytes = (Number(size) + 0.5) * 2 ** 20;
     allBytes += bytes;
-    // A compaction of level 0 may merge all of it with all of level 1.
     if (Number(level) <= 1) upperBytes += bytes;
   }
+  return { allBytes, upperBytes };
+}
+
+/** Returns the most space that a flush and the next compaction take before they free any. */
+async function compactionBytes(database: Database): Promise<number> {
+  const rowBytes = await bytesIn(database.location, '.log');
+  const { allBytes, upperBytes } = levelsOf(database);
   const mergedBytes = Math.max(upperBytes, Math.min(allBytes, MERGED_BYTES));
   return mergedBytes + Math.min(rowBytes, NEW_TABLE_BYTES);
+}
+
+/**
+ * Returns the most space that LevelDB takes beyond its present files, if it gets `comingBytes` of
+ * rows and no more. It begins compactions by itself, and accepts no write after one has failed.
+ * `writtenBytes`: at least the size of the rows that it got since it was opened.
+ *
+ * Two compactions count, because the tables that one has replaced may stay until the next has
+ * ended: see `removeReplacedTables`. Only one of the two can be a large one of level 0, because
+ * that leaves level 1 too large, which is then compacted first.
+ */
+export function growthBytes(database: Database, comingBytes: number, writtenBytes: number): number {
+  const { allBytes, upperBytes } = levelsOf(database);
+  // Has the rows that are only in write-ahead files, and the cache of blocks.
+  const memoryBytes = Number(database.getProperty('leveldb.approximate-memory-usage'));
+  const newBytes = comingBytes + Math.min(memoryBytes, writtenBytes);
+  const mostBytes = Math.max(upperBytes + newBytes, MERGED_BYTES) + MERGED_BYTES + NEW_TABLE_BYTES;
+  // No row has more than two additional copies at a time.
+  return comingBytes + Math.min(mostBytes, 2 * (allBytes + newBytes));
 }
 
 /**
@@ -158,7 +179,7 @@ export async function compactRows(
   const hasRoom = async (): Promise<boolean> => {
     await removeReplacedTables(database);
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
-    const mostBytes = compactionBytes(database, await bytesIn(database.location, '.log'));
+    const mostBytes = await compactionBytes(database);
     return (await freeBytesAt(database.location)) >= Math.min(mostBytes, tables * NEW_TABLE_BYTES);
   };
   if (!(await hasRoom())) return false;

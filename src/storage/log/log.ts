@@ -21,6 +21,8 @@ export interface LogSettings {
   readonly segmentBytes: number;
   /** Bytes kept for the catch-up of other servers, even if this server no longer needs them. */
   readonly retainBytes: number;
+  /** Most zeros that are written ahead at rest: see `Preallocation`. Default: a segment. */
+  readonly zeroBytes?: number;
 }
 
 export const DEFAULT_LOG_SETTINGS: LogSettings = {
@@ -93,7 +95,7 @@ export class Log {
   ) {
     this.end = this.last.end;
     this.durableEnd = this.end;
-    this.room = new Preallocation(files, directory, settings.segmentBytes, this.last);
+    this.room = new Preallocation(files, directory, settings, this.last);
   }
 
   /**

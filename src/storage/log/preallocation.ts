@@ -45,7 +45,7 @@ export class Preallocation {
   constructor(
     private readonly files: LogFiles,
     private readonly directory: string,
-    private readonly segmentBytes: number,
+    private readonly settings: { readonly segmentBytes: number; readonly zeroBytes?: number },
     private segment: Segment,
   ) {
     this.touched = this.endOffset;
@@ -59,7 +59,8 @@ export class Preallocation {
 
   /** Creates the next segment, with room for a group of `bytes`. */
   async nextSegment(bytes: number): Promise<Segment> {
-    const { files, directory, segment, segmentBytes } = this;
+    const { files, directory, segment } = this;
+    const { segmentBytes } = this.settings;
     const capacity = Math.max(segmentBytes, SEGMENT_HEADER_BYTES + bytes);
     const draft =
       this.draft ?? (await draftSegment(files, directory, segment.number + 1, capacity));
@@ -126,7 +127,8 @@ export class Preallocation {
     const isAtRest = performance.now() - this.writtenMs >= REST_MS;
     if (!isAtRest) return ahead <= AHEAD_BYTES && this.touched < this.segment.capacity;
     const { touched = 0, capacity = Infinity } = this.draft ?? {};
-    const wanted = Math.max(AHEAD_BYTES, Math.min(this.grown, this.segmentBytes));
+    const { segmentBytes, zeroBytes = Infinity } = this.settings;
+    const wanted = Math.max(AHEAD_BYTES, Math.min(this.grown, segmentBytes, zeroBytes));
     return touched < capacity && ahead + touched < wanted;
   }
 
@@ -145,7 +147,8 @@ export class Preallocation {
 
   /** Does one step of the work. */
   private async fillMore(): Promise<void> {
-    const { files, directory, segment, segmentBytes, touched } = this;
+    const { files, directory, segment, touched } = this;
+    const { segmentBytes } = this.settings;
     if (this.saves) {
       await this.removeDraft();
       return;

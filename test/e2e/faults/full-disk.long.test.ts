@@ -109,6 +109,10 @@ testIfPossible('writes leave the space for a compaction, however low --min-free 
   const server = await cluster.addServer(['--data-dir', join(disk.path, 'data')]);
   await cluster.settled(1);
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  let exitCode: number | null = null;
+  afterTest(() => {
+    if (exitCode !== 0) throw new Error(`${disk.freeBytes} bytes are free\n${server.logTail()}`);
+  });
   const keys: string[] = [];
   const write = async (): Promise<never> => {
     for (;;) {
@@ -127,7 +131,8 @@ testIfPossible('writes leave the space for a compaction, however low --min-free 
   await server.ready();
   for (const key of keys.slice(0, 2000)) expect(await client.get(key)).not.toBeNull();
   await client.clear({ all: true });
-  expect(await server.stop('SIGTERM')).toBe(0);
+  exitCode = await server.stop('SIGTERM');
+  expect(exitCode).toBe(0);
 });
 
 testIfPossible(

@@ -17,7 +17,7 @@ let segment: Segment;
 beforeEach(async () => {
   jest.useFakeTimers({ doNotFake: ['setImmediate', 'nextTick', 'queueMicrotask'] });
   segment = await createSegment(files, 'log', null, await draftSegment(files, 'log', 1, SEGMENT));
-  room = new Preallocation(files, 'log', SEGMENT, segment);
+  room = new Preallocation(files, 'log', { segmentBytes: SEGMENT }, segment);
   files.zeros = 0;
 });
 
@@ -40,6 +40,14 @@ async function pass(ms: number): Promise<void> {
 }
 
 describe('the preallocated space ahead of the records', () => {
+  test('stays within its limit at rest', async () => {
+    const settings = { segmentBytes: SEGMENT, zeroBytes: 5 * MEBIBYTE };
+    room = new Preallocation(files, 'log', settings, segment);
+    await write(8 * MEBIBYTE);
+    await pass(HOUR_MS);
+    expect((room.touched - segment.end) / MEBIBYTE).toBeCloseTo(5);
+  });
+
   test('is small while they are written, and grows at rest as the log has', async () => {
     await write(10);
     expect(files.zeros).toBe(5);
