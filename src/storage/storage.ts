@@ -161,7 +161,7 @@ export class Storage {
   private checkpointedRows = 0;
   /** `Engine.layeredLargeBytes` at the last checkpoint. */
   private checkpointedLarge = 0;
-  /** The same three numbers for the last checkpoint that is complete. */
+  /** End of the log, and the two sizes of rows, at the last complete checkpoint. */
   private durable: { readonly end: number; readonly rows: number; readonly large: number };
   private lastCheckpointBytes = 0;
   private saves = false;
