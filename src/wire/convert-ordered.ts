@@ -188,7 +188,8 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     }
     case 'changes': {
       const { range, after, waitMs, previous } = ordered;
-      const value = { range: rangeToWire(range), after, waitMs, previous };
+      const within = ordered.within?.map(rangeToWire) ?? [];
+      const value = { range: rangeToWire(range), after, waitMs, previous, within };
       return { request: { $case: 'changes', value } };
     }
     case 'follow': {
@@ -244,8 +245,9 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       };
     }
     case 'changes': {
-      const { range, ...more } = asked.value;
-      return { type: 'changes', range: rangeFromWire(range), ...more };
+      const { range, within, ...more } = asked.value;
+      const parts = within.length > 0 && { within: within.map(rangeFromWire) };
+      return { type: 'changes', range: rangeFromWire(range), ...more, ...parts };
     }
     case 'follow':
       return { type: 'follow', ...asked.value, range: rangeFromWire(asked.value.range) };

@@ -299,7 +299,7 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
 
 /** True for a request that `writeOrdered` can write. */
 export function isHotRequest(request: OrderedRequest): boolean {
-  if (request.type !== 'read') return request.type === 'changes';
+  if (request.type !== 'read') return request.type === 'changes' && request.within === undefined;
   return isUnsorted(request.options) && request.options.namesOnly !== true;
 }
 

@@ -311,7 +311,7 @@ const OPERATIONS = {
     ...BRANCHES,
     nested: many(LIMITS.nestedTransactions, null, Code.TooManySteps),
   },
-  OrderedWatch: { after: NUMBER, waitMs: WAIT },
+  OrderedWatch: { after: NUMBER, waitMs: WAIT, within: many(LIMITS.watchedRanges) },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { ttlMs: LEASE_TTL },
   LeaseInspection: {},

@@ -54,13 +54,17 @@ const step = fc.oneof(
 );
 export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
   read,
-  fc.record({
-    type: fc.constant('changes' as const),
-    range,
-    after: whole,
-    waitMs: within(RANGES.OrderedWatch.waitMs),
-    previous: fc.boolean(),
-  }),
+  fc.record(
+    {
+      type: fc.constant('changes' as const),
+      range,
+      after: whole,
+      waitMs: within(RANGES.OrderedWatch.waitMs),
+      previous: fc.boolean(),
+      within: fc.array(range, { minLength: 1, maxLength: 3 }),
+    },
+    { requiredKeys: ['type', 'range', 'after', 'waitMs', 'previous'] },
+  ),
   fc.record({ type: fc.constant('revoke' as const), lease: id }),
   fc.record({ type: fc.constant('timeToLive' as const), lease: id, withKeys: fc.boolean() }),
   fc.record({ type: fc.constant('renew' as const), leases: some(id) }),

@@ -20,6 +20,8 @@ export const LIMITS = {
   orderedKeys: 10_000,
   /** Keys in one page of a range of an ordered namespace. */
   rangeKeys: 10_000,
+  /** Ranges in one request for the changes of an ordered namespace. */
+  watchedRanges: 4096,
   /** Keys in all ranges of a transaction that writes, because other writes wait for them. */
   judgedKeys: 250_000,
   /** Conditions and steps of a transaction of an ordered namespace, with the nested ones. */

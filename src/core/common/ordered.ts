@@ -205,6 +205,8 @@ export type OrderedRequest =
       readonly waitMs: number;
       /** The answer also has the versions that each transaction replaced. */
       readonly previous: boolean;
+      /** The answer may leave out keys outside these ranges, which are disjoint and in order. */
+      readonly within?: readonly KeyRange[];
     }
   /** Creates a lease; keys that have it are deleted when it ends. Refusal: `LeaseExists`. */
   | { readonly type: 'grant'; readonly lease: LeaseId; readonly ttlMs: number }

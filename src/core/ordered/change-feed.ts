@@ -26,7 +26,7 @@ type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
 /** Memory of a replaced version beside keys and values. */
 const VERSION_BYTES = 600;
-/** Stands for a version that the compacted transaction replaced. A read of it is refused. */
+/** Stands for a replaced version that is compacted, or for which the answer has no room. */
 const UNKNOWN = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as const;
 
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
@@ -115,10 +115,10 @@ export class ChangeFeed {
       this.host.refuse(request, this.log.id, Code.Compacted, why, oldest);
       return;
     }
-    const { range, waitMs, previous } = asked;
+    const { range, waitMs, previous: wantsPrevious, within } = asked;
     const after = Math.max(start, FIRST_REVISION);
     const untilMs = this.host.now + waitMs;
-    const watcher = { request, operation, space, range, after, untilMs, wantsPrevious: previous };
+    const watcher = { request, operation, space, range, after, untilMs, wantsPrevious, within };
     const noted = after >= revision ? [] : this.watchers.noted(watcher);
     if (noted?.length === 0) {
       watcher.after = Math.max(after, revision);
@@ -166,6 +166,12 @@ export class ChangeFeed {
     const previous: KeyVersion[] = [];
     let bytes = sizeOf(change.versions);
     for (const newer of change.versions) {
+      const { key } = newer;
+      if (bytes > LIMITS.getrBytes) {
+        const isReplacing = this.former.existedBefore(space, { revision, block }, key);
+        if (isReplacing) previous.push({ ...UNKNOWN, key });
+        continue;
+      }
       const version = this.replacedBy(space, { revision, block }, newer);
       if (version === undefined) continue;
       bytes += sizeOf([version]);
@@ -194,12 +200,12 @@ export class ChangeFeed {
    * early, but never within a transaction.
    */
   private tell(watcher: Watcher, changes: Iterable<Change>, newest: Revision): void {
-    const { request, space, range } = watcher;
+    const { request, space, range, within } = watcher;
     const own: Change[] = [];
     let upTo = newest;
     let bytes = 0;
     for (const change of changes) {
-      const found = change.revision <= newest ? changeIn(change, range) : null;
+      const found = change.revision <= newest ? changeIn(change, range, within) : null;
       if (found === null) continue;
       const part = this.shownTo(watcher, found);
       bytes += bytesOfChange(part) + sizeOf(part.previous ?? []);

@@ -2,7 +2,7 @@ import type { Change, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { Turns } from '../common/turns.js';
 import { DamagedBucket } from '../protocol/outbox.js';
-import { type ChangedRow, type Recorded, transactionsIn } from '../records/history-block.js';
+import { type Recorded, transactionsIn } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { Cohort } from '../watches/cohort.js';
@@ -27,6 +27,8 @@ import type { Watcher } from '../watches/watchers.js';
 const BLOCKS_AT_ONCE = 8;
 /** A request waits this long for its read, beyond the time that it would wait for a change, ms. */
 const PATIENCE_MS = 500;
+/** A read continues for this part of that time, so that a long search takes few requests, ms. */
+const SEARCH_MS = 100;
 
 type Rows = readonly NamedRow[] | null;
 
@@ -81,7 +83,7 @@ export class LaggingWatchers {
   /** If true, the read ends, because `takeDue` would discard what it has found for a watcher. */
   private get isAnyDue(): boolean {
     const { now } = this.host;
-    return Array.from(this.waiting).some(({ untilMs }) => untilMs <= now);
+    return Array.from(this.waiting).some(({ untilMs }) => untilMs + SEARCH_MS <= now);
   }
 
   private begin(): void {
@@ -136,20 +138,31 @@ export class LaggingWatchers {
     cohort.join(first);
     for (const one of this.waiting) if (one.space.prefix === space.prefix) cohort.join(one);
     for (const { block, changed, deleted } of recordsAfter(cohort.upTo, blocks)) {
-      const versions = changed.flatMap((row) => this.versionOf(space, row) ?? []);
-      cohort.add({ revision: cohort.upTo + 1, block, versions, ...(deleted && { deleted }) });
+      const versions = changed.map(({ name, row }) =>
+        unpackVersion(keyOfNewest(name), row, STAMP_BYTES),
+      );
+      const change = { revision: cohort.upTo + 1, block, versions, ...(deleted && { deleted }) };
+      const completed = new Map<KeyVersion, KeyVersion | undefined>();
+      cohort.add(change, (stored, { wantsPrevious }) => {
+        if (completed.has(stored)) return completed.get(stored);
+        const version = this.withValue(space, stored);
+        completed.set(stored, version);
+        const bytes = version?.value?.length ?? 0;
+        // Replaced values fill an answer, too, and what does not fit would be read again.
+        cohort.spend((stored.value === APART ? bytes : 0) + (wantsPrevious ? 2 * bytes : 0));
+        return version;
+      });
       if (cohort.isFull) return;
     }
   }
 
-  private versionOf(space: Space, { name, row }: ChangedRow): KeyVersion | undefined {
-    const [key, bytes] = [keyOfNewest(name), row.subarray(STAMP_BYTES)];
-    const stored = unpackVersion(key, bytes);
-    // A lost value stays `APART`, and fails only the watchers of its key.
-    const isRead =
-      stored.value === APART && !this.spaces.rows.isLost(space, valueRow(key, stored.modified));
-    const version = isRead ? this.former.versionIn(space, key, bytes) : stored;
-    return version && new KeptVersion(version);
+  /** Reads a large value. A lost one stays `APART`, and fails only the watchers of its key. */
+  private withValue(space: Space, stored: KeyVersion): KeyVersion | undefined {
+    const { rows } = this.spaces;
+    const name = stored.value === APART ? valueRow(stored.key, stored.modified) : null;
+    if (name === null || rows.isLost(space, name)) return new KeptVersion(stored);
+    const value = rows.committed(space, name);
+    return value === null ? undefined : new KeptVersion({ ...stored, value });
   }
 
   /** Answers the watchers that the read has advanced. `isWhole`: false if it has met damage. */

@@ -10,6 +10,7 @@ import {
 } from '../common/ordered.js';
 import { type ResourceBounds, Shares, type Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
+import { bytesOfRanges } from '../records/range-lists.js';
 
 /** Memory of an operation, and of each further key or step, beside keys and values. */
 const OPERATION_BYTES = 1024;
@@ -128,7 +129,10 @@ function memoryOf(operation: Operation): number {
 }
 
 function memoryOfRequest(request: OrderedRequest): number {
-  if ('waitMs' in request) return RANGE_BYTES + 3 * bytesOf(request.range);
+  if ('waitMs' in request) {
+    const within = request.type === 'changes' ? bytesOfRanges(request.within) : 0;
+    return RANGE_BYTES + 3 * bytesOf(request.range) + within;
+  }
   if (request.type === 'read') return bytesOf(request.range);
   if (request.type === 'renew') return 8 * request.leases.length;
   if (request.type === 'restore') return sizeOf(versionsOf(request));

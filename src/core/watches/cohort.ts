@@ -1,6 +1,7 @@
 import { LIMITS } from '../common/limits.js';
-import type { Change, KeyRange, Revision } from '../common/ordered.js';
+import type { Change, KeyRange, KeyVersion, Revision } from '../common/ordered.js';
 import { COMPARED_BYTES } from '../protocol/slices.js';
+import type { RangeList } from '../records/range-lists.js';
 import { RangeIndex } from './range-index.js';
 import { bytesOfChange, changeIn } from './watchers.js';
 
@@ -13,7 +14,11 @@ const MOST_MEMBERS = 4096;
 export interface Lagging {
   readonly range: KeyRange;
   readonly after: Revision;
+  readonly within?: RangeList | undefined;
 }
+
+/** Returns a version with its value, for a watcher that gets it; undefined if it is gone. */
+export type Complete<T> = (version: KeyVersion, watcher: T) => KeyVersion | undefined;
 
 interface Member<T> extends Lagging {
   readonly watcher: T;
@@ -47,8 +52,13 @@ export class Cohort<T extends Lagging> {
     this.byKey.add(member);
   }
 
+  /** Counts bytes that were read beside the transactions. */
+  spend(bytes: number): void {
+    this.bytes += bytes;
+  }
+
   /** Passes the next transaction on to the watchers of its keys. */
-  add(change: Change): void {
+  add(change: Change, complete?: Complete<T>): void {
     const { revision, versions } = change;
     this.upTo = revision;
     this.bytes += bytesOfChange(change);
@@ -61,10 +71,15 @@ export class Cohort<T extends Lagging> {
         this.byKey.delete(member);
         continue;
       }
-      const own = changeIn(change, member.range)!;
+      const { watcher } = member;
+      let own = changeIn(change, member.range, watcher.within);
+      this.bytes += COMPARED_BYTES * (versions.length - (own?.versions.length ?? 0));
+      if (own === null) continue;
+      if (complete !== undefined) {
+        own = { ...own, versions: own.versions.flatMap((one) => complete(one, watcher) ?? []) };
+      }
       member.found.push(own);
-      const skipped = versions.length - own.versions.length;
-      this.bytes += bytesOfChange(own) + COMPARED_BYTES * skipped;
+      this.bytes += bytesOfChange(own);
     }
   }
 

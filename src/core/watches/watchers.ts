@@ -11,7 +11,7 @@ import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import { COMPARED_BYTES, countedBytes, type Slices } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
-import { bytesOfRanges, inside } from '../records/range-lists.js';
+import { bytesOfRanges, covers, inside, meets, type RangeList } from '../records/range-lists.js';
 
 /** Transactions of a namespace that are kept for watchers. Older ones are read from the store. */
 const KEPT_CHANGES = 4096;
@@ -52,14 +52,18 @@ export interface Watcher {
   readonly untilMs: number;
   /** The answer also has the versions that each transaction replaced. */
   readonly wantsPrevious?: boolean;
+  /** The parts of the range that it needs. Default: all. */
+  readonly within?: RangeList | undefined;
 }
 
 /** Returns the part of a transaction that changed keys of the range; null if there is none. */
-export function changeIn(change: Change, range: KeyRange): Change | null {
-  const own = change.versions.filter(({ key }) => isInRange(key, range));
+export function changeIn(change: Change, range: KeyRange, within?: RangeList): Change | null {
+  const own = change.versions.filter(({ key }) => {
+    return isInRange(key, range) && (within === undefined || covers(within, key));
+  });
   if (change.deleted !== undefined) {
     const { deleted: all, ...listed } = { ...change, versions: own };
-    const deleted = inside(all!, range);
+    const deleted = inside(all!, range).filter((one) => within === undefined || meets(within, one));
     if (deleted.length > 0) return { ...listed, deleted };
     return own.length === 0 ? null : listed;
   }

@@ -139,6 +139,7 @@ export const FIELDS = {
     after: [2, 'uint64'],
     waitMs: [3, 'uint32'],
     previous: [4, 'bool'],
+    within: [5, 'KeyRange', 'repeated'],
   },
   HashedWatch: {
     range: [1, 'KeyRange'],

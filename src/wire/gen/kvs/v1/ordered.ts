@@ -214,6 +214,11 @@ export interface OrderedWatch {
   waitMs: number;
   /** The answer also has the versions that each transaction replaced. */
   previous: boolean;
+  /**
+   * If there are any, the answer may leave out the keys that are in none of these ranges. They are
+   * in key order, and do not overlap.
+   */
+  within: KeyRange[];
 }
 
 /**
@@ -1773,7 +1778,7 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
 };
 
 function createBaseOrderedWatch(): OrderedWatch {
-  return { range: undefined, after: 0, waitMs: 0, previous: false };
+  return { range: undefined, after: 0, waitMs: 0, previous: false, within: [] };
 }
 
 export const OrderedWatch: MessageFns<OrderedWatch> = {
@@ -1789,6 +1794,9 @@ export const OrderedWatch: MessageFns<OrderedWatch> = {
     }
     if (message.previous !== false) {
       writer.uint32(32).bool(message.previous);
+    }
+    for (const v of message.within) {
+      KeyRange.encode(v!, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -1838,6 +1846,14 @@ export const OrderedWatch: MessageFns<OrderedWatch> = {
             message.previous = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.within.push(KeyRange.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1861,6 +1877,7 @@ export const OrderedWatch: MessageFns<OrderedWatch> = {
     message.after = object.after ?? 0;
     message.waitMs = object.waitMs ?? 0;
     message.previous = object.previous ?? false;
+    message.within = object.within?.map((e) => KeyRange.fromPartial(e)) || [];
     return message;
   },
 };
