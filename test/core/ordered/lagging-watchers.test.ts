@@ -3,6 +3,8 @@ import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { isInRange, type KeyRange, only } from '../../../src/core/common/ordered.js';
+import { Row } from '../../../src/core/ordered/rows.js';
+import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
 import { Cohort } from '../../../src/core/watches/cohort.js';
 import type { Cluster } from '../cluster.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
@@ -58,6 +60,36 @@ test('watchers at different positions share the reads, and each gets exactly its
   }
   // A read for each watcher takes more than 1,000.
   expect(scans.mock.calls.length).toBeLessThan(100);
+});
+
+test('only the large values that a watcher gets are read, also between its ranges', () => {
+  const cluster = ordered();
+  for (const key of 'abcdabcd') cluster.run(1, asked(transaction([put(key, 'x'.repeat(100_000))])));
+  const reads = jest.spyOn(SpaceRows.prototype, 'committed');
+  const within = [only('a'), only('d')];
+  const request = { type: 'changes', range: ALL, within, after: 1, waitMs: 0 } as const;
+  const id = cluster.submit(1, asked({ ...request, previous: false }));
+  cluster.settle();
+  const { changes } = cluster.results.get(id)!.ordered!;
+  const got = changes.flatMap(({ versions }) => versions).map((one) => one.key + one.value!.length);
+  expect(got).toEqual(['a100000', 'd100000', 'a100000', 'd100000']);
+  expect(reads.mock.calls.filter(([, name]) => name.startsWith(Row.value))).toHaveLength(4);
+  reads.mockRestore();
+});
+
+test('replaced values that an answer has no room for are not read', () => {
+  const cluster = ordered();
+  const keys = Array.from('abcdefgh');
+  for (const key of keys) cluster.run(1, asked(transaction([put(key, 'x'.repeat(1_100_000))])));
+  cluster.run(1, asked(transaction(keys.map((key) => put(key, 'y')))));
+  const reads = jest.spyOn(SpaceRows.prototype, 'committed');
+  const request = { type: 'changes', range: ALL, after: 9, waitMs: 0, previous: true } as const;
+  const id = cluster.submit(1, asked(request));
+  cluster.settle();
+  const { previous } = cluster.results.get(id)!.ordered!.changes[0]!;
+  expect(previous!.map(({ key, value }) => (value ? key : '-')).join('')).toBe('ab------');
+  expect(reads.mock.calls.filter(([, name]) => name.startsWith(Row.value))).toHaveLength(3);
+  reads.mockRestore();
 });
 
 test('a watcher that waits for the read of another one gets progress', () => {

@@ -103,7 +103,7 @@ describe('Watch', () => {
     }
   });
 
-  test('a large delete is one revision, whose fragments have nothing between them', async () => {
+  test('a large delete is one response', async () => {
     const etcd = etcdAt(1);
     const config = root.namespace('etcd');
     const keys = Array.from({ length: 5000 }, (_, at) => `many/${at}`.padEnd(500, '.'));
@@ -125,7 +125,7 @@ describe('Watch', () => {
       responses.push(await watch.take());
     }
     const shape = responses.map(({ watchId, fragment }) => (fragment ? 'f' : watchId)).join('');
-    expect([deleted, shape]).toEqual([keys.length, expect.stringMatching(/^(1f+0|f+01)$/)]);
+    expect([deleted, shape]).toEqual([keys.length, expect.stringMatching(/^(10|01)$/)]);
     expect(
       eventsOf('0').map(({ kv, prevKv }) => `${kv!.key} ${kv!.modRevision} ${prevKv?.value}`),
     ).toEqual(keys.toSorted().map((key) => `${key} ${header!.revision} v`));

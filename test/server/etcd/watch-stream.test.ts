@@ -10,16 +10,20 @@ import {
   answerAt,
   type Change,
   isInRange,
+  type KeyRange,
   type KeyVersion,
   type OrderedAnswer,
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
+import { covers, inside } from '../../../src/core/records/range-lists.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
-import { bytesOf, encodeWatch } from '../../../src/server/etcd/streams/events.js';
+import { encodeWatch, type Response } from '../../../src/server/etcd/streams/events.js';
 import type { Ask } from '../../../src/server/etcd/streams/requests.js';
+import { UNSENT_BYTES } from '../../../src/server/etcd/streams/responses.js';
 import { SharedFeed } from '../../../src/server/etcd/streams/shared-feed.js';
-import { UNSENT_BYTES, WatchStream } from '../../../src/server/etcd/streams/watch-stream.js';
+import { WatchStream } from '../../../src/server/etcd/streams/watch-stream.js';
+import { PartedMessage } from '../../../src/transport/grpc/parted-message.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import type { Event } from '../../../src/wire/gen/etcd/mvcc.js';
 import {
@@ -40,7 +44,8 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 
 /** A namespace whose requests and answers are under way until the test moves them. */
 class Primary {
-  readonly history: Required<Omit<Change, 'block' | 'deleted'>>[] = [];
+  readonly history: (Change & Required<Pick<Change, 'previous'>>)[] = [];
+  readonly requests: OrderedRequest[] = [];
   compacted = 0;
   epoch = 1;
   /** Most transactions in an answer. */
@@ -74,15 +79,30 @@ class Primary {
     this.history.push({ revision: modified, versions, previous });
   }
 
+  /** Answers list only the last key of this delete. */
+  deleteRange(range: KeyRange): void {
+    const keys = Array.from(this.keys.keys()).filter((key) => isInRange(key, range));
+    this.write(keys.toSorted(), null);
+    if (keys.length > 0) this.history.push({ ...this.history.pop()!, deleted: [range] });
+  }
+
+  /** Number of requests for the history, without polls and requests for the newest revision. */
+  get historyReads(): number {
+    return this.requests.filter((one) => {
+      return one.type === 'changes' && one.waitMs === 0 && one.after <= this.revision;
+    }).length;
+  }
+
   readonly ask: Ask = (request) =>
     new Promise((resolve, reject) => {
+      this.requests.push(request);
       this.steps.push(() => {
         const ordered = this.answerTo(request);
         if (ordered === null) return false;
         const { epoch } = this;
         this.steps.push(() => {
           if (ordered instanceof KvsError) reject(ordered);
-          else resolve({ ordered, epoch } as Answered);
+          else resolve({ ordered, epoch, more: ordered.results[0]?.hasMore } as Answered);
           return true;
         });
         return true;
@@ -108,24 +128,32 @@ class Primary {
     if (request.type === 'read') {
       const { range, options } = request;
       if (options.revision < this.compacted) return refusal;
-      const all = this.history.slice(0, options.revision - 1).flatMap(({ versions }) => versions);
-      const versions = all.filter(({ key }) => key === range.start).slice(-1);
-      return answerAt(options.revision, { results: [{ versions, count: 1 }] });
+      const found = new Map<string, KeyVersion>();
+      for (const { versions } of this.history.slice(0, options.revision - 1)) {
+        for (const one of versions) if (isInRange(one.key, range)) found.set(one.key, one);
+      }
+      const all = Array.from(found.values())
+        .filter(({ key, value }) => value !== null && key > (options.after ?? ''))
+        .toSorted((one, other) => (one.key < other.key ? -1 : 1));
+      const versions = all.slice(0, options.limit || Infinity);
+      const hasMore = versions.length < all.length;
+      return answerAt(options.revision, { results: [{ versions, count: 1, hasMore }] });
     }
     if (request.type !== 'changes') throw new Error(`unexpected ${request.type}`);
-    const { range, after, waitMs } = request;
+    const { range, after, waitMs, within = [range] } = request;
     if (after + 1 < this.compacted) return refusal;
-    const own = (all: readonly KeyVersion[]) => all.filter(({ key }) => isInRange(key, range));
-    const found = this.history
-      .filter(({ revision, versions }) => revision > after && own(versions).length > 0)
-      .map(({ revision, versions, previous }) => ({
-        revision,
-        versions: own(versions),
-        // Large replaced values must be read separately.
-        previous: own(request.previous ? previous : []).map((one) =>
-          one.value === LARGE ? { ...one, value: null } : one,
-        ),
-      }));
+    const found = this.history.slice(Math.max(0, after - 1)).flatMap((change) => {
+      const deleted = inside(change.deleted ?? [], range);
+      const own = (all: readonly KeyVersion[]) =>
+        all.slice(change.deleted ? -1 : 0).filter(({ key }) => covers(within, key));
+      const versions = own(change.versions);
+      if (versions.length + deleted.length === 0) return [];
+      // Large replaced values must be read separately.
+      const previous = own(request.previous ? change.previous : []).map((one) =>
+        one.value === LARGE ? { ...one, value: null } : one,
+      );
+      return { revision: change.revision, versions, previous, ...(deleted[0] && { deleted }) };
+    });
     if (found.length === 0 && waitMs > 0) return null;
     const changes = found.slice(0, this.page);
     const upTo = changes.length < found.length ? changes.at(-1)!.revision : this.revision;
@@ -139,18 +167,24 @@ afterEach(() => clients.splice(0).forEach((client) => client.close()));
 /** One stream, and what it has sent. */
 class Client {
   readonly responses: WatchResponse[] = [];
+  /** The responses that were not sent in parts, before their encoding. */
+  readonly whole: Response[] = [];
+  /** Most memory that was counted while a response was sent in parts. */
+  peakBytes = 0;
   readonly memory: Memory;
   readonly stream: WatchStream;
   readonly failures: unknown[] = [];
   isReading = true;
   permissions = { mayRead: true };
+  /** Responses that wait behind one that is sent in parts. */
+  private later: WatchResponse[] | null = null;
   private readonly unread: (() => void)[] = [];
   private readonly requests: WatchRequest[] = [];
   private readonly controller = new AbortController();
   private wake = (): void => undefined;
 
   constructor(
-    primary: Primary,
+    primary: Pick<Primary, 'ask'>,
     feed: SharedFeed,
     { memoryBytes = 512 * MIB, progressMs = 1e9, memory = new Memory(memoryBytes), user = '' } = {},
   ) {
@@ -166,13 +200,18 @@ class Client {
         quota: null,
         ask: primary.ask,
         send: (responses, written) => {
-          this.responses.push(...responses);
+          const [first] = responses;
+          if (first instanceof PartedMessage) return void this.receive(first).then(written);
+          const encoded = (responses as Response[]).map((one) => encodeWatch(one));
+          this.whole.push(...(responses as Response[]));
+          (this.later ?? this.responses).push(...encoded.map((one) => WatchResponse.decode(one)));
           if (this.isReading) return written!();
           // As a connection does.
-          const bytes = bytesOf(responses.flatMap(({ events }) => events));
+          const bytes = encoded.reduce((sum, { length }) => sum + length, 0);
           share.add(bytes);
           this.unread.push(() => share.add(-bytes), written!);
         },
+        epoch: () => 1,
         header,
         permissions: () => this.permissions,
         mayRead: () => this.permissions.mayRead,
@@ -221,6 +260,25 @@ class Client {
     });
   }
 
+  private async receive({ bytes, parts }: PartedMessage): Promise<void> {
+    const received: Uint8Array[] = [];
+    this.later = [];
+    try {
+      for await (const part of parts) {
+        received.push(part);
+        this.peakBytes = Math.max(this.peakBytes, this.memory.used);
+        if (!this.isReading) await new Promise<void>((resolve) => this.unread.push(resolve));
+      }
+      const message = Buffer.concat(received);
+      expect(message.length).toBe(bytes);
+      this.responses.push(WatchResponse.decode(message), ...this.later);
+    } catch (error) {
+      this.failures.push(error);
+      this.close();
+    }
+    this.later = null;
+  }
+
   private async *sent(): AsyncGenerator<WatchRequest> {
     for (;;) {
       while (this.requests.length > 0) yield this.requests.shift()!;
@@ -231,7 +289,7 @@ class Client {
 
 function server(): { primary: Primary; feed: SharedFeed; client: Client } {
   const primary = new Primary();
-  const feed = new SharedFeed({ ask: primary.ask, epoch: () => 1, header });
+  const feed = new SharedFeed({ ask: primary.ask, epoch: () => 1 });
   return { primary, feed, client: new Client(primary, feed) };
 }
 
@@ -402,9 +460,9 @@ test('watchers share the encoding of their events', async () => {
   await primary.settle();
   primary.write(['a']);
   await primary.settle();
-  const responses = client.responses.slice(3);
-  expect(new Set(responses.map(({ events }) => events)).size).toBe(1);
-  expect(responses.map((one) => WatchResponse.decode(encodeWatch(one)))).toEqual(responses);
+  expect(new Set(client.whole.slice(3).map(({ events }) => events)).size).toBe(1);
+  const lines = ['0 events 2', '300 events 2', '-9223372036854775808 events 2'];
+  expect(client.lines.slice(3)).toEqual(lines);
 });
 
 test('the revisions of a busy namespace share a response, from the start of each watcher', async () => {
@@ -416,6 +474,217 @@ test('the revisions of a busy namespace share a response, from the start of each
   expect(client.lines.slice(2)).toEqual(['0 events 2,3,5,6', '1 events 5,6']);
   const replaced = client.responses[2]!.events.map(({ prevKv }) => prevKv?.modRevision);
   expect(replaced).toEqual([undefined, 2, 3, 5]);
+});
+
+const ALL = { start: '', end: '' };
+const TO_END = { rangeEnd: Buffer.of(0) };
+
+function named(count: number): string[] {
+  return Array.from({ length: count }, (_, at) => `k${String(at).padStart(5, '0')}`);
+}
+
+function keysOf({ events }: WatchResponse): string[] {
+  return events.map(({ kv }) => kv!.key.toString());
+}
+
+describe('watchers that are behind', () => {
+  /** The history has 40 pages, and changes each of 200 keys twice. */
+  function withHistory() {
+    const made = server();
+    made.primary.page = 10;
+    const keys = named(200);
+    for (const key of [...keys, ...keys]) made.primary.write([key]);
+    return { ...made, keys };
+  }
+
+  test.each([1, 200])('share the reads on %d streams, from any revision', async (streams) => {
+    const { primary, feed, keys } = withHistory();
+    const all = Array.from({ length: streams }, (_, at) => {
+      return new Client(primary, feed, { user: `user ${at % 7}` });
+    });
+    const wanted = keys.map((key, at) => {
+      const startRevision = 2 + ((at * 37) % 200);
+      all[at % streams]!.watch(key, { startRevision });
+      return [at + 2, at + 202].filter((one) => one >= startRevision).map((one) => `${key} ${one}`);
+    });
+    await primary.settle();
+    const events = all.flatMap(({ responses }) => responses.flatMap((one) => one.events));
+    const got = events.map(({ kv }) => `${kv!.key} ${kv!.modRevision}`);
+    expect(got.toSorted()).toEqual(wanted.flat());
+    expect(primary.historyReads).toBeLessThanOrEqual(3 * 40);
+  });
+
+  test('share the reads if they arrive one after the other', async () => {
+    const { primary, feed, keys } = withHistory();
+    const all = [];
+    for (const key of keys) {
+      all.push(new Client(primary, feed));
+      all.at(-1)!.watch(key, { startRevision: 2 });
+      for (let left = 5; left > 0; left -= 1) await primary.move(0);
+    }
+    await primary.settle();
+    const counts = all.map(({ responses }) => responses.flatMap(keysOf).length);
+    expect(counts).toEqual(keys.map(() => 2));
+    expect(primary.historyReads).toBeLessThan(2 * keys.length);
+  });
+
+  test('request only their own keys', async () => {
+    const { primary, client } = withHistory();
+    for (const key of ['a', 'z']) client.watch(key, { startRevision: 2 });
+    await primary.settle();
+    expect(primary.historyReads).toBeLessThanOrEqual(2);
+  });
+
+  test('delay neither a watcher that is up to date nor one that is a little behind', async () => {
+    const { primary, client } = server();
+    primary.page = 1000;
+    for (let left = 20_000; left > 0; left -= 1) primary.write(['a']);
+    client.watch('a', { startRevision: 2 });
+    for (let left = 10; left > 0; left -= 1) await primary.move(0);
+    primary.write(['b']);
+    client.watch('b', { startRevision: primary.revision });
+    client.watch('c');
+    for (let left = 20; left > 0; left -= 1) await primary.move(0);
+    primary.write(['c']);
+    await primary.settle();
+    const ids = client.responses.filter(({ events }) => events.length > 0).map((one) => one.watchId);
+    expect([ids.length, ids.slice(-5).join()]).toEqual([22, '0,0,0,0,0']);
+  });
+
+  test('do not wait for a client that does not read', async () => {
+    const { primary, feed, client: slow } = server();
+    const fast = new Client(primary, feed);
+    primary.page = 3;
+    for (let left = 40; left > 0; left -= 1) primary.write(['a'], LARGE);
+    slow.isReading = false;
+    for (const client of [slow, fast]) client.watch('a', { startRevision: 2 });
+    await primary.settle();
+    const counts = () => [slow, fast].map(({ responses }) => responses.flatMap(keysOf).length);
+    expect(counts()).toEqual([12, 40]);
+    slow.read();
+    await primary.settle();
+    expect(counts()).toEqual([40, 40]);
+  });
+
+  test('get nothing from a shared read if the primary has a newer view (S2)', async () => {
+    const { primary, feed } = withHistory();
+    const refusal = KvsError.ofResult(Result.of({ code: Code.NotAllowed }));
+    const ask: Ask = (one) => (primary.epoch > 1 ? Promise.reject(refusal) : primary.ask(one));
+    const client = new Client({ ask }, feed);
+    client.watch('k', { ...TO_END, startRevision: 2 });
+    await turn();
+    for (const at of [0, 0]) await primary.move(at);
+    primary.epoch = 2;
+    await primary.settle();
+    expect(client.lines).toEqual(['0 created 401', expect.stringMatching(/denied$/)]);
+  });
+});
+
+test('the watchers that a stream creates at once share requests to the primary', async () => {
+  const { primary, client } = server();
+  for (const key of named(2000)) client.watch(key);
+  await primary.settle();
+  expect(client.responses).toHaveLength(2000);
+  expect(primary.requests.length).toBeLessThan(40);
+});
+
+describe('a large revision', () => {
+  async function deleted(count: number, valueBytes: number, more: Partial<WatchCreateRequest>) {
+    const made = server();
+    const { primary, client } = made;
+    primary.write(named(count), Buffer.alloc(valueBytes));
+    client.watch('k', { ...TO_END, prevKv: true, ...more });
+    client.watch('a');
+    await primary.settle();
+    primary.deleteRange(ALL);
+    return made;
+  }
+
+  test.each([
+    [1023, 1],
+    [1025, 1],
+    [1200, 3000],
+    [20_000, 2500],
+  ])('of %d keys with %d bytes is one response', async (count, valueBytes) => {
+    const { primary, client } = await deleted(count, valueBytes, {});
+    await primary.settle();
+    const [response, ...others] = client.responses.slice(2);
+    expect([keysOf(response!).join(), response!.fragment]).toEqual([named(count).join(), false]);
+    expect(response!.events.every(({ prevKv }) => prevKv!.value.length === valueBytes)).toBe(true);
+    expect([others, client.peakBytes < 13 * MIB]).toEqual([[], true]);
+    client.close();
+    expect(client.memory.used).toBe(0);
+  });
+
+  test('that replaces more than fits into memory is one response', async () => {
+    const { primary, feed } = server();
+    const client = new Client(primary, feed, { memoryBytes: 16 * MIB });
+    primary.write(named(40), LARGE);
+    primary.write(named(40));
+    client.watch('k', { ...TO_END, prevKv: true, startRevision: 3 });
+    await primary.settle();
+    const sizes = client.responses[1]!.events.map(({ prevKv }) => prevKv!.value.length);
+    expect([sizes, client.peakBytes < 2 * MIB]).toEqual([named(40).map(() => MIB), true]);
+  });
+
+  test('comes in fragments on request, with no other response between them', async () => {
+    const { primary, client } = await deleted(5000, 2500, { fragment: true });
+    client.isReading = false;
+    await primary.settle();
+    primary.write(['a']);
+    await primary.settle();
+    client.read();
+    await primary.settle();
+    const responses = client.responses.slice(2);
+    expect(responses.map((one) => (one.fragment ? 'f' : one.watchId)).join('')).toBe('ffffff01');
+    expect(responses.flatMap(keysOf).join()).toBe([...named(5000), 'a'].join());
+  });
+
+  describe.each([false, true])('with fragment: %s, ends the call in the middle', (fragment) => {
+    test.each(['compaction', 'revocation'])('after a %s', async (cause) => {
+      const { primary, client } = await deleted(10_000, 2500, { fragment });
+      client.isReading = false;
+      await primary.settle();
+      if (cause === 'compaction') primary.compacted = primary.revision;
+      else client.permissions = { mayRead: false };
+      client.read();
+      await primary.settle();
+      expect(client.responses.slice(2).filter((one) => !one.fragment)).toEqual([]);
+      expect([client.failures[0], client.memory.used]).toMatchObject([{ code: 14 }, 0]);
+    });
+  });
+
+  test('is read once for the streams of a user, also if the first of them ends', async () => {
+    const { primary, feed, client: first } = await deleted(20_000, 1, {});
+    const others = Array.from({ length: 4 }, () => new Client(primary, feed));
+    await primary.settle();
+    primary.write(named(20_000));
+    for (const client of others) client.watch('k', { ...TO_END, prevKv: true });
+    await primary.settle();
+    primary.requests.length = 0;
+    primary.deleteRange(ALL);
+    for (let left = 30; left > 0; left -= 1) await primary.move(0);
+    first.close();
+    await primary.settle();
+    expect(others.map(({ responses }) => responses[1]!.events.length)).toEqual(
+      others.map(() => 20_000),
+    );
+    expect(primary.requests.length).toBeLessThan(2 * 20);
+  });
+
+  test('is read for many narrow watchers at the same time', async () => {
+    const { primary, client } = server();
+    primary.write(named(200));
+    for (const key of named(200)) client.watch(key);
+    await primary.settle();
+    primary.deleteRange(ALL);
+    let roundTrips = 0;
+    for (; client.responses.length < 400; roundTrips += 0.5) {
+      for (let left = primary.steps.length; left > 0; left -= 1) await primary.move(0);
+    }
+    expect(client.responses.flatMap(keysOf).toSorted()).toEqual(named(200));
+    expect(roundTrips).toBeLessThan(20);
+  });
 });
 
 const some = fc.nat(99);
@@ -445,7 +714,7 @@ const ACTION = fc.oneof(
   {
     weight: 6,
     arbitrary: fc.record({
-      is: fc.constantFrom('progress', 'progress', 'cancel', 'pause', 'read', 'compact', 'epoch'),
+      is: fc.constantFrom('progress', 'progress', 'cancel', 'pause', 'read', 'compact', 'epoch', 'clear'),
       at: some,
     }),
   },
@@ -493,7 +762,9 @@ function check(primary: Primary, { responses, failures }: Client, requested: Req
       expect(revision).toBeGreaterThanOrEqual(atLeast);
       open.set(id, { request, after: (request.startRevision || revision + 1) - 1, got: [] });
     } else if (is.canceled) {
-      expect(is.compactRevision).toBeLessThanOrEqual(primary.compacted);
+      // A watch cannot begin with a compacted delete of ranges.
+      const isOfRanges = primary.history[is.compactRevision - 3]?.deleted !== undefined;
+      expect(is.compactRevision).toBeLessThanOrEqual(primary.compacted + Number(isOfRanges));
       expect(open.delete(id)).toBe(true);
     } else if (id === '-1') {
       expect(revision).toBeGreaterThanOrEqual(requested.progress.shift()!);
@@ -522,6 +793,7 @@ test('in every schedule, watchers get all their events once, and no progress ove
       const [client, { watches, progress }] = [both[at % 2]!, requested[at % 2]!];
       if (action.is === 'move') await primary.move(at);
       else if (action.is === 'write') primary.write(action.keys, action.value);
+      else if (action.is === 'clear') primary.deleteRange({ start: KEYS[at % 3]!, end: '' });
       else if (action.is === 'watch') {
         const { key, ...more } = action;
         watches.push({ request: client.watch(key, more), atLeast: primary.revision });

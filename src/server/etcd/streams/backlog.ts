@@ -1,141 +1,178 @@
-import { deletedKeysOf } from '../../../client/ordered/deleted-keys.js';
-import type { Key } from '../../../core/common/ids.js';
-import {
-  type Change,
-  type KeyVersion,
-  only,
-  PLAIN_READ,
-  type Revision,
-} from '../../../core/common/ordered.js';
+import type { Epoch, Key } from '../../../core/common/ids.js';
+import { sizeOf } from '../../../core/common/operation.js';
+import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
+import { meets } from '../../../core/records/range-lists.js';
 import type { MemoryShare } from '../../../transport/http2/memory.js';
-import type { Event } from '../../../wire/gen/etcd/mvcc.js';
-import { ERRORS } from '../errors.js';
-import { bytesOf, eventsOf, FIELD_BYTES, selected, type Selection } from './events.js';
-import { type Ask, isRefusal } from './requests.js';
+import { bytesOf, type Delivery, eventsOf, FIELD_BYTES, type KeyEvent, type Selection } from './events.js';
+import type { Ask } from './requests.js';
 
 /** Most transactions in one response, as in etcd. */
 const RESPONSE_REVISIONS = 1000;
-/** No further page is read for a response of this size. */
-const RESPONSE_BYTES = 12 * 1024 * 1024;
+/** No further page is read for a backlog of this size. */
+export const BACKLOG_BYTES = 12 * 1024 * 1024;
 
-/** A page of deleted keys takes turns with the sweep, and a late one is read again in vain. */
-const PAGE_ATTEMPT = { timeoutMs: 10_000 } as const;
-
-/** All selected events up to a revision that are not in an earlier batch. */
-export interface BacklogBatch {
-  readonly revision: Revision;
-  readonly events: Event[];
-  /** Further changes of the only transaction, which has deleted ranges of any size. */
-  readonly rest?: AsyncIterable<Change>;
+/** What a watcher gets of a backlog: all its events up to a revision. */
+export interface Portion {
+  readonly deliveries: readonly Delivery[];
+  readonly bytes: number;
+  readonly upTo: Revision;
+  /** The transaction after `upTo`, if its events need further reads: see `LargeRevision`. */
+  readonly large: Change | undefined;
 }
 
-/** One read of the history, for a watcher that is behind the shared feed. */
-export class Backlog {
-  /** One for each transaction with selected events. */
-  private readonly found: BacklogBatch[] = [];
-  /** Memory that is counted for them. */
-  private bytes = 0;
+/** Where a backlog is read, and where its memory is counted meanwhile. */
+export interface BacklogSource {
+  readonly ask: Ask;
+  readonly memory: Pick<MemoryShare, 'add' | 'hasRoom'>;
+}
 
-  constructor(
-    /** Reads with the identity of the watcher's user. */
-    private readonly ask: Ask,
-    private readonly memory: Pick<MemoryShare, 'add' | 'hasRoom'>,
-    private readonly selection: Selection,
-  ) {}
+interface Entry {
+  readonly key: Key;
+  /** Position in the order of the history. */
+  readonly place: number;
+  readonly change: Change;
+  readonly event: KeyEvent;
+}
+
+/** A piece of the history, for any number of watchers that are behind the shared feed. */
+export class Backlog {
+  /** The newest view by which the primary has answered. */
+  epoch: Epoch = 0;
+  /** In key order once it is read, so that a watcher costs only as much as its own events. */
+  private readonly entries: Entry[] = [];
+  private readonly withRanges: Change[] = [];
+  private revisions = 0;
+  private bytes = 0;
+  private hasLarge = false;
+
+  private constructor(public upTo: Revision) {}
 
   /**
-   * Returns the next batches, of which the last may have no events. None is beyond the feed, so
-   * that a progress response is never older than an event. Rejects with `COMPACTED`, `NOT_ALLOWED`,
-   * or `ERRORS.tooManyRequests` if the replaced values of one transaction do not fit into memory.
+   * Reads the transactions after a revision that concern the selections. None is beyond the feed,
+   * so that a progress response is never older than an event. Rejects like `ask`.
    */
-  async read(after: Revision, feed: { readonly position: Revision }): Promise<BacklogBatch[]> {
-    const { range, wantsPrevious: previous } = this.selection;
-    const request = { type: 'changes', range, waitMs: 0, previous } as const;
-    let upTo = after;
+  static async read(
+    { ask, memory }: BacklogSource,
+    selections: readonly Selection[],
+    after: Revision,
+    feed: { readonly position: Revision },
+  ): Promise<Backlog> {
+    const within = unionOf(selections.map(({ range }) => range));
+    const request = {
+      type: 'changes',
+      range: { start: within[0]!.start, end: within.at(-1)!.end },
+      ...(within.length > 1 && { within }),
+      waitMs: 0,
+      previous: selections.some(({ wantsPrevious }) => wantsPrevious),
+    } as const;
+    const backlog = new Backlog(after);
     try {
       do {
-        const { ordered } = await this.ask({ ...request, after: upTo });
-        let end = Math.min(ordered.revision, feed.position);
+        const { ordered, epoch } = await ask({ ...request, after: backlog.upTo });
+        const end = Math.min(ordered.revision, feed.position);
         for (const change of ordered.changes) {
-          if (change.revision > end) break;
-          const part = selected(change, this.selection);
-          const isWhole = part.previous?.every(({ value }) => value !== null) ?? true;
-          // A transaction that needs further reads comes alone, because it may be of any size.
-          const isAlone = !isWhole || part.deleted !== undefined;
-          if (isAlone && this.found.length > 0) return this.batchesUpTo(change.revision - 1);
-          const listed = isWhole ? part : await this.completed(part);
-          if (part.deleted !== undefined) {
-            // With all listed keys, because a filter may have left out puts in these ranges.
-            const rest = deletedKeysOf({ ...change, deleted: part.deleted }, previous, (read) =>
-              this.ask(read, PAGE_ATTEMPT),
-            );
-            return [{ revision: change.revision, events: eventsOf(listed), rest }];
-          }
-          this.add(listed);
-          if (!isWhole) end = change.revision;
+          if (change.revision <= end) memory.add(backlog.add(change));
         }
-        upTo = Math.max(upTo, end);
-      } while (upTo < feed.position && this.wantsMore);
-      return this.batchesUpTo(upTo);
+        backlog.upTo = Math.max(backlog.upTo, end);
+        backlog.epoch = Math.max(backlog.epoch, epoch);
+        // A page without events ends the read, so that other watchers get their turn.
+        if (ordered.changes.length === 0) break;
+      } while (backlog.upTo < feed.position && backlog.wantsMore && memory.hasRoom(BACKLOG_BYTES));
     } finally {
-      this.count(-this.bytes);
+      memory.add(-backlog.bytes);
     }
+    backlog.entries.sort((one, other) => compare(one.key, other.key));
+    return backlog;
+  }
+
+  /** Returns the number of events and range deletes that `portionOf` looks at for a range. */
+  workFor(range: KeyRange): number {
+    const [first, end] = this.spanOf(range);
+    return end - first + this.withRanges.filter(({ deleted }) => meets(deleted!, range)).length;
+  }
+
+  /** `by`: one of the selections that were read. `after` is not before the start of that read. */
+  portionOf(by: Selection, after: Revision): Portion {
+    const own = this.entries
+      .slice(...this.spanOf(by.range))
+      .filter(({ change, event: { version } }) => {
+        return change.revision > after && (version.value === null ? by.wantsDeletes : by.wantsPuts);
+      })
+      .toSorted((one, other) => one.place - other.place);
+    let large = this.withRanges.find(({ revision, deleted }) => {
+      return by.wantsDeletes && revision > after && meets(deleted!, by.range);
+    });
+    const lacking = own.find(({ event }) => by.wantsPrevious && event.previous?.value === null);
+    if (lacking && lacking.change.revision < (large?.revision ?? Infinity)) large = lacking.change;
+    const upTo = large === undefined ? Math.max(after, this.upTo) : large.revision - 1;
+
+    const deliveries: Delivery[] = [];
+    let [events, revisions, last] = [[] as KeyEvent[], 0, after];
+    for (const { change, event } of own) {
+      if (change.revision > upTo) break;
+      if (change.revision > last && revisions++ === RESPONSE_REVISIONS) {
+        deliveries.push({ revision: last, events, bytes: bytesOf(events) });
+        [events, revisions] = [[], 1];
+      }
+      last = change.revision;
+      events.push(by.wantsPrevious ? event : { version: event.version, previous: undefined });
+    }
+    if (events.length > 0) deliveries.push({ revision: upTo, events, bytes: bytesOf(events) });
+    return { deliveries, bytes: deliveries.reduce((sum, one) => sum + one.bytes, 0), upTo, large };
   }
 
   private get wantsMore(): boolean {
-    const { found, bytes, memory } = this;
-    // Without events the read ends, so that the other watchers of the stream get their turn.
-    if (found.length === 0 || found.length >= RESPONSE_REVISIONS) return false;
-    return bytes < RESPONSE_BYTES && memory.hasRoom(RESPONSE_BYTES);
+    return !this.hasLarge && this.revisions < RESPONSE_REVISIONS && this.bytes < BACKLOG_BYTES;
   }
 
-  private add(part: Change): void {
-    if (part.versions.length === 0) return;
-    const events = eventsOf(part);
-    this.found.push({ revision: part.revision, events });
-    this.count(bytesOf(events));
-  }
-
-  private count(bytes: number): void {
+  /** Returns the memory that it takes. */
+  private add(change: Change): number {
+    const { entries } = this;
+    for (const event of eventsOf(change)) {
+      entries.push({ key: event.version.key, place: entries.length, change, event });
+      this.hasLarge ||= event.previous?.value === null;
+    }
+    if (change.deleted !== undefined) this.withRanges.push(change);
+    this.hasLarge ||= change.deleted !== undefined;
+    const bytes = memoryOf(change);
+    this.revisions += 1;
     this.bytes += bytes;
-    this.memory.add(bytes);
+    return bytes;
   }
 
-  /** Reads the replaced values that the answer lacks. Leaves out those that are compacted. */
-  private async completed(part: Change): Promise<Change> {
-    const previous: KeyVersion[] = [];
-    const before = this.bytes;
-    try {
-      for (const version of part.previous!) {
-        const whole =
-          version.value === null ? await this.at(version.key, part.revision - 1) : version;
-        if (whole === undefined) continue;
-        previous.push(whole);
-        this.count(FIELD_BYTES + whole.value!.length);
-        // The response needs as much again.
-        if (!this.memory.hasRoom(this.bytes)) throw ERRORS.tooManyRequests;
-      }
-    } catch (error) {
-      if (!isRefusal(error, 'COMPACTED')) throw error;
+  /** Returns the index of the first entry of the range, and that after its last one. */
+  private spanOf({ start, end }: KeyRange): [number, number] {
+    return [this.indexOf(start), end === '' ? this.entries.length : this.indexOf(end)];
+  }
+
+  private indexOf(key: Key): number {
+    let [low, high] = [0, this.entries.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.entries[middle]!.key < key) low = middle + 1;
+      else high = middle;
     }
-    this.count(before - this.bytes);
-    return { ...part, previous };
+    return low;
   }
+}
 
-  private async at(key: Key, revision: Revision): Promise<KeyVersion | undefined> {
-    const options = { ...PLAIN_READ, revision };
-    const { ordered } = await this.ask({ type: 'read', range: only(key), options });
-    return ordered.results[0]?.versions[0];
-  }
+export function memoryOf({ versions, previous = [] }: Change): number {
+  return sizeOf(versions) + sizeOf(previous) + FIELD_BYTES * (versions.length + previous.length);
+}
 
-  private batchesUpTo(upTo: Revision): BacklogBatch[] {
-    const batches: BacklogBatch[] = [];
-    for (let at = 0; at === 0 || at < this.found.length; at += RESPONSE_REVISIONS) {
-      const some = this.found.slice(at, at + RESPONSE_REVISIONS);
-      const isLast = at + RESPONSE_REVISIONS >= this.found.length;
-      const events = some.flatMap((one) => one.events);
-      batches.push({ revision: isLast ? upTo : some.at(-1)!.revision, events });
+function compare(one: Key, other: Key): number {
+  return one < other ? -1 : one > other ? 1 : 0;
+}
+
+/** Returns the keys of the ranges as disjoint ranges in key order. */
+function unionOf(ranges: readonly KeyRange[]): KeyRange[] {
+  const union: KeyRange[] = [];
+  for (const range of ranges.toSorted((one, other) => compare(one.start, other.start))) {
+    const last = union.at(-1);
+    if (last === undefined || (last.end !== '' && last.end < range.start)) union.push(range);
+    else if (last.end !== '' && (range.end === '' || range.end > last.end)) {
+      union[union.length - 1] = { start: last.start, end: range.end };
     }
-    return batches;
   }
+  return union;
 }

@@ -1,16 +1,40 @@
 import { Buffer } from 'node:buffer';
 
 import { int64Of, writeInt64 } from '../../../core/common/int64.js';
-import { type Change, isInRange, type KeyRange } from '../../../core/common/ordered.js';
-import { serializes } from '../../../transport/methods.js';
-import { type Event, Event_EventType as EventType } from '../../../wire/gen/etcd/mvcc.js';
-import { type ResponseHeader, WatchResponse } from '../../../wire/gen/etcd/rpc.js';
-import { keyValueOf } from '../convert.js';
+import {
+  type Change,
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+  type Revision,
+} from '../../../core/common/ordered.js';
 import { inside, NO_RANGES } from '../../../core/records/range-lists.js';
+import { serializes } from '../../../transport/methods.js';
+import { type ResponseHeader, WatchResponse } from '../../../wire/gen/etcd/rpc.js';
+import { eventBytes, writeEvent } from '../key-values.js';
 
 /** Upper bound of the encoded numbers of a key, and of a response without its events. */
 export const FIELD_BYTES = 64;
 const WATCH_ID_TAG = 16;
+
+/** A put, or a delete if the version has no value. */
+export interface KeyEvent {
+  readonly version: KeyVersion;
+  /** Its value is null while it must still be read. */
+  readonly previous: KeyVersion | undefined;
+}
+
+/** A `WatchResponse` as `encodeWatch` takes it. */
+export interface Response extends Omit<WatchResponse, 'events'> {
+  readonly events: readonly KeyEvent[];
+}
+
+/** Events for one response, which has all events of its watcher up to `revision`. */
+export interface Delivery {
+  readonly revision: Revision;
+  readonly events: readonly KeyEvent[];
+  readonly bytes: number;
+}
 
 /** The events that a watcher receives. */
 export interface Selection {
@@ -40,49 +64,75 @@ export function selected(change: Change, by: Selection): Change {
   return { ...part, previous: previous.filter(({ key }) => keys.has(key)) };
 }
 
-/** The replaced versions must have their values. */
-export function eventsOf({ versions, previous = [] }: Change): Event[] {
-  const replaced = new Map(previous.map((version) => [version.key, keyValueOf(version)]));
-  return versions.map((version) => {
-    const prevKv = replaced.get(version.key);
-    if (version.value !== null) return { type: EventType.PUT, kv: keyValueOf(version), prevKv };
-    const kv = keyValueOf({ ...version, created: 0, writes: 0, lease: 0 });
-    return { type: EventType.DELETE, kv, prevKv };
-  });
+export function eventsOf({ versions, previous = [] }: Change): KeyEvent[] {
+  const replaced = new Map(previous.map((version) => [version.key, version]));
+  return versions.map((version) => ({ version, previous: replaced.get(version.key) }));
 }
 
 /** Returns an upper bound of the encoded size. */
-export function bytesOf(events: readonly Event[]): number {
+export function bytesOf(events: readonly KeyEvent[]): number {
   let bytes = 0;
-  for (const { kv, prevKv } of events) {
-    bytes += FIELD_BYTES + kv!.key.length + kv!.value.length;
-    if (prevKv !== undefined) bytes += FIELD_BYTES + prevKv.key.length + prevKv.value.length;
+  for (const { version, previous } of events) {
+    bytes += boundOf(version) + (previous === undefined ? 0 : boundOf(previous));
   }
   return bytes;
 }
 
-/** Splits events into lists of at most `mostBytes`. A larger event gets a list of its own. */
-export function fragmentsOf(events: readonly Event[], mostBytes: number): Event[][] {
-  const fragments: Event[][] = [];
-  let bytes = Infinity;
-  for (const event of events) {
-    const own = bytesOf([event]);
-    if (bytes + own > mostBytes) {
-      fragments.push([]);
-      bytes = FIELD_BYTES;
-    }
-    fragments.at(-1)!.push(event);
-    bytes += own;
+function boundOf({ key, value }: KeyVersion): number {
+  return FIELD_BYTES + key.length + (value?.length ?? 0);
+}
+
+export function encodedBytesOf(events: readonly KeyEvent[]): number {
+  let bytes = 0;
+  for (const { version, previous } of events) bytes += eventBytes(version, previous);
+  return bytes;
+}
+
+/** Returns the events as the last fields of a response, after the bytes of `head`. */
+export function encodeEvents(events: readonly KeyEvent[], head?: Buffer): Buffer {
+  const out = Buffer.allocUnsafe((head?.length ?? 0) + encodedBytesOf(events));
+  let at = head?.copy(out) ?? 0;
+  for (const { version, previous } of events) at = writeEvent(out, at, version, previous);
+  return out;
+}
+
+/** Splits events as etcd does: a fragment is smaller than `limitBytes`, or has only one event. */
+export class Fragments {
+  /** The events after the last full fragment. */
+  rest: KeyEvent[] = [];
+  private readonly headBytes: number;
+  private bytes = 0;
+
+  /** `head`: a fragment without events. */
+  constructor(
+    head: Response,
+    private readonly limitBytes: number,
+  ) {
+    this.headBytes = encodeWatch(head).length;
   }
-  return fragments;
+
+  /** Returns the fragments that are full. */
+  add(events: readonly KeyEvent[]): KeyEvent[][] {
+    const full: KeyEvent[][] = [];
+    for (const event of events) {
+      const own = eventBytes(event.version, event.previous);
+      if (this.rest.length > 0 && this.headBytes + this.bytes + own >= this.limitBytes) {
+        full.push(this.rest);
+        [this.rest, this.bytes] = [[], 0];
+      }
+      this.rest.push(event);
+      this.bytes += own;
+    }
+    return full;
+  }
 }
 
 /** Responses with the same list of events must differ only in their ids: see `encodeWatch`. */
 export function responseOf(
   header: ResponseHeader | undefined,
   watchId: string,
-  events: Event[] = [],
-): WatchResponse {
+  events: readonly KeyEvent[] = [],
+): Response {
   return {
     header,
     watchId,
@@ -97,15 +147,15 @@ export function responseOf(
 
 const encodeWhole = serializes(WatchResponse);
 /** Responses without their ids, by their events. */
-const encodings = new WeakMap<readonly Event[], Buffer>();
+const encodings = new WeakMap<readonly KeyEvent[], Buffer>();
 
 /** Encodes events once for all their watchers. Protobuf allows the id to follow them. */
-export function encodeWatch(response: WatchResponse): Buffer {
+export function encodeWatch(response: Response): Buffer {
   const { events, watchId } = response;
-  if (events.length === 0) return encodeWhole(response);
+  if (events.length === 0) return encodeWhole({ ...response, events: [] });
   let shared = encodings.get(events);
   if (shared === undefined) {
-    shared = encodeWhole({ ...response, watchId: '0' });
+    shared = encodeEvents(events, encodeWhole({ ...response, watchId: '0', events: [] }));
     encodings.set(events, shared);
   }
   if (watchId === '0') return shared;

@@ -39,11 +39,14 @@ export function askPatiently(call: EtcdCall, { countsPages = false } = {}): Ask 
   return (request, attempt) => untilAnswered(() => ask(request, attempt), signal);
 }
 
-/** Returns the newest revision, linearizably. Needs the permission to read the range. */
-export async function newestRevision(ask: Ask, range: KeyRange): Promise<Revision> {
+/** Requests the newest revision, linearizably. Needs the permission to read the range. */
+export function askNewest(ask: Ask, range: KeyRange): Promise<Answered> {
   const after = Number.MAX_SAFE_INTEGER;
-  const { ordered } = await ask({ type: 'changes', range, after, waitMs: 0, previous: false });
-  return ordered.revision;
+  return ask({ type: 'changes', range, after, waitMs: 0, previous: false });
+}
+
+export async function newestRevision(ask: Ask, range: KeyRange): Promise<Revision> {
+  return (await askNewest(ask, range)).ordered.revision;
 }
 
 export function isRefusal(error: unknown, code: KvsError['code']): error is KvsError {

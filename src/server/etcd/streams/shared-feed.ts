@@ -5,10 +5,10 @@ import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js
 import { RangeIndex } from '../../../core/watches/range-index.js';
 import { clock } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
-import type { Event } from '../../../wire/gen/etcd/mvcc.js';
-import type { ResponseHeader } from '../../../wire/gen/etcd/rpc.js';
 import { ownError } from '../errors.js';
-import { bytesOf, eventsOf, FIELD_BYTES, selected, type Selection } from './events.js';
+import { CatchUp } from './catch-up.js';
+import { bytesOf, type Delivery, eventsOf, FIELD_BYTES, type KeyEvent, selected, type Selection } from './events.js';
+import { type Follower, type FollowingStream, TURN_WORK, USER_WORK } from './follower.js';
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 
 const ALL_KEYS: KeyRange = { start: '', end: '' };
@@ -16,10 +16,6 @@ const ALL_KEYS: KeyRange = { start: '', end: '' };
 const WAIT_MS = 1000;
 /** Selecting from this number of keys is one unit of work, as is a transaction for a watcher. */
 const KEYS_PER_UNIT = 4;
-/** Work in one turn of the event loop. */
-const TURN_WORK = 10_000;
-/** Work for one user and one answer of the primary. Its further watchers fall behind (R2). */
-const USER_WORK = 250_000;
 /**
  * If an answer has more transactions than this, the namespace is busy, and runs of about
  * `RUN_BYTES` share a response, as they do in a backlog. A client spends more time on a response
@@ -34,40 +30,11 @@ const WENT_BACK = ownError(
   'read again',
 );
 
-/** Events for one response. */
-export interface Delivery {
-  readonly header: ResponseHeader;
-  readonly events: Event[];
-  readonly bytes: number;
-}
-
-/** A watcher as the feed sees it. */
-export interface Follower extends Selection {
-  /** See `nameOf`. */
-  readonly selection: string;
-  /** It needs no transaction up to this one. While it follows, the feed's position counts, too. */
-  after: Revision;
-  readonly stream: FollowingStream;
-}
-
-export interface FollowingStream {
-  readonly user: string;
-  /** Queues events. Returns false if it has no room for them. */
-  offer(follower: Follower, delivery: Delivery): boolean;
-  /** The follower has left the feed, and must read the transactions after `after` itself. */
-  onBehind(follower: Follower): void;
-  /** Sends what is queued. The feed calls it after offers, and while the stream is in `waiting`. */
-  flush(): void;
-  /** The feed cannot continue, as after the deletion of the namespace. */
-  fail(error: unknown): void;
-}
-
 export interface FeedSource {
   /** Makes one attempt as this server, which may read all keys. */
   readonly ask: Ask;
   /** Epoch of the view by which streams check their permissions. */
   epoch(): Epoch;
-  header(revision: Revision): ResponseHeader;
 }
 
 type Due = Map<Follower, Change[]>;
@@ -83,13 +50,14 @@ interface Round {
 /**
  * One poll for all watchers of a namespace on this server. It follows all keys, so
  * its position is the progress of every follower. It never waits for a follower: one that cannot
- * take a transaction leaves, reads the history itself, and returns.
+ * take a transaction leaves, gets it from `catchUp`, and returns.
  */
 export class SharedFeed {
   /** Every follower has been offered its events up to this revision, and none after it. */
   position: Revision = 0;
   /** Streams that wait for the position to advance. */
   readonly waiting = new Set<FollowingStream>();
+  readonly catchUp: CatchUp;
   private readonly streams = new Set<FollowingStream>();
   private readonly followers = new Set<Follower>();
   private readonly index = new RangeIndex<Follower>();
@@ -102,7 +70,9 @@ export class SharedFeed {
   private asked: Promise<unknown> = Promise.resolve();
   private nextAsked: Promise<Revision> | null = null;
 
-  constructor(private readonly source: FeedSource) {}
+  constructor(private readonly source: FeedSource) {
+    this.catchUp = new CatchUp(source, this);
+  }
 
   /** Callers share a request that begins after their calls, because it counts for no user (R2). */
   newestRevision(signal: AbortSignal): Promise<Revision> {
@@ -231,14 +201,14 @@ export class SharedFeed {
   /** Returns null if the answer lacks replaced values or deleted keys that are selected. */
   private deliveryOf(changes: readonly Change[], by: Selection, round: Round): Delivery | null {
     if (by.wantsPrevious && !round.hasPrevious) return null;
-    const events: Event[] = [];
+    const events: KeyEvent[] = [];
     for (const change of changes) {
       const part = selected(change, by);
       if (part.deleted !== undefined) return null;
       if (part.previous?.some(({ value }) => value === null) === true) return null;
       for (const event of eventsOf(part)) events.push(event);
     }
-    return { header: this.source.header(changes.at(-1)!.revision), events, bytes: bytesOf(events) };
+    return { revision: changes.at(-1)!.revision, events, bytes: bytesOf(events) };
   }
 
   private dismiss(follower: Follower): void {

@@ -1,35 +1,35 @@
 import { Buffer } from 'node:buffer';
 
+import type { Epoch } from '../../../core/common/ids.js';
 import { LIMITS } from '../../../core/common/limits.js';
-import type { KeyRange, Revision } from '../../../core/common/ordered.js';
+import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
 import { clock, sleep, type Timer } from '../../../runtime/clock.js';
 import type { MemoryShare } from '../../../transport/http2/memory.js';
-import type { Quota } from '../../../transport/security/client-limits.js';
-import type { Event } from '../../../wire/gen/etcd/mvcc.js';
 import {
-  type ResponseHeader,
   type WatchCreateRequest,
   WatchCreateRequest_FilterType as Filter,
   type WatchRequest,
-  type WatchResponse,
 } from '../../../wire/gen/etcd/rpc.js';
 import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
-import type { Send } from '../etcd-call.js';
-import type { EtcdSettings } from '../settings.js';
-import { Backlog, type BacklogBatch } from './backlog.js';
-import { bytesOf, eventsOf, FIELD_BYTES, fragmentsOf, nameOf, responseOf } from './events.js';
-import { type Ask, isRefusal, newestRevision } from './requests.js';
-import type { Delivery, Follower, FollowingStream, SharedFeed } from './shared-feed.js';
+import { Backlog, BACKLOG_BYTES, memoryOf, type Portion } from './backlog.js';
+import { bytesOf, type Delivery, type KeyEvent, nameOf, type Response, responseOf } from './events.js';
+import type { Follower, FollowingStream } from './follower.js';
+import { LargeRevision } from './large-revision.js';
+import { type Ask, askNewest, isRefusal } from './requests.js';
+import { type Recipient, type ResponseHost, Responses } from './responses.js';
+import type { SharedFeed } from './shared-feed.js';
 
 /** Most watchers of one stream. */
 export const MOST_WATCHERS = 65_536;
 /** Memory of a watcher beside its keys, which count twice. */
 const WATCHER_BYTES = 1024;
-/** A stream whose client has not read this number of bytes takes no events and no requests. */
-export const UNSENT_BYTES = 4 * 1024 * 1024;
-/** The events of a delete of ranges are sent as fragments when they exceed this size. */
-const FRAGMENT_BYTES = 1024 * 1024;
+/** Requests are read ahead up to this size, so that they can share a request to the primary. */
+const AHEAD_BYTES = 32 * 1024;
+/** Memory of a request beside its keys and filters. */
+const REQUEST_BYTES = 128;
+/** Selections whose events of a large transaction are read at the same time. */
+const READS_AT_ONCE = 16;
 /** Unanswered progress requests. A further one replaces the last, and they share an answer. */
 const MOST_AWAITED = 16;
 /** The id of a refused watcher, and of a response to all watchers. */
@@ -44,118 +44,144 @@ const REASONS = {
   longKey: `kvs: a key has at most ${LIMITS.keyBytes} bytes; watch a shorter one`,
   tooMany: `kvs: a stream has at most ${MOST_WATCHERS} watchers; watch prefixes, or open another`,
   noMemory: 'kvs: the client has used up its share of memory for watchers; cancel some',
-  tooLarge: 'kvs: the values that one transaction replaced do not fit into memory; omit prev_kv',
 } as const;
+const DENIED = { cancelReason: REASONS.denied } as const;
 
 /** What a stream needs of its call. */
-export interface WatchHost {
+export interface WatchHost extends ResponseHost {
   readonly user: string;
-  readonly settings: EtcdSettings;
-  readonly signal: AbortSignal;
   readonly memory: Pick<MemoryShare, 'add' | 'hasRoom' | 'takeLasting'>;
-  readonly quota: Pick<Quota, 'take' | 'waitMs'> | null;
   /** Reads with the identity of the user. */
   readonly ask: Ask;
-  readonly send: Send<WatchResponse>;
-  header(revision: Revision): ResponseHeader;
   /** Returns another object whenever `mayRead` may have changed. */
   permissions(): object;
-  mayRead(range: KeyRange): boolean;
+  /** Epoch of the view that has these permissions. */
+  epoch(): Epoch;
   /** Ends the call, which aborts `signal`. */
   end(error: unknown): void;
 }
 
-interface Watcher extends Follower {
-  readonly id: string;
+interface Watcher extends Follower, Recipient {
   readonly wantsProgress: boolean;
-  readonly wantsFragments: boolean;
   readonly bytes: number;
   /** True if it got events in the present interval of progress notifications. */
   hadEvents: boolean;
 }
 
+/** A transaction whose events the stream reads itself, and its watchers by their selection. */
+interface LargeWork {
+  readonly change: Change;
+  readonly groups: Map<string, Watcher[]>;
+}
+
 /**
  * The watchers of one `Watch` call. Each either follows the shared feed or is in `behind`. All
- * responses pass through one queue, so a progress response follows the events that it covers (W1).
+ * responses keep their order, so a progress response follows the events that it covers (W1).
  */
 export class WatchStream implements FollowingStream {
   readonly user: string;
+  private readonly responses: Responses;
   private readonly watchers = new Map<string, Watcher>();
-  /** They read the history one at a time, in this order. */
+  /** They wait for the feed's `catchUp`, unless this stream is reading for them. */
   private readonly behind = new Set<Watcher>();
   /** For each unanswered progress request: the newest revision after its arrival. */
   private awaited: Revision[] = [];
   /** Watchers that start after the revision that was the newest at their creation. */
   private readonly early = new Set<Watcher>();
-  private queue: WatchResponse[] = [];
-  /**
-   * Not null between the fragments of a large delete: the other responses, which must follow the
-   * last fragment because the Go client would drop them.
-   */
-  private deferred: WatchResponse[] | null = null;
-  private queuedBytes = 0;
-  private unsentBytes = 0;
-  private onRoom: (() => void)[] = [];
+  private large: LargeWork | null = null;
+  private isReadingAlone = false;
+  /** Number of requests that have arrived. */
+  private arrived = 0;
+  /** An answer of the primary that was requested after the first `covers` requests had arrived. */
+  private newest = { revision: 0, epoch: 0, covers: 0 };
   private checked: object;
   private timer: Timer | null = null;
   private nextId = 0;
-  private isCatchingUp = false;
 
   constructor(
     private readonly host: WatchHost,
     private readonly feed: SharedFeed,
   ) {
     this.user = host.user;
+    this.responses = new Responses(host, () => this.onReady());
     this.checked = host.permissions();
     host.signal.addEventListener('abort', () => this.close());
   }
 
+  get isReady(): boolean {
+    return this.large === null && !this.isReadingAlone && !this.responses.isFull;
+  }
+
   /** Carries out requests in their order, because clients match the responses by that. */
   async serve(requests: AsyncIterable<WatchRequest>): Promise<void> {
-    const { quota, signal } = this.host;
-    for await (const { requestUnion: request } of requests) {
-      await this.room(true);
-      if (request?.$case === 'createRequest') await this.create(request.value);
-      else if (request?.$case === 'cancelRequest') {
-        this.cancel(this.watchers.get(request.value.watchId));
-      } else if (request?.$case === 'progressRequest') {
-        if (quota !== null && quota.waitMs > 0) await sleep(quota.waitMs, { signal });
-        quota?.take(1, 0);
-        await this.requestProgress();
-      }
-      this.flush();
+    let last = Promise.resolve();
+    let aheadBytes = 0;
+    for await (const { requestUnion } of requests) {
+      const [request, bytes] = detached(requestUnion);
+      const number = (this.arrived += 1);
+      aheadBytes += bytes;
+      last = last
+        .then(() => this.carryOut(request, number))
+        .catch((error: unknown) => this.fail(error))
+        .then(() => void (aheadBytes -= bytes));
+      if (aheadBytes >= AHEAD_BYTES) await last;
     }
+    await last;
   }
 
   offer(watcher: Watcher, delivery: Delivery): boolean {
     this.checkPermissions();
     if (!this.has(watcher)) return true;
-    if (this.deferred !== null || this.unsentBytes + this.queuedBytes >= UNSENT_BYTES) return false;
-    // Each stream gets a copy, and a connection that exceeds its share of memory is closed.
-    if (!this.host.memory.hasRoom(delivery.bytes + UNSENT_BYTES)) return false;
-    if (this.queue.length === 0 && (this.host.quota?.waitMs ?? 0) > 0) return false;
+    if (!this.responses.accepts(delivery.bytes)) return false;
     this.enqueueEvents(watcher, delivery);
+    return true;
+  }
+
+  offerBacklog(watcher: Watcher, portion: Portion): boolean {
+    this.checkPermissions();
+    if (!this.has(watcher)) return true;
+    if (portion.bytes > 0 && !this.responses.accepts(portion.bytes, BACKLOG_BYTES)) return false;
+    this.advance(watcher, portion);
     return true;
   }
 
   onBehind(watcher: Watcher): void {
     this.behind.add(watcher);
-    if (!this.isCatchingUp) this.catchUp().catch((error: unknown) => this.fail(error));
+    this.feed.catchUp.add(watcher);
+  }
+
+  readAlone(watcher: Watcher): void {
+    const { host, feed } = this;
+    const read = async (): Promise<void> => {
+      const backlog = await Backlog.read(host, [watcher], watcher.after, feed);
+      this.checkPermissions();
+      if (this.has(watcher)) this.advance(watcher, backlog.portionOf(watcher, watcher.after));
+      this.flush();
+      // Otherwise the next shared read would be refused for the same reason.
+      await this.withinQuota();
+    };
+    this.isReadingAlone = true;
+    void read()
+      .catch((error: unknown) => this.onRefused(watcher, error))
+      .then(() => {
+        this.isReadingAlone = false;
+        this.flush();
+        this.onReady();
+      });
+  }
+
+  onRefused(watcher: Watcher, error: unknown): void {
+    if (isRefusal(error, 'COMPACTED')) {
+      // A watch cannot begin with a compacted delete of ranges, so it must begin after that.
+      const compactRevision = Math.max(error.oldestRevision ?? 1, watcher.after + 2);
+      this.cancel(watcher, { compactRevision });
+    } else if (isRefusal(error, 'NOT_ALLOWED')) this.cancel(watcher, DENIED);
+    else this.fail(error);
   }
 
   flush(): void {
     if (this.awaited.length > 0) this.answerProgress();
-    const { queue, queuedBytes: bytes, host } = this;
-    if (queue.length === 0) return;
-    this.queue = [];
-    this.countQueued(-bytes);
-    if (host.signal.aborted) return;
-    this.unsentBytes += bytes;
-    host.quota?.take(0, bytes);
-    host.send(queue, () => {
-      this.unsentBytes -= bytes;
-      if (this.unsentBytes < UNSENT_BYTES) this.wake();
-    });
+    this.responses.flush();
   }
 
   fail(error: unknown): void {
@@ -168,19 +194,59 @@ export class WatchStream implements FollowingStream {
     if (permissions === this.checked) return;
     this.checked = permissions;
     for (const watcher of this.watchers.values()) {
-      if (!this.host.mayRead(watcher.range)) this.cancel(watcher, { cancelReason: REASONS.denied });
+      if (!this.host.mayRead(watcher.range)) this.cancel(watcher, DENIED);
     }
   }
 
-  private async create(request: WatchCreateRequest): Promise<void> {
+  private async carryOut(request: WatchRequest['requestUnion'], number: number): Promise<void> {
+    await this.responses.room();
+    if (this.host.signal.aborted) return;
+    if (request?.$case === 'createRequest') await this.create(request.value, number);
+    else if (request?.$case === 'cancelRequest') {
+      this.cancel(this.watchers.get(request.value.watchId));
+    } else if (request?.$case === 'progressRequest') {
+      await this.withinQuota();
+      this.host.quota?.take(1, 0);
+      await this.requestProgress();
+    }
+    this.flush();
+  }
+
+  private async withinQuota(): Promise<void> {
+    const { quota, signal } = this.host;
+    if (quota !== null && quota.waitMs > 0) await sleep(quota.waitMs, { signal });
+  }
+
+  /**
+   * Returns a revision that was the newest after request `number` had arrived. Null if the primary
+   * does not let the user read the range.
+   */
+  private async newestFor(number: number, range: KeyRange): Promise<Revision | null> {
+    const { host, newest, arrived: covers } = this;
+    // The primary decides if it has a newer view (S2), and records a refusal in the audit log.
+    if (number <= newest.covers && newest.epoch <= host.epoch() && host.mayRead(range)) {
+      await this.withinQuota();
+      host.quota?.take(1, 0);
+      return newest.revision;
+    }
+    try {
+      const { ordered, epoch } = await askNewest(host.ask, range);
+      this.newest = { revision: ordered.revision, epoch, covers };
+      return ordered.revision;
+    } catch (error) {
+      if (!isRefusal(error, 'NOT_ALLOWED')) throw error;
+      // This server may not have the view that has revoked the permission.
+      this.newest = { ...newest, covers: 0 };
+      return null;
+    }
+  }
+
+  private async create(request: WatchCreateRequest, number: number): Promise<void> {
     const { host, feed } = this;
     const range = rangeOf(request.key.length > 0 ? request.key : LEAST_KEY, request.rangeEnd);
     const objection = this.objectionTo(request, range);
     if (objection !== null) return this.refuse(objection);
-    const newest = await newestRevision(host.ask, range).catch((error: unknown) => {
-      if (!isRefusal(error, 'NOT_ALLOWED')) throw error;
-      return null;
-    });
+    const newest = await this.newestFor(number, range);
     host.signal.throwIfAborted();
     // The view may have changed while the answer was on its way.
     if (newest === null || !host.mayRead(range)) return this.refuse(REASONS.denied);
@@ -210,7 +276,7 @@ export class WatchStream implements FollowingStream {
     if (watcher.after > revision) this.early.add(watcher);
     // An earlier progress request must not be answered with a revision before this one.
     this.awaited = this.awaited.map((one) => Math.max(one, revision));
-    this.enqueue({ ...responseOf(host.header(revision), watcher.id), created: true });
+    this.responses.add({ ...responseOf(host.header(revision), watcher.id), created: true });
     if (!feed.join(watcher)) this.onBehind(watcher);
     if (!watcher.wantsProgress) return;
     this.timer ??= clock.setInterval(() => this.notifyIdle(), host.settings.progressMs).unref();
@@ -233,18 +299,18 @@ export class WatchStream implements FollowingStream {
 
   private refuse(cancelReason: string): void {
     const response = responseOf(this.host.header(this.feed.position), NO_ID);
-    this.enqueue({ ...response, created: true, canceled: true, cancelReason });
+    this.responses.add({ ...response, created: true, canceled: true, cancelReason });
   }
 
   private has(watcher: Watcher): boolean {
     return this.watchers.get(watcher.id) === watcher;
   }
 
-  private cancel(watcher: Watcher | undefined, why: Partial<WatchResponse> = {}): void {
+  private cancel(watcher: Watcher | undefined, why: Partial<Response> = {}): void {
     if (watcher === undefined || !this.has(watcher)) return;
     this.remove(watcher);
     const response = responseOf(this.host.header(this.feed.position), watcher.id);
-    this.enqueue({ ...response, canceled: true, ...why });
+    this.responses.add({ ...response, canceled: true, ...why });
     if (this.watchers.size === 0 && this.awaited.length === 0) this.feed.close(this);
   }
 
@@ -253,6 +319,7 @@ export class WatchStream implements FollowingStream {
     this.behind.delete(watcher);
     this.early.delete(watcher);
     this.feed.leave(watcher);
+    this.feed.catchUp.delete(watcher);
     this.host.memory.add(-watcher.bytes);
   }
 
@@ -279,7 +346,7 @@ export class WatchStream implements FollowingStream {
     if (this.behind.size > 0) return;
     while (awaited.length > 0 && awaited[0]! <= feed.position) {
       awaited.shift();
-      this.enqueue(responseOf(this.host.header(feed.position), NO_ID));
+      this.responses.add(responseOf(this.host.header(feed.position), NO_ID));
     }
     if (awaited.length > 0) return;
     if (this.watchers.size === 0) feed.close(this);
@@ -287,156 +354,130 @@ export class WatchStream implements FollowingStream {
   }
 
   private notifyIdle(): void {
-    if (this.deferred !== null) return;
     const { position } = this.feed;
     const header = this.host.header(position);
     for (const watcher of this.watchers.values()) {
       const isDue = watcher.wantsProgress && !watcher.hadEvents && watcher.after <= position;
       watcher.hadEvents = false;
-      if (!isDue || this.behind.has(watcher) || this.unsentBytes >= UNSENT_BYTES) continue;
-      this.enqueue(responseOf(header, watcher.id));
+      if (!isDue || this.behind.has(watcher) || this.responses.isFull) continue;
+      this.responses.add(responseOf(header, watcher.id));
     }
     this.flush();
   }
 
-  private async catchUp(): Promise<void> {
-    this.isCatchingUp = true;
-    // The iterator also visits the watchers that are added meanwhile.
-    for (const watcher of this.behind) {
-      await this.room();
-      if (!this.has(watcher)) continue;
-      try {
-        await this.advance(watcher);
-      } catch (error) {
-        this.cancel(watcher, reasonOf(error, watcher.after));
-      }
-      this.endFragments();
-      this.flush();
-    }
-    this.isCatchingUp = false;
+  private onReady(): void {
+    if (this.behind.size > 0 && this.isReady) this.feed.catchUp.wake();
   }
 
-  /** Queues the next part of a watcher's backlog. If more is left, the watcher goes last. */
-  private async advance(watcher: Watcher): Promise<void> {
-    const { host, feed } = this;
-    const batches = await new Backlog(host.ask, host.memory, watcher).read(watcher.after, feed);
-    this.checkPermissions();
-    if (!this.has(watcher)) return;
-    for (const batch of batches) {
-      const events = batch.rest === undefined ? batch.events : await this.sendLarge(watcher, batch);
-      if (!this.has(watcher)) return;
-      watcher.after = batch.revision;
-      if (events.length === 0) continue;
-      const header = host.header(batch.revision);
-      this.enqueueEvents(watcher, { header, events, bytes: bytesOf(events) });
-    }
-    this.behind.delete(watcher);
-    if (!feed.join(watcher)) this.behind.add(watcher);
-  }
-
-  /**
-   * Sends the events of a transaction as fragments while it reads them, even if the watcher has not
-   * asked for fragments, because one response would have no bound (R1). Returns the last events.
-   */
-  private async sendLarge(watcher: Watcher, batch: BacklogBatch): Promise<Event[]> {
-    const { host } = this;
-    let { events } = batch;
-    let bytes = bytesOf(events);
-    host.memory.add(bytes);
-    try {
-      for await (const page of batch.rest!) {
-        if (bytes >= FRAGMENT_BYTES) await this.room();
-        this.checkPermissions();
-        if (!this.has(watcher)) return [];
-        if (bytes >= FRAGMENT_BYTES) {
-          this.deferred ??= [];
-          this.enqueueEvents(watcher, { header: host.header(batch.revision), events, bytes }, true);
-          this.flush();
-          host.memory.add(-bytes);
-          [events, bytes] = [[], 0];
-        }
-        const more = eventsOf(page);
-        const moreBytes = bytesOf(more);
-        events.push(...more);
-        bytes += moreBytes;
-        host.memory.add(moreBytes);
-      }
-      this.checkPermissions();
-      return events;
-    } finally {
-      host.memory.add(-bytes);
-    }
-  }
-
-  private endFragments(): void {
-    if (this.deferred === null) return;
-    this.queue = this.queue.concat(this.deferred);
-    this.deferred = null;
-    this.wake();
-  }
-
-  /** `hasMore`: further events of the same transaction follow. */
-  private enqueueEvents(watcher: Watcher, delivery: Delivery, hasMore = false): void {
-    const { header, events, bytes } = delivery;
-    const { requestBytes } = this.host.settings;
-    watcher.hadEvents = true;
-    this.countQueued(bytes);
-    if (!watcher.wantsFragments || bytes + FIELD_BYTES <= requestBytes) {
-      const response = responseOf(header, watcher.id, events);
-      this.enqueue(hasMore ? { ...response, fragment: true } : response);
+  /** Queues a part of the backlog of a watcher, and decides where it gets the next one. */
+  private advance(watcher: Watcher, { deliveries, upTo, large: change }: Portion): void {
+    for (const delivery of deliveries) this.enqueueEvents(watcher, delivery);
+    watcher.after = upTo;
+    this.feed.catchUp.delete(watcher);
+    // A stream holds one large transaction at a time. The watcher gets another one again later.
+    if (change === undefined || (this.large !== null && this.large.change !== change)) {
+      this.resume(watcher);
       return;
     }
-    fragmentsOf(events, requestBytes).forEach((some, at, all) => {
-      this.enqueue({
-        ...responseOf(header, watcher.id, some),
-        fragment: hasMore || at < all.length - 1,
-      });
-    });
-  }
-
-  private enqueue(response: WatchResponse): void {
-    ((response.events.length === 0 && this.deferred) || this.queue).push(response);
-    this.countQueued(FIELD_BYTES);
-  }
-
-  private countQueued(bytes: number): void {
-    this.queuedBytes += bytes;
-    this.host.memory.add(bytes);
-  }
-
-  /**
-   * Resolves when the client has read enough, or the call has ended. `isRequest`: also waits for
-   * the last fragment of a large delete.
-   */
-  private async room(isRequest = false): Promise<void> {
-    const isFull = (): boolean =>
-      this.unsentBytes >= UNSENT_BYTES || (isRequest && this.deferred !== null);
-    while (isFull() && !this.host.signal.aborted) {
-      await new Promise<void>((resolve) => this.onRoom.push(resolve));
+    if (this.large === null) {
+      const work = (this.large = { change, groups: new Map() });
+      queueMicrotask(() => void this.sendLarge(work));
     }
+    const { groups } = this.large;
+    const group = groups.get(watcher.selection) ?? [];
+    group.push(watcher);
+    groups.set(watcher.selection, group);
   }
 
-  private wake(): void {
-    if (this.onRoom.length > 0) for (const resolve of this.onRoom.splice(0)) resolve();
+  private resume(watcher: Watcher): void {
+    if (this.feed.join(watcher)) this.behind.delete(watcher);
+    else this.feed.catchUp.add(watcher);
+  }
+
+  /** Sends the events of a large transaction. Never rejects. */
+  private async sendLarge({ change, groups }: LargeWork): Promise<void> {
+    const { host } = this;
+    host.memory.add(memoryOf(change));
+    while (groups.size > 0) {
+      // Most watchers have a narrow range, and would otherwise wait for each other's round trips.
+      const reads = [];
+      let bytes = 0;
+      for (const [selection, group] of groups) {
+        groups.delete(selection);
+        const watchers = new Set(group.filter((watcher) => this.has(watcher)));
+        if (watchers.size === 0) continue;
+        const large = new LargeRevision(host, change, group[0]!);
+        const few = large.few().then((events) => {
+          bytes += bytesOf(events ?? []);
+          host.memory.add(bytesOf(events ?? []));
+          return events;
+        });
+        if (reads.push({ large, watchers, few }) === READS_AT_ONCE) break;
+      }
+      await Promise.allSettled(reads.map(({ few }) => few));
+      for (const { large, watchers, few } of reads) {
+        try {
+          await this.sendToGroup(large, await few, watchers);
+        } catch (error) {
+          for (const watcher of watchers) this.onRefused(watcher, error);
+        }
+      }
+      this.flush();
+      host.memory.add(-bytes);
+    }
+    host.memory.add(-memoryOf(change));
+    this.large = null;
+    this.onReady();
+  }
+
+  /** `events`: null if they are too many to hold. Removes the watchers that are served. */
+  private async sendToGroup(
+    large: LargeRevision,
+    events: readonly KeyEvent[] | null,
+    watchers: Set<Watcher>,
+  ): Promise<void> {
+    const { responses } = this;
+    const { revision } = large.change;
+    const serve = async (some: Iterable<Watcher>, send: (watcher: Watcher) => unknown) => {
+      for (const watcher of some) {
+        await responses.room();
+        this.checkPermissions();
+        if (this.has(watcher)) await send(watcher);
+        watchers.delete(watcher);
+        watcher.after = revision;
+        watcher.hadEvents ||= events?.length !== 0;
+        if (this.has(watcher)) this.resume(watcher);
+      }
+    };
+    if (events !== null) {
+      const delivery = { revision, events, bytes: bytesOf(events) };
+      return serve(watchers, (one) => events.length > 0 && responses.addEvents(one, delivery));
+    }
+    this.flush();
+    const fragmented = Array.from(watchers).filter(({ wantsFragments }) => wantsFragments);
+    await serve(fragmented, (one) => responses.sendFragments(one, large));
+    if (watchers.size === 0) return;
+    await large.withSize((size) => serve(watchers, (one) => responses.sendWhole(one, large, size)));
+  }
+
+  private enqueueEvents(watcher: Watcher, delivery: Delivery): void {
+    watcher.hadEvents = true;
+    this.responses.addEvents(watcher, delivery);
   }
 
   private close(): void {
     for (const watcher of this.watchers.values()) this.remove(watcher);
     this.awaited = [];
-    this.countQueued(-this.queuedBytes);
+    this.responses.close();
     this.feed.close(this);
     clock.clear(this.timer);
-    this.wake();
   }
 }
 
-/** Returns why a watcher ends that could not read its backlog. Throws if the stream must end. */
-function reasonOf(error: unknown, after: Revision): Partial<WatchResponse> {
-  // A watch cannot begin with a compacted delete of ranges, so it must begin after that.
-  if (isRefusal(error, 'COMPACTED')) {
-    return { compactRevision: Math.max(error.oldestRevision ?? 1, after + 2) };
-  }
-  if (isRefusal(error, 'NOT_ALLOWED')) return { cancelReason: REASONS.denied };
-  if (error === ERRORS.tooManyRequests) return { cancelReason: REASONS.tooLarge };
-  throw error;
+/** Returns a request that does not keep its message in memory, and its size. */
+function detached(request: WatchRequest['requestUnion']): [WatchRequest['requestUnion'], number] {
+  if (request?.$case !== 'createRequest') return [request, REQUEST_BYTES];
+  const { key, rangeEnd, filters } = request.value;
+  const value = { ...request.value, key: Buffer.from(key), rangeEnd: Buffer.from(rangeEnd) };
+  return [{ ...request, value }, REQUEST_BYTES + key.length + rangeEnd.length + 8 * filters.length];
 }

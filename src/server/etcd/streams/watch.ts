@@ -44,9 +44,11 @@ function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
     memory,
     quota,
     ask: askPatiently(call),
-    send,
+    // `ENCODERS` has the encoder for these responses.
+    send: send as Send<unknown>,
     header: (revision) => call.header(revision),
     permissions,
+    epoch: () => server.gateway.view!.epoch,
     mayRead: (range) =>
       mayRead(permissions(), user, keyIn(served.space.number, commonStart(range))),
     end: (error) => call.end(etcdErrorOf(error)),
@@ -58,13 +60,12 @@ function feedOf(call: EtcdCall): SharedFeed {
   const known = feeds.get(served);
   if (known !== undefined) return known;
   const { gateway } = server;
-  // The feed holds one answer of at most 3 MiB, which counts for no user.
+  // The feed holds one answer of at most 3 MiB and one backlog, which count for no user.
   const memory = new Memory().share(() => undefined);
   const caller = { sender: TRUSTED, memory, quota: null, cancelled: false };
   const feed = new SharedFeed({
     ask: askOnce(storeFor(call, caller)),
     epoch: () => gateway.view!.epoch,
-    header: (revision) => server.header(served, revision),
   });
   feeds.set(served, feed);
   return feed;

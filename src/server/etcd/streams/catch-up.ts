@@ -1,0 +1,166 @@
+import type { Epoch } from '../../../core/common/ids.js';
+import { LIMITS } from '../../../core/common/limits.js';
+import type { Revision } from '../../../core/common/ordered.js';
+import { clock } from '../../../runtime/clock.js';
+import { KvsError } from '../../../runtime/kvs-error.js';
+import { Backlog, type Portion } from './backlog.js';
+import { type Follower, type FollowingStream, TURN_WORK, USER_WORK } from './follower.js';
+import { type Ask, isRefusal } from './requests.js';
+
+/** Bytes of the ranges in one request. Watchers of further ranges wait for a later pass. */
+const RANGES_BYTES = 256 * 1024;
+/** One backlog is held at a time, and counts for no user. */
+const UNCOUNTED = { add: (): void => undefined, hasRoom: (): boolean => true };
+
+/**
+ * Reads the history once for all watchers of a namespace on this server that are behind the feed.
+ *
+ * A pass goes from the oldest position to the feed, and takes up the watchers that it meets.
+ * Watchers behind it wait for the next pass, so that new ones cannot hold it back. Every second
+ * read is for the watcher that is closest to the feed, so that a short delay stays short. It never
+ * waits for a stream: one that has no room is left behind.
+ */
+export class CatchUp {
+  /** Watchers that were served last come last. */
+  private readonly waiting = new Set<Follower>();
+  /** The pass has come this far, and ends at `end`. */
+  private reached: Revision = 0;
+  private end: Revision = 0;
+  private isTurnOfClosest = false;
+  private isRunning = false;
+
+  constructor(
+    /** Reads as this server, so permissions are checked by the view with this epoch. */
+    private readonly source: { readonly ask: Ask; epoch(): Epoch },
+    private readonly feed: { readonly position: Revision },
+  ) {}
+
+  add(follower: Follower): void {
+    this.waiting.add(follower);
+    if (follower.stream.isReady) this.wake();
+  }
+
+  delete(follower: Follower): void {
+    this.waiting.delete(follower);
+  }
+
+  /** Call when a stream with waiting watchers has become ready. */
+  wake(): void {
+    if (this.isRunning) return;
+    this.isRunning = true;
+    // Deferred, because the feed dismisses a watcher before it advances its position.
+    queueMicrotask(() => void this.run());
+  }
+
+  private async run(): Promise<void> {
+    for (let ready = this.ready(); ready.length > 0; ready = this.ready()) {
+      const next = ready.find(({ after }) => after >= this.reached && after < this.end);
+      const closest = ready.at(-1)!;
+      if (this.isTurnOfClosest && next !== undefined && closest.after > next.after) {
+        this.isTurnOfClosest = false;
+        await this.readFor(closest);
+        continue;
+      }
+      if (next === undefined) this.end = this.feed.position;
+      this.reached = await this.readFor(next ?? ready[0]!);
+      this.isTurnOfClosest = true;
+    }
+    this.isRunning = false;
+  }
+
+  /** Returns the watchers whose streams are ready, the oldest position first. */
+  private ready(): Follower[] {
+    return Array.from(this.waiting)
+      .filter(({ stream }) => stream.isReady)
+      .toSorted(byPosition);
+  }
+
+  /** Reads from the position of `first`, also for other watchers. Returns how far it has come. */
+  private async readFor(first: Follower): Promise<Revision> {
+    const { source, feed } = this;
+    const [{ ask }, { after }] = [source, first];
+    const members = this.membersWith(first);
+    try {
+      const backlog = await Backlog.read({ ask, memory: UNCOUNTED }, members, after, feed);
+      // The primary has a newer view, in which a permission may be revoked (S2).
+      if (backlog.epoch > source.epoch()) this.leaveAlone(first);
+      else await this.deliver(backlog, members);
+      return backlog.upTo;
+    } catch (error) {
+      if (isRefusal(error, 'COMPACTED')) this.refuse(members, error);
+      // Such as a lost value, which must fail only the watchers of its key.
+      else if (!(error instanceof KvsError && error.retryable)) this.leaveAlone(first);
+      return after;
+    }
+  }
+
+  /** Returns the watchers that share a read, beginning with `first`. */
+  private membersWith(first: Follower): Follower[] {
+    // A stream that is sending the previous backlog is likely to be ready for this one.
+    const others = Array.from(this.waiting).filter((one) => {
+      if (one.after === first.after) return one !== first;
+      return one.after > first.after && one.stream.isReady;
+    });
+    const selections = new Set<string>();
+    let bytes = 0;
+    return [first, ...others.toSorted(byPosition)].filter(({ selection }) => {
+      if (selections.has(selection)) return true;
+      if (selections.size === LIMITS.watchedRanges || bytes >= RANGES_BYTES) return false;
+      selections.add(selection);
+      bytes += selection.length;
+      return true;
+    });
+  }
+
+  private async deliver(backlog: Backlog, members: readonly Follower[]): Promise<void> {
+    const portions = new Map<string, Portion>();
+    const workOf = new Map<string, number>();
+    const [offered, full] = [new Set<FollowingStream>(), new Set<FollowingStream>()];
+    const flush = (): void => {
+      for (const stream of offered) stream.flush();
+      offered.clear();
+    };
+    let turnWork = 0;
+    for (const follower of members) {
+      const { stream, after, selection } = follower;
+      if (after >= backlog.upTo) break;
+      if (turnWork > TURN_WORK) {
+        flush();
+        turnWork = 0;
+        await new Promise<void>((resolve) => clock.setImmediate(resolve));
+      }
+      if (!this.waiting.has(follower)) continue;
+      const work = backlog.workFor(follower.range);
+      const before = workOf.get(stream.user) ?? 0;
+      turnWork += 1;
+      if (work > 0 && (full.has(stream) || before >= USER_WORK)) continue;
+      workOf.set(stream.user, before + work);
+      turnWork += work;
+      const name = `${after} ${selection}`;
+      const portion = portions.get(name) ?? backlog.portionOf(follower, after);
+      portions.set(name, portion);
+      offered.add(stream);
+      if (stream.offerBacklog(follower, portion)) continue;
+      full.add(stream);
+      if (follower === members[0]) this.leaveAlone(follower);
+    }
+    flush();
+  }
+
+  /** Ends the watchers whose next revision is compacted. */
+  private refuse(members: readonly Follower[], error: KvsError): void {
+    const last = Math.max(members[0]!.after, (error.oldestRevision ?? 0) - 2);
+    const ended = members.filter((one) => one.after <= last && this.waiting.has(one));
+    for (const follower of ended) follower.stream.onRefused(follower, error);
+    for (const stream of new Set(ended.map((one) => one.stream))) stream.flush();
+  }
+
+  /** Ensures progress if a shared read cannot serve even its first watcher. */
+  private leaveAlone(follower: Follower): void {
+    if (follower.stream.isReady && this.waiting.delete(follower)) follower.stream.readAlone(follower);
+  }
+}
+
+function byPosition(one: Follower, other: Follower): number {
+  return one.after - other.after;
+}

@@ -1,0 +1,37 @@
+import type { Revision } from '../../../core/common/ordered.js';
+import type { Portion } from './backlog.js';
+import type { Delivery, Selection } from './events.js';
+
+/** Work in one turn of the event loop. A unit is about one event for one watcher. */
+export const TURN_WORK = 10_000;
+/** Work for one user and one answer of the primary. Its further watchers are left behind (R2). */
+export const USER_WORK = 250_000;
+
+/** A watcher as the shared feed and the shared reads of the history see it. */
+export interface Follower extends Selection {
+  /** See `nameOf`. */
+  readonly selection: string;
+  /** It needs no transaction up to this one. While it follows, the feed's position counts, too. */
+  after: Revision;
+  readonly stream: FollowingStream;
+}
+
+export interface FollowingStream {
+  readonly user: string;
+  /** True if it has room for a backlog, and is not reading for one of its followers. */
+  readonly isReady: boolean;
+  /** Queues events. Returns false if it has no room for them. */
+  offer(follower: Follower, delivery: Delivery): boolean;
+  /** Like `offer`. If it returns true, the stream has advanced the follower. */
+  offerBacklog(follower: Follower, portion: Portion): boolean;
+  /** The follower has left the feed, and needs the transactions after `after`. */
+  onBehind(follower: Follower): void;
+  /** Reads the next backlog of the follower in the name of its user. */
+  readAlone(follower: Follower): void;
+  /** The follower cannot continue. */
+  onRefused(follower: Follower, error: unknown): void;
+  /** Sends what is queued. It is called after offers, and while the stream is in `waiting`. */
+  flush(): void;
+  /** The feed cannot continue, as after the deletion of the namespace. */
+  fail(error: unknown): void;
+}

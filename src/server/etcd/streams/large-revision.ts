@@ -1,0 +1,186 @@
+import type { Buffer } from 'node:buffer';
+
+import { deletedKeysOf } from '../../../client/ordered/deleted-keys.js';
+import { type Change, only, PLAIN_READ } from '../../../core/common/ordered.js';
+import { covers, NO_RANGES } from '../../../core/records/range-lists.js';
+import { BACKLOG_BYTES, type BacklogSource } from './backlog.js';
+import {
+  bytesOf,
+  encodedBytesOf,
+  encodeEvents,
+  eventsOf,
+  type KeyEvent,
+  nameOf,
+  selected,
+  type Selection,
+} from './events.js';
+import { isRefusal } from './requests.js';
+
+/** Bounds of the events that are held as a list. The first is the size of a page of deleted keys. */
+const FEW_EVENTS = 1024;
+const FEW_BYTES = 256 * 1024;
+/** A page of deleted keys takes turns with the sweep, and a late one is read again in vain. */
+const PAGE_ATTEMPT = { timeoutMs: 10_000 } as const;
+
+/** The result of the first pass over the events. */
+export interface Measured {
+  /** Size of the encoded events. */
+  readonly bytes: number;
+  /** The encoded events; null if they are too large to keep, and must be read again. */
+  readonly parts: readonly Buffer[] | null;
+}
+
+/** A first pass that streams of one user share. Its parts count for the stream that began it. */
+interface Pass {
+  readonly result: Promise<Measured>;
+  readonly memory: BacklogSource['memory'];
+  holders: number;
+}
+
+/** By transaction, then by user and selection. */
+const passes = new WeakMap<Change, Map<string, Pass>>();
+
+/**
+ * The selected events of a transaction that its `Change` does not have in full: it has deleted
+ * ranges, or replaced more than an answer holds. They may have any size, and are read in pages, in
+ * the name of the user. All methods reject like `ask`.
+ */
+export class LargeRevision {
+  constructor(
+    private readonly source: BacklogSource & { readonly user: string },
+    readonly change: Change,
+    private readonly selection: Selection,
+  ) {}
+
+  /** Returns all events, or null if there are too many to hold. */
+  async few(): Promise<KeyEvent[] | null> {
+    let events: KeyEvent[] = [];
+    for await (const page of this.pages()) {
+      events = events.concat(page);
+      if (events.length >= FEW_EVENTS || bytesOf(events) > FEW_BYTES) return null;
+    }
+    return events;
+  }
+
+  /** Calls `use` with the size of the events. Their encoding is kept until it resolves. */
+  async withSize(use: (measured: Measured) => Promise<void>): Promise<void> {
+    const { user, memory } = this.source;
+    const name = `${user.length} ${user}${nameOf(this.selection)}`;
+    const known = passes.get(this.change) ?? new Map<string, Pass>();
+    passes.set(this.change, known);
+    for (;;) {
+      const isOwn = !known.has(name);
+      const pass = known.get(name) ?? { result: this.measure(), memory, holders: 0 };
+      known.set(name, pass);
+      pass.holders += 1;
+      let measured: Measured;
+      try {
+        measured = await pass.result;
+      } catch (error) {
+        if (known.get(name) === pass) known.delete(name);
+        // The stream that began the pass may have ended.
+        if (isOwn) throw error;
+        continue;
+      }
+      return use(measured).finally(() => {
+        pass.holders -= 1;
+        if (pass.holders > 0) return;
+        known.delete(name);
+        if (measured.parts !== null) pass.memory.add(-measured.bytes);
+      });
+    }
+  }
+
+  /** Yields the events in order. A page counts as memory until the next one is requested. */
+  async *pages(): AsyncGenerator<readonly KeyEvent[], void> {
+    const { memory } = this.source;
+    for await (const page of this.incompletePages()) {
+      for await (const events of this.completed(page)) {
+        const bytes = bytesOf(events);
+        memory.add(bytes);
+        try {
+          yield events;
+        } finally {
+          memory.add(-bytes);
+        }
+      }
+    }
+  }
+
+  private async measure(): Promise<Measured> {
+    const { memory } = this.source;
+    let parts: Buffer[] | null = [];
+    let bytes = 0;
+    try {
+      for await (const events of this.pages()) {
+        const more = encodedBytesOf(events);
+        if (parts !== null && (bytes + more > BACKLOG_BYTES || !memory.hasRoom(BACKLOG_BYTES))) {
+          memory.add(-bytes);
+          parts = null;
+        }
+        bytes += more;
+        if (parts === null) continue;
+        memory.add(more);
+        parts.push(encodeEvents(events));
+      }
+    } catch (error) {
+      if (parts !== null) memory.add(-bytes);
+      throw error;
+    }
+    return { bytes, parts };
+  }
+
+  /** Yields the listed events, and then those of the deleted ranges in key order. */
+  private async *incompletePages(): AsyncGenerator<readonly KeyEvent[], void> {
+    const { change, selection, source } = this;
+    const part = selected(change, selection);
+    const { deleted = NO_RANGES } = part;
+    const isOfRange = ({ version }: KeyEvent): boolean =>
+      version.value === null && covers(deleted, version.key);
+    const listed = eventsOf(part);
+    yield listed.filter((event) => !isOfRange(event));
+    let rest = listed.filter(isOfRange).toSorted(byKey);
+    if (deleted.length === 0) return;
+    // With all listed keys, because a filter may have left out puts in these ranges.
+    const pages = deletedKeysOf({ ...change, deleted }, selection.wantsPrevious, (read) =>
+      source.ask(read, PAGE_ATTEMPT),
+    );
+    for await (const page of pages) {
+      const events = eventsOf(page);
+      const before = rest.filter((event) => byKey(event, events.at(-1)!) < 0);
+      rest = rest.slice(before.length);
+      yield before.length === 0 ? events : events.concat(before).toSorted(byKey);
+    }
+    yield rest;
+  }
+
+  /** Reads the replaced values that the events lack. Yields no empty list. */
+  private async *completed(page: readonly KeyEvent[]): AsyncGenerator<KeyEvent[], void> {
+    let [events, readBytes] = [[] as KeyEvent[], 0];
+    for (const event of page) {
+      const whole = event.previous?.value === null ? await this.withPrevious(event) : event;
+      events.push(whole);
+      if (whole !== event) readBytes += bytesOf([whole]);
+      if (readBytes <= FEW_BYTES) continue;
+      yield events;
+      [events, readBytes] = [[], 0];
+    }
+    if (events.length > 0) yield events;
+  }
+
+  /** Leaves out a replaced version that is compacted, as etcd does. */
+  private async withPrevious({ version }: KeyEvent): Promise<KeyEvent> {
+    const options = { ...PLAIN_READ, revision: this.change.revision - 1 };
+    try {
+      const { ordered } = await this.source.ask({ type: 'read', range: only(version.key), options });
+      return { version, previous: ordered.results[0]?.versions[0] };
+    } catch (error) {
+      if (!isRefusal(error, 'COMPACTED')) throw error;
+      return { version, previous: undefined };
+    }
+  }
+}
+
+function byKey(one: KeyEvent, other: KeyEvent): number {
+  return one.version.key < other.version.key ? -1 : 1;
+}
