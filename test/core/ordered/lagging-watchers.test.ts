@@ -81,7 +81,16 @@ test('replaced values that an answer has no room for are not read', () => {
   const cluster = ordered();
   const keys = Array.from('abcdefgh');
   for (const key of keys) cluster.run(1, asked(transaction([put(key, 'x'.repeat(1_100_000))])));
-  cluster.run(1, asked(transaction(keys.map((key) => put(key, 'y')))));
+  cluster.run(
+    1,
+    asked({
+      type: 'transact',
+      conditions: [],
+      success: keys.map((key) => put(key, 'y')),
+      failure: [],
+      isBare: true,
+    }),
+  );
   const reads = jest.spyOn(SpaceRows.prototype, 'committed');
   const request = { type: 'changes', range: ALL, after: 9, waitMs: 0, previous: true } as const;
   const id = cluster.submit(1, asked(request));

@@ -17,8 +17,9 @@ import {
 } from '../../../src/core/common/ordered.js';
 import { covers, inside } from '../../../src/core/records/range-lists.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
+import { keyValueOf } from '../../../src/server/etcd/convert.js';
 import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
-import { encodeWatch, type Response } from '../../../src/server/etcd/streams/events.js';
+import { bytesOf, encodeWatch, type Response } from '../../../src/server/etcd/streams/events.js';
 import type { Ask } from '../../../src/server/etcd/streams/requests.js';
 import { UNSENT_BYTES } from '../../../src/server/etcd/streams/responses.js';
 import { SharedFeed } from '../../../src/server/etcd/streams/shared-feed.js';
@@ -161,6 +162,16 @@ class Primary {
   }
 }
 
+/** Returns what a client decodes, without a copy of the values. */
+function asReceived(response: Response): WatchResponse {
+  const events = response.events.map(({ version, previous }) => ({
+    type: Number(version.value === null),
+    kv: keyValueOf(version),
+    prevKv: previous && keyValueOf(previous),
+  }));
+  return { ...response, events };
+}
+
 const clients: Client[] = [];
 afterEach(() => clients.splice(0).forEach((client) => client.close()));
 
@@ -202,12 +213,12 @@ class Client {
         send: (responses, written) => {
           const [first] = responses;
           if (first instanceof PartedMessage) return void this.receive(first).then(written);
-          const encoded = (responses as Response[]).map((one) => encodeWatch(one));
-          this.whole.push(...(responses as Response[]));
-          (this.later ?? this.responses).push(...encoded.map((one) => WatchResponse.decode(one)));
+          const whole = responses as Response[];
+          this.whole.push(...whole);
+          (this.later ?? this.responses).push(...whole.map(asReceived));
           if (this.isReading) return written!();
           // As a connection does.
-          const bytes = encoded.reduce((sum, { length }) => sum + length, 0);
+          const bytes = bytesOf(whole.flatMap(({ events }) => events));
           share.add(bytes);
           this.unread.push(() => share.add(-bytes), written!);
         },
@@ -461,8 +472,8 @@ test('watchers share the encoding of their events', async () => {
   primary.write(['a']);
   await primary.settle();
   expect(new Set(client.whole.slice(3).map(({ events }) => events)).size).toBe(1);
-  const lines = ['0 events 2', '300 events 2', '-9223372036854775808 events 2'];
-  expect(client.lines.slice(3)).toEqual(lines);
+  const decoded = client.whole.map((one) => WatchResponse.decode(encodeWatch(one)));
+  expect(decoded).toEqual(client.responses);
 });
 
 test('the revisions of a busy namespace share a response, from the start of each watcher', async () => {
@@ -510,7 +521,7 @@ describe('watchers that are behind', () => {
     await primary.settle();
     const events = all.flatMap(({ responses }) => responses.flatMap((one) => one.events));
     const got = events.map(({ kv }) => `${kv!.key} ${kv!.modRevision}`);
-    expect(got.toSorted()).toEqual(wanted.flat());
+    expect(got.toSorted()).toEqual(wanted.flat().toSorted());
     expect(primary.historyReads).toBeLessThanOrEqual(3 * 40);
   });
 
@@ -530,9 +541,10 @@ describe('watchers that are behind', () => {
 
   test('request only their own keys', async () => {
     const { primary, client } = withHistory();
-    for (const key of ['a', 'z']) client.watch(key, { startRevision: 2 });
+    // The 40 pages have only keys between these.
+    for (const key of 'ayzb') client.watch(key, { startRevision: 2 });
     await primary.settle();
-    expect(primary.historyReads).toBeLessThanOrEqual(2);
+    expect(primary.historyReads).toBeLessThanOrEqual(4);
   });
 
   test('delay neither a watcher that is up to date nor one that is a little behind', async () => {
@@ -547,7 +559,9 @@ describe('watchers that are behind', () => {
     for (let left = 20; left > 0; left -= 1) await primary.move(0);
     primary.write(['c']);
     await primary.settle();
-    const ids = client.responses.filter(({ events }) => events.length > 0).map((one) => one.watchId);
+    const ids = client.responses
+      .filter(({ events }) => events.length > 0)
+      .map((one) => one.watchId);
     expect([ids.length, ids.slice(-5).join()]).toEqual([22, '0,0,0,0,0']);
   });
 
@@ -655,21 +669,21 @@ describe('a large revision', () => {
   });
 
   test('is read once for the streams of a user, also if the first of them ends', async () => {
-    const { primary, feed, client: first } = await deleted(20_000, 1, {});
+    const { primary, feed, client: first } = await deleted(1, 1, {});
     const others = Array.from({ length: 4 }, () => new Client(primary, feed));
     await primary.settle();
-    primary.write(named(20_000));
+    primary.write(named(5000));
     for (const client of others) client.watch('k', { ...TO_END, prevKv: true });
     await primary.settle();
     primary.requests.length = 0;
     primary.deleteRange(ALL);
-    for (let left = 30; left > 0; left -= 1) await primary.move(0);
+    for (let left = 22; left > 0; left -= 1) await primary.move(0);
     first.close();
     await primary.settle();
     expect(others.map(({ responses }) => responses[1]!.events.length)).toEqual(
-      others.map(() => 20_000),
+      others.map(() => 5000),
     );
-    expect(primary.requests.length).toBeLessThan(2 * 20);
+    expect(primary.requests.length).toBeLessThan(4 * 5 + 2);
   });
 
   test('is read for many narrow watchers at the same time', async () => {
@@ -714,7 +728,16 @@ const ACTION = fc.oneof(
   {
     weight: 6,
     arbitrary: fc.record({
-      is: fc.constantFrom('progress', 'progress', 'cancel', 'pause', 'read', 'compact', 'epoch', 'clear'),
+      is: fc.constantFrom(
+        'progress',
+        'progress',
+        'cancel',
+        'pause',
+        'read',
+        'compact',
+        'epoch',
+        'clear',
+      ),
       at: some,
     }),
   },

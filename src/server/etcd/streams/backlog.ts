@@ -3,7 +3,14 @@ import { sizeOf } from '../../../core/common/operation.js';
 import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
 import { meets } from '../../../core/records/range-lists.js';
 import type { MemoryShare } from '../../../transport/http2/memory.js';
-import { bytesOf, type Delivery, eventsOf, FIELD_BYTES, type KeyEvent, type Selection } from './events.js';
+import {
+  bytesOf,
+  type Delivery,
+  eventsOf,
+  FIELD_BYTES,
+  type KeyEvent,
+  type Selection,
+} from './events.js';
 import type { Ask } from './requests.js';
 
 /** Most transactions in one response, as in etcd. */

@@ -157,7 +157,8 @@ export class CatchUp {
 
   /** Ensures progress if a shared read cannot serve even its first watcher. */
   private leaveAlone(follower: Follower): void {
-    if (follower.stream.isReady && this.waiting.delete(follower)) follower.stream.readAlone(follower);
+    if (follower.stream.isReady && this.waiting.delete(follower))
+      follower.stream.readAlone(follower);
   }
 }
 

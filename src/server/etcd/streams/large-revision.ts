@@ -172,7 +172,11 @@ export class LargeRevision {
   private async withPrevious({ version }: KeyEvent): Promise<KeyEvent> {
     const options = { ...PLAIN_READ, revision: this.change.revision - 1 };
     try {
-      const { ordered } = await this.source.ask({ type: 'read', range: only(version.key), options });
+      const { ordered } = await this.source.ask({
+        type: 'read',
+        range: only(version.key),
+        options,
+      });
       return { version, previous: ordered.results[0]?.versions[0] };
     } catch (error) {
       if (!isRefusal(error, 'COMPACTED')) throw error;

@@ -48,6 +48,8 @@ export interface Recipient {
   readonly id: string;
   readonly range: KeyRange;
   readonly wantsFragments: boolean;
+  /** True once its last response is queued. */
+  isEnded: boolean;
 }
 
 /** Sends the responses of one `Watch` call in order, and bounds those that wait. */
@@ -90,7 +92,8 @@ export class Responses {
     this.countQueued(bytes);
     if (!to.wantsFragments || bytes <= host.settings.requestBytes) return this.add(response);
     const fragments = this.fragmentsOf(response);
-    for (const some of fragments.add(events)) this.add({ ...response, events: some, fragment: true });
+    for (const some of fragments.add(events))
+      this.add({ ...response, events: some, fragment: true });
     this.add({ ...response, events: fragments.rest });
   }
 
@@ -148,9 +151,12 @@ export class Responses {
     };
     host.memory.add(host.settings.requestBytes);
     try {
+      // After the first fragment, the response to a cancel request waits for the last one.
       for await (const page of large.pages()) {
+        if (to.isEnded && !this.isHeld) return;
         for (const events of fragments.add(page)) await send(events, true);
       }
+      if (to.isEnded && !this.isHeld) return;
       await send(fragments.rest, false);
     } catch (error) {
       throw this.isHeld ? brokenOff(error) : error;

@@ -7,7 +7,15 @@ import { clock } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import { ownError } from '../errors.js';
 import { CatchUp } from './catch-up.js';
-import { bytesOf, type Delivery, eventsOf, FIELD_BYTES, type KeyEvent, selected, type Selection } from './events.js';
+import {
+  bytesOf,
+  type Delivery,
+  eventsOf,
+  FIELD_BYTES,
+  type KeyEvent,
+  selected,
+  type Selection,
+} from './events.js';
 import { type Follower, type FollowingStream, TURN_WORK, USER_WORK } from './follower.js';
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 

@@ -13,7 +13,14 @@ import {
 import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
 import { Backlog, BACKLOG_BYTES, memoryOf, type Portion } from './backlog.js';
-import { bytesOf, type Delivery, type KeyEvent, nameOf, type Response, responseOf } from './events.js';
+import {
+  bytesOf,
+  type Delivery,
+  type KeyEvent,
+  nameOf,
+  type Response,
+  responseOf,
+} from './events.js';
 import type { Follower, FollowingStream } from './follower.js';
 import { LargeRevision } from './large-revision.js';
 import { type Ask, askNewest, isRefusal } from './requests.js';
@@ -131,7 +138,7 @@ export class WatchStream implements FollowingStream {
 
   offer(watcher: Watcher, delivery: Delivery): boolean {
     this.checkPermissions();
-    if (!this.has(watcher)) return true;
+    if (watcher.isEnded) return true;
     if (!this.responses.accepts(delivery.bytes)) return false;
     this.enqueueEvents(watcher, delivery);
     return true;
@@ -139,7 +146,7 @@ export class WatchStream implements FollowingStream {
 
   offerBacklog(watcher: Watcher, portion: Portion): boolean {
     this.checkPermissions();
-    if (!this.has(watcher)) return true;
+    if (watcher.isEnded) return true;
     if (portion.bytes > 0 && !this.responses.accepts(portion.bytes, BACKLOG_BYTES)) return false;
     this.advance(watcher, portion);
     return true;
@@ -155,7 +162,7 @@ export class WatchStream implements FollowingStream {
     const read = async (): Promise<void> => {
       const backlog = await Backlog.read(host, [watcher], watcher.after, feed);
       this.checkPermissions();
-      if (this.has(watcher)) this.advance(watcher, backlog.portionOf(watcher, watcher.after));
+      if (!watcher.isEnded) this.advance(watcher, backlog.portionOf(watcher, watcher.after));
       this.flush();
       // Otherwise the next shared read would be refused for the same reason.
       await this.withinQuota();
@@ -271,6 +278,7 @@ export class WatchStream implements FollowingStream {
       wantsFragments: request.fragment,
       bytes,
       hadEvents: false,
+      isEnded: false,
     };
     this.watchers.set(watcher.id, watcher);
     if (watcher.after > revision) this.early.add(watcher);
@@ -302,12 +310,8 @@ export class WatchStream implements FollowingStream {
     this.responses.add({ ...response, created: true, canceled: true, cancelReason });
   }
 
-  private has(watcher: Watcher): boolean {
-    return this.watchers.get(watcher.id) === watcher;
-  }
-
   private cancel(watcher: Watcher | undefined, why: Partial<Response> = {}): void {
-    if (watcher === undefined || !this.has(watcher)) return;
+    if (watcher === undefined || watcher.isEnded) return;
     this.remove(watcher);
     const response = responseOf(this.host.header(this.feed.position), watcher.id);
     this.responses.add({ ...response, canceled: true, ...why });
@@ -315,6 +319,7 @@ export class WatchStream implements FollowingStream {
   }
 
   private remove(watcher: Watcher): void {
+    watcher.isEnded = true;
     this.watchers.delete(watcher.id);
     this.behind.delete(watcher);
     this.early.delete(watcher);
@@ -404,7 +409,7 @@ export class WatchStream implements FollowingStream {
       let bytes = 0;
       for (const [selection, group] of groups) {
         groups.delete(selection);
-        const watchers = new Set(group.filter((watcher) => this.has(watcher)));
+        const watchers = new Set(group.filter((watcher) => !watcher.isEnded));
         if (watchers.size === 0) continue;
         const large = new LargeRevision(host, change, group[0]!);
         const few = large.few().then((events) => {
@@ -442,11 +447,11 @@ export class WatchStream implements FollowingStream {
       for (const watcher of some) {
         await responses.room();
         this.checkPermissions();
-        if (this.has(watcher)) await send(watcher);
+        if (!watcher.isEnded) await send(watcher);
         watchers.delete(watcher);
         watcher.after = revision;
         watcher.hadEvents ||= events?.length !== 0;
-        if (this.has(watcher)) this.resume(watcher);
+        if (!watcher.isEnded) this.resume(watcher);
       }
     };
     if (events !== null) {
