@@ -82,7 +82,8 @@ export function writeAnswer(
   guess = guessOfAnswer(answer),
 ): void {
   const { revision, succeeded, results, changes, buckets } = answer;
-  out.reserve(OVERHEAD_BYTES);
+  // All at once, because growing step by step would copy a page of 3 MiB again.
+  out.reserve(guess + (guess >> 4) + OVERHEAD_BYTES);
   const start = out.begin(tag, guess);
   out.number(Answer.revision, revision);
   out.boolean(Answer.succeeded, succeeded);
@@ -300,7 +301,8 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
 /** True for a request that `writeOrdered` can write. */
 export function isHotRequest(request: OrderedRequest): boolean {
   if (request.type !== 'read') return request.type === 'changes' && request.within === undefined;
-  return isUnsorted(request.options) && request.options.namesOnly !== true;
+  const { namesOnly, withLengths, holdsHistory } = request.options;
+  return isUnsorted(request.options) && !(namesOnly || withLengths || holdsHistory);
 }
 
 /** Writes a read or a watch. Returns false if the generated code must write the request. */

@@ -7,7 +7,12 @@ import { type Int64, writeInt64 } from '../../core/common/int64.js';
 import type { KeyVersion } from '../../core/common/ordered.js';
 
 /** Tags of the fields that hold a `KeyValue` or an `Event`. */
-export const TAGS = { rangeKvs: 0x12, deletePrevKvs: 0x1a, watchEvents: 0x5a } as const;
+export const TAGS = {
+  rangeKvs: 0x12,
+  putPrevKv: 0x12,
+  deletePrevKvs: 0x1a,
+  watchEvents: 0x5a,
+} as const;
 
 /** Returns the size of a varint, for an integer from 0 to 2⁵³ - 1. */
 export function varintBytes(value: number): number {
@@ -25,6 +30,13 @@ export function fieldBytes(length: number): number {
 export function writeFieldHead(out: Buffer, at: number, tag: number, length: number): number {
   out[at] = tag;
   return writeInt64(out, at + 1, length);
+}
+
+/** Returns the tag and the length of such a field. */
+export function fieldHead(tag: number, length: number): Buffer {
+  const head = Buffer.allocUnsafe(1 + varintBytes(length));
+  writeFieldHead(head, 0, tag, length);
+  return head;
 }
 
 const SCRATCH = new Uint8Array(10);
