@@ -12,6 +12,7 @@ import {
   isInRange,
   type KeyRange,
   type KeyVersion,
+  lengthAsValue,
   type OrderedAnswer,
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
@@ -48,6 +49,7 @@ class Primary {
   readonly history: (Change & Required<Pick<Change, 'previous'>>)[] = [];
   readonly requests: OrderedRequest[] = [];
   compacted = 0;
+  valuesRead = 0;
   epoch = 1;
   /** Most transactions in an answer. */
   page = Infinity;
@@ -136,7 +138,10 @@ class Primary {
       const all = Array.from(found.values())
         .filter(({ key, value }) => value !== null && key > (options.after ?? ''))
         .toSorted((one, other) => (one.key < other.key ? -1 : 1));
-      const versions = all.slice(0, options.limit || Infinity);
+      const versions = all.slice(0, options.limit || Infinity).map((one) => {
+        if (!options.keysOnly) this.valuesRead += 1;
+        return options.withLengths ? { ...one, value: lengthAsValue(one.value!.length) } : one;
+      });
       const hasMore = versions.length < all.length;
       return answerAt(options.revision, { results: [{ versions, count: 1, hasMore }] });
     }
@@ -625,6 +630,8 @@ describe('a large revision', () => {
     const [response, ...others] = client.responses.slice(2);
     expect([keysOf(response!).join(), response!.fragment]).toEqual([named(count).join(), false]);
     expect(response!.events.every(({ prevKv }) => prevKv!.value.length === valueBytes)).toBe(true);
+    // Only the first 12 MiB are read twice, and the first page once more.
+    expect(primary.valuesRead).toBeLessThanOrEqual(count + 6 * 1024);
     expect([others, client.peakBytes < 13 * MIB]).toEqual([[], true]);
     client.close();
     expect(client.memory.used).toBe(0);

@@ -66,7 +66,11 @@ export function selected(change: Change, by: Selection): Change {
 
 export function eventsOf({ versions, previous = [] }: Change): KeyEvent[] {
   const replaced = new Map(previous.map((version) => [version.key, version]));
-  return versions.map((version) => ({ version, previous: replaced.get(version.key) }));
+  return versions.map((version) => {
+    // A key that its transaction has deleted and created again is new.
+    const isNew = version.value !== null && version.created === version.modified;
+    return { version, previous: isNew ? undefined : replaced.get(version.key) };
+  });
 }
 
 /** Returns an upper bound of the encoded size. */

@@ -1,7 +1,15 @@
 import type { Buffer } from 'node:buffer';
 
 import { deletedKeysOf } from '../../../client/ordered/deleted-keys.js';
-import { type Change, only, PLAIN_READ } from '../../../core/common/ordered.js';
+import type { Answered } from '../../../client/ordered/ordered-store.js';
+import { LIMITS } from '../../../core/common/limits.js';
+import {
+  type Change,
+  lengthIn,
+  only,
+  type OrderedRequest,
+  PLAIN_READ,
+} from '../../../core/common/ordered.js';
 import { covers, NO_RANGES } from '../../../core/records/range-lists.js';
 import { BACKLOG_BYTES, type BacklogSource } from './backlog.js';
 import {
@@ -21,6 +29,12 @@ const FEW_EVENTS = 1024;
 const FEW_BYTES = 256 * 1024;
 /** A page of deleted keys takes turns with the sweep, and a late one is read again in vain. */
 const PAGE_ATTEMPT = { timeoutMs: 10_000 } as const;
+
+/** Stands for values of which only the length matters. Its memory is never touched. */
+const FILLER = new Uint8Array(LIMITS.valueBytes);
+
+type Read = Extract<OrderedRequest, { type: 'read' }>;
+type AskRead = (read: Read) => Promise<Pick<Answered, 'ordered' | 'more'>>;
 
 /** The result of the first pass over the events. */
 export interface Measured {
@@ -49,17 +63,24 @@ export class LargeRevision {
   constructor(
     private readonly source: BacklogSource & { readonly user: string },
     readonly change: Change,
-    private readonly selection: Selection,
+    private selection: Selection,
   ) {}
 
-  /** Returns all events, or null if there are too many to hold. */
+  /** Returns all events, or null if there are too many to hold. Call it first. */
   async few(): Promise<KeyEvent[] | null> {
     let events: KeyEvent[] = [];
-    for await (const page of this.pages()) {
-      events = events.concat(page);
-      if (events.length >= FEW_EVENTS || bytesOf(events) > FEW_BYTES) return null;
+    try {
+      for await (const page of this.read(this.ask)) {
+        events = events.concat(page);
+        if (events.length >= FEW_EVENTS || bytesOf(events) > FEW_BYTES) return null;
+      }
+      return events;
+    } catch (error) {
+      if (!this.selection.wantsPrevious || !isRefusal(error, 'COMPACTED')) throw error;
+      // As in etcd, the events of the compacted revision itself have no replaced versions.
+      this.selection = { ...this.selection, wantsPrevious: false };
+      return this.few();
     }
-    return events;
   }
 
   /** Calls `use` with the size of the events. Their encoding is kept until it resolves. */
@@ -94,45 +115,70 @@ export class LargeRevision {
   /** Yields the events in order. A page counts as memory until the next one is requested. */
   async *pages(): AsyncGenerator<readonly KeyEvent[], void> {
     const { memory } = this.source;
-    for await (const page of this.incompletePages()) {
-      for await (const events of this.completed(page)) {
-        const bytes = bytesOf(events);
-        memory.add(bytes);
-        try {
-          yield events;
-        } finally {
-          memory.add(-bytes);
-        }
+    for await (const events of this.read(this.askHolding)) {
+      const bytes = bytesOf(events);
+      memory.add(bytes);
+      try {
+        yield events;
+      } finally {
+        memory.add(-bytes);
       }
     }
   }
 
+  private readonly ask: AskRead = (read) => this.source.ask(read, PAGE_ATTEMPT);
+
+  /** Delays a compaction, because a response that has begun cannot be taken back. */
+  private readonly askHolding: AskRead = (read) =>
+    this.ask({ ...read, options: { ...read.options, holdsHistory: true } });
+
+  /** Like `askHolding`, but the values are not read, and have only the right length. */
+  private readonly askLengths: AskRead = async (read) => {
+    if (read.options.keysOnly) return this.askHolding(read);
+    const options = { ...read.options, keysOnly: true, withLengths: true };
+    const { ordered, more } = await this.askHolding({ ...read, options });
+    const versions = (ordered.results[0]?.versions ?? []).map((version) => {
+      return { ...version, value: FILLER.subarray(0, lengthIn(version.value!)) };
+    });
+    return { ordered: { ...ordered, results: [{ versions, count: versions.length }] }, more };
+  };
+
   private async measure(): Promise<Measured> {
+    const kept = await this.encoded();
+    if (kept !== null) return kept;
+    let bytes = 0;
+    for await (const events of this.read(this.askLengths)) bytes += encodedBytesOf(events);
+    return { bytes, parts: null };
+  }
+
+  /** Returns the encoded events, which then count as memory; null if they are too large to keep. */
+  private async encoded(): Promise<Measured | null> {
     const { memory } = this.source;
-    let parts: Buffer[] | null = [];
+    const parts: Buffer[] = [];
     let bytes = 0;
     try {
-      for await (const events of this.pages()) {
+      for await (const events of this.read(this.askHolding)) {
         const more = encodedBytesOf(events);
-        if (parts !== null && (bytes + more > BACKLOG_BYTES || !memory.hasRoom(BACKLOG_BYTES))) {
-          memory.add(-bytes);
-          parts = null;
-        }
-        bytes += more;
-        if (parts === null) continue;
-        memory.add(more);
+        if (bytes + more > BACKLOG_BYTES || !memory.hasRoom(BACKLOG_BYTES)) return null;
         parts.push(encodeEvents(events));
+        bytes += more;
+        memory.add(more);
       }
-    } catch (error) {
-      if (parts !== null) memory.add(-bytes);
-      throw error;
+    } finally {
+      memory.add(-bytes);
     }
+    memory.add(bytes);
     return { bytes, parts };
   }
 
+  /** Yields the events in order, and no empty list. */
+  private async *read(ask: AskRead): AsyncGenerator<KeyEvent[], void> {
+    for await (const page of this.incompletePages(ask)) yield* this.completed(page, ask);
+  }
+
   /** Yields the listed events, and then those of the deleted ranges in key order. */
-  private async *incompletePages(): AsyncGenerator<readonly KeyEvent[], void> {
-    const { change, selection, source } = this;
+  private async *incompletePages(ask: AskRead): AsyncGenerator<readonly KeyEvent[], void> {
+    const { change, selection } = this;
     const part = selected(change, selection);
     const { deleted = NO_RANGES } = part;
     const isOfRange = ({ version }: KeyEvent): boolean =>
@@ -143,7 +189,7 @@ export class LargeRevision {
     if (deleted.length === 0) return;
     // With all listed keys, because a filter may have left out puts in these ranges.
     const pages = deletedKeysOf({ ...change, deleted }, selection.wantsPrevious, (read) =>
-      source.ask(read, PAGE_ATTEMPT),
+      ask(read as Read),
     );
     for await (const page of pages) {
       const events = eventsOf(page);
@@ -155,10 +201,13 @@ export class LargeRevision {
   }
 
   /** Reads the replaced values that the events lack. Yields no empty list. */
-  private async *completed(page: readonly KeyEvent[]): AsyncGenerator<KeyEvent[], void> {
+  private async *completed(
+    page: readonly KeyEvent[],
+    ask: AskRead,
+  ): AsyncGenerator<KeyEvent[], void> {
     let [events, readBytes] = [[] as KeyEvent[], 0];
     for (const event of page) {
-      const whole = event.previous?.value === null ? await this.withPrevious(event) : event;
+      const whole = event.previous?.value === null ? await this.withPrevious(event, ask) : event;
       events.push(whole);
       if (whole !== event) readBytes += bytesOf([whole]);
       if (readBytes <= FEW_BYTES) continue;
@@ -169,10 +218,10 @@ export class LargeRevision {
   }
 
   /** Leaves out a replaced version that is compacted, as etcd does. */
-  private async withPrevious({ version }: KeyEvent): Promise<KeyEvent> {
+  private async withPrevious({ version }: KeyEvent, ask: AskRead): Promise<KeyEvent> {
     const options = { ...PLAIN_READ, revision: this.change.revision - 1 };
     try {
-      const { ordered } = await this.source.ask({
+      const { ordered } = await ask({
         type: 'read',
         range: only(version.key),
         options,
