@@ -19,7 +19,7 @@ const RESPONSE_REVISIONS = 1000;
 export const BACKLOG_BYTES = 12 * 1024 * 1024;
 
 /** What a watcher gets of a backlog: all its events up to a revision. */
-export interface Portion {
+export interface BacklogPart {
   readonly deliveries: readonly Delivery[];
   readonly bytes: number;
   readonly upTo: Revision;
@@ -92,14 +92,14 @@ export class Backlog {
     return backlog;
   }
 
-  /** Returns the number of events and range deletes that `portionOf` looks at for a range. */
+  /** Returns the number of events and range deletes that `partOf` looks at for a range. */
   workFor(range: KeyRange): number {
     const [first, end] = this.spanOf(range);
     return end - first + this.withRanges.filter(({ deleted }) => meets(deleted!, range)).length;
   }
 
   /** `by`: one of the selections that were read. `after` is not before the start of that read. */
-  portionOf(by: Selection, after: Revision): Portion {
+  partOf(by: Selection, after: Revision): BacklogPart {
     const own = this.entries
       .slice(...this.spanOf(by.range))
       .filter(({ change, event: { version } }) => {

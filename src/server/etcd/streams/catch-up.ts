@@ -3,7 +3,7 @@ import { LIMITS } from '../../../core/common/limits.js';
 import type { Revision } from '../../../core/common/ordered.js';
 import { clock } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
-import { Backlog, type Portion } from './backlog.js';
+import { Backlog, type BacklogPart } from './backlog.js';
 import { type Follower, type FollowingStream, TURN_WORK, USER_WORK } from './follower.js';
 import { type Ask, isRefusal } from './requests.js';
 
@@ -113,7 +113,7 @@ export class CatchUp {
   }
 
   private async deliver(backlog: Backlog, members: readonly Follower[]): Promise<void> {
-    const portions = new Map<string, Portion>();
+    const parts = new Map<string, BacklogPart>();
     const workOf = new Map<string, number>();
     const [offered, full] = [new Set<FollowingStream>(), new Set<FollowingStream>()];
     const flush = (): void => {
@@ -137,10 +137,10 @@ export class CatchUp {
       workOf.set(stream.user, before + work);
       turnWork += work;
       const name = `${after} ${selection}`;
-      const portion = portions.get(name) ?? backlog.portionOf(follower, after);
-      portions.set(name, portion);
+      const part = parts.get(name) ?? backlog.partOf(follower, after);
+      parts.set(name, part);
       offered.add(stream);
-      if (stream.offerBacklog(follower, portion)) continue;
+      if (stream.offerBacklog(follower, part)) continue;
       full.add(stream);
       if (follower === members[0]) this.leaveAlone(follower);
     }

@@ -1,5 +1,5 @@
 import type { Revision } from '../../../core/common/ordered.js';
-import type { Portion } from './backlog.js';
+import type { BacklogPart } from './backlog.js';
 import type { Delivery, Selection } from './events.js';
 
 /** Work in one turn of the event loop. A unit is about one event for one watcher. */
@@ -23,7 +23,7 @@ export interface FollowingStream {
   /** Queues events. Returns false if it has no room for them. */
   offer(follower: Follower, delivery: Delivery): boolean;
   /** Like `offer`. If it returns true, the stream has advanced the follower. */
-  offerBacklog(follower: Follower, portion: Portion): boolean;
+  offerBacklog(follower: Follower, part: BacklogPart): boolean;
   /** The follower has left the feed, and needs the transactions after `after`. */
   onBehind(follower: Follower): void;
   /** Reads the next backlog of the follower in the name of its user. */

@@ -24,7 +24,7 @@ import {
 } from './events.js';
 import { isRefusal } from './requests.js';
 
-/** Bounds of the events that are held as a list. The first is the size of a page of deleted keys. */
+/** Bounds of the events that are held as a list. A page of deleted keys has 1,024, too. */
 const FEW_EVENTS = 1024;
 const FEW_BYTES = 256 * 1024;
 /** A page of deleted keys takes turns with the sweep, and a late one is read again in vain. */

@@ -12,7 +12,7 @@ import {
 } from '../../../wire/gen/etcd/rpc.js';
 import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
-import { Backlog, BACKLOG_BYTES, memoryOf, type Portion } from './backlog.js';
+import { Backlog, BACKLOG_BYTES, memoryOf, type BacklogPart } from './backlog.js';
 import {
   bytesOf,
   type Delivery,
@@ -144,11 +144,11 @@ export class WatchStream implements FollowingStream {
     return true;
   }
 
-  offerBacklog(watcher: Watcher, portion: Portion): boolean {
+  offerBacklog(watcher: Watcher, part: BacklogPart): boolean {
     this.checkPermissions();
     if (watcher.isEnded) return true;
-    if (portion.bytes > 0 && !this.responses.accepts(portion.bytes, BACKLOG_BYTES)) return false;
-    this.advance(watcher, portion);
+    if (part.bytes > 0 && !this.responses.accepts(part.bytes, BACKLOG_BYTES)) return false;
+    this.advance(watcher, part);
     return true;
   }
 
@@ -162,7 +162,7 @@ export class WatchStream implements FollowingStream {
     const read = async (): Promise<void> => {
       const backlog = await Backlog.read(host, [watcher], watcher.after, feed);
       this.checkPermissions();
-      if (!watcher.isEnded) this.advance(watcher, backlog.portionOf(watcher, watcher.after));
+      if (!watcher.isEnded) this.advance(watcher, backlog.partOf(watcher, watcher.after));
       this.flush();
       // Otherwise the next shared read would be refused for the same reason.
       await this.withinQuota();
@@ -170,7 +170,7 @@ export class WatchStream implements FollowingStream {
     this.isReadingAlone = true;
     void read()
       .catch((error: unknown) => this.onRefused(watcher, error))
-      .then(() => {
+      .finally(() => {
         this.isReadingAlone = false;
         this.flush();
         this.onReady();
@@ -375,7 +375,7 @@ export class WatchStream implements FollowingStream {
   }
 
   /** Queues a part of the backlog of a watcher, and decides where it gets the next one. */
-  private advance(watcher: Watcher, { deliveries, upTo, large: change }: Portion): void {
+  private advance(watcher: Watcher, { deliveries, upTo, large: change }: BacklogPart): void {
     for (const delivery of deliveries) this.enqueueEvents(watcher, delivery);
     watcher.after = upTo;
     this.feed.catchUp.delete(watcher);
