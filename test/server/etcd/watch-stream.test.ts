@@ -632,7 +632,7 @@ describe('a large revision', () => {
     expect(response!.events.every(({ prevKv }) => prevKv!.value.length === valueBytes)).toBe(true);
     // Only the first 12 MiB are read twice, and the first page once more.
     expect(primary.valuesRead).toBeLessThanOrEqual(count + 6 * 1024);
-    expect([others, client.peakBytes < 13 * MIB]).toEqual([[], true]);
+    expect([others.length, client.peakBytes < 13 * MIB]).toEqual([0, true]);
     client.close();
     expect(client.memory.used).toBe(0);
   });
@@ -670,7 +670,7 @@ describe('a large revision', () => {
       else client.permissions = { mayRead: false };
       client.read();
       await primary.settle();
-      expect(client.responses.slice(2).filter((one) => !one.fragment)).toEqual([]);
+      expect(client.responses.slice(2).every((one) => one.fragment)).toBe(true);
       expect([client.failures[0], client.memory.used]).toMatchObject([{ code: 14 }, 0]);
     });
   });
