@@ -53,6 +53,8 @@ class Primary {
   epoch = 1;
   /** Most transactions in an answer. */
   page = Infinity;
+  /** Most transactions that one request searches, unless it waits. */
+  searched = Infinity;
   /** Each returns false if it has to wait. */
   readonly steps: (() => boolean)[] = [];
   private readonly keys = new Map<string, KeyVersion>();
@@ -148,7 +150,8 @@ class Primary {
     if (request.type !== 'changes') throw new Error(`unexpected ${request.type}`);
     const { range, after, waitMs, within = [range] } = request;
     if (after + 1 < this.compacted) return refusal;
-    const found = this.history.slice(Math.max(0, after - 1)).flatMap((change) => {
+    const end = Math.min(this.revision, waitMs > 0 ? Infinity : after + this.searched);
+    const found = this.history.slice(Math.max(0, after - 1), end - 1).flatMap((change) => {
       const deleted = inside(change.deleted ?? [], range);
       const own = (all: readonly KeyVersion[]) =>
         all.slice(change.deleted ? -1 : 0).filter(({ key }) => covers(within, key));
@@ -162,7 +165,7 @@ class Primary {
     });
     if (found.length === 0 && waitMs > 0) return null;
     const changes = found.slice(0, this.page);
-    const upTo = changes.length < found.length ? changes.at(-1)!.revision : this.revision;
+    const upTo = changes.length < found.length ? changes.at(-1)!.revision : end;
     return answerAt(upTo, { changes });
   }
 }
@@ -507,7 +510,7 @@ describe('watchers that are behind', () => {
   /** The history has 40 pages, and changes each of 200 keys twice. */
   function withHistory() {
     const made = server();
-    made.primary.page = 10;
+    made.primary.searched = 10;
     const keys = named(200);
     for (const key of [...keys, ...keys]) made.primary.write([key]);
     return { ...made, keys };
@@ -547,6 +550,7 @@ describe('watchers that are behind', () => {
   test('request only their own keys', async () => {
     const { primary, client } = withHistory();
     // The 40 pages have only keys between these.
+    [primary.page, primary.searched] = [10, Infinity];
     for (const key of 'ayzb') client.watch(key, { startRevision: 2 });
     await primary.settle();
     expect(primary.historyReads).toBeLessThanOrEqual(4);
