@@ -300,7 +300,7 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
 
 /** True for a request that `writeOrdered` can write. */
 export function isHotRequest(request: OrderedRequest): boolean {
-  if (request.type !== 'read') return request.type === 'changes';
+  if (request.type !== 'read') return request.type === 'changes' && request.within === undefined;
   const { namesOnly, withLengths, holdsHistory } = request.options;
   return isUnsorted(request.options) && !(namesOnly || withLengths || holdsHistory);
 }

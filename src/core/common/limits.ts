@@ -20,6 +20,8 @@ export const LIMITS = {
   orderedKeys: 10_000,
   /** Keys in one page of a range of an ordered namespace. */
   rangeKeys: 10_000,
+  /** Ranges in one request for the changes of an ordered namespace. */
+  watchedRanges: 4096,
   /** Conditions and steps of a transaction of an ordered namespace, with the nested ones. */
   transactionParts: 1024,
   /** Transactions that are nested in one, at any depth. */
