@@ -71,6 +71,13 @@ export function ratiosText(ratios: readonly number[]): string {
   return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
 }
 
+/** For `JSON.stringify`: keeps five digits of a fraction. */
+export function rounded(_: string, value: unknown): unknown {
+  return typeof value === 'number' && !Number.isInteger(value)
+    ? Number(value.toPrecision(5))
+    : value;
+}
+
 export type Bound = readonly [is: 'at most' | 'at least', limit: number];
 
 /** Formats a goal, and whether the value meets it. */

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { count, size } from '../../cli/output.js';
-import { CallError, STATUS } from '../../transport/grpc/call-error.js';
+import { CallError } from '../../transport/grpc/call-error.js';
 import type { Callable } from '../../transport/grpc/channel-call.js';
 import { Channel } from '../../transport/grpc/channel.js';
 import { KVService, PutRequest, RangeRequest } from '../../wire/gen/etcd/rpc.js';
@@ -30,10 +30,9 @@ const PREFIX = { start: '/registry/', end: '/registry0' } as const;
 const PROBE = { key: Buffer.from('probe'), pauseMs: 20 } as const;
 const DEADLINE_MS = 600_000;
 const POLL_MS = 250;
-const RETRIED: ReadonlySet<number> = new Set([STATUS.UNAVAILABLE, STATUS.RESOURCE_EXHAUSTED]);
 const HEAD =
   '| step | duration, s | server CPU, s | peak memory | disk | ' +
-  'other client: p50, ms | p99 | longest | retries |\n|---|--:|--:|--:|--:|--:|--:|--:|--:|';
+  'other client: p50, ms | p99 | longest |\n|---|--:|--:|--:|--:|--:|--:|--:|';
 
 export interface LargeOptions {
   /** Bytes of all values. */
@@ -41,7 +40,10 @@ export interface LargeOptions {
   readonly memory?: string;
 }
 
-/** Prints a row after each step. Throws if a listing is wrong, or the space does not come back. */
+/**
+ * Prints a row after each step. Throws if a call fails, a listing is wrong, or the space does not
+ * come back.
+ */
 export function measureLargeStore(options: LargeOptions, say: (line: string) => void) {
   return withSurroundings(async ({ create }) => {
     const { memory } = options;
@@ -103,7 +105,7 @@ class LargeStore {
   }
 
   async step(name: string, work: () => Promise<unknown>, timesMs: number[] = []): Promise<void> {
-    const { server, client, otherClient } = this;
+    const { server } = this;
     const { pid } = server;
     const [startMs, usedMs] = [performance.now(), cpuMs([pid])];
     let peakBytes = 0;
@@ -117,7 +119,6 @@ class LargeStore {
       size(peakBytes),
       size(this.diskBytes),
       ...[0.5, 0.99, 1].map((at) => (timesMs.length > 0 ? threeDigits(quantile(timesMs, at)) : '')),
-      client.takeRetries() + otherClient.takeRetries(),
     ];
     this.say(`| ${name} | ${cells.join(' | ')} |`);
   }
@@ -185,33 +186,24 @@ class LargeStore {
   }
 }
 
-/** Repeats calls that the server refuses for the moment, and counts these retries. */
+/** Repeats no call. It connects again after a restart of the server. */
 class Client {
   private channel: Channel | null = null;
-  private retries = 0;
 
   constructor(private readonly server: Daemon) {}
 
-  async call<Request, Response>(
+  call<Request, Response>(
     method: Callable<Request, Response>,
     request: Request,
   ): Promise<Response> {
-    for (const endMs = performance.now() + DEADLINE_MS; ; await pause(POLL_MS)) {
-      if (this.channel?.isUsable !== true) this.channel = new Channel(this.server.listen);
-      const { channel } = this;
-      const outcome = await new Promise<Response | CallError>((resolve) => {
-        channel.unary(method, request, {}, resolve);
+    if (this.channel?.isUsable !== true) this.channel = new Channel(this.server.listen);
+    const { channel } = this;
+    return new Promise((resolve, reject) => {
+      channel.unary(method, request, { timeoutMs: DEADLINE_MS }, (outcome) => {
+        if (outcome instanceof CallError) reject(outcome);
+        else resolve(outcome);
       });
-      if (!(outcome instanceof CallError)) return outcome;
-      if (!RETRIED.has(outcome.status) || performance.now() > endMs) throw outcome;
-      this.retries += 1;
-    }
-  }
-
-  takeRetries(): number {
-    const { retries } = this;
-    this.retries = 0;
-    return retries;
+    });
   }
 }
 

@@ -12,6 +12,9 @@ import { type LargeOptions, measureLargeStore } from './large-store.js';
 import { ROOT } from './machine.js';
 import { measurePackages } from './packages.js';
 import { save, tablesOf, writePage } from './page.js';
+import { measureProduction, type ProductionOptions } from './production/measure.js';
+import { faultsOf, productionTables, saveProduction } from './production/page.js';
+import { SYSTEMS, systemsOf } from './production/stores.js';
 import { measure, type Sample, type Settings } from './runner.js';
 import type { Scenario } from './scenario.js';
 import { SCENARIOS } from './scenarios.js';
@@ -114,6 +117,35 @@ program
   .option('--size <size>', 'of all values', parseSize, parseSize('10GiB'))
   .option('--memory <size>', 'for the caches of the server; default: that of kvs-server')
   .action((options: LargeOptions) => measureLargeStore(options, say));
+program
+  .command('production')
+  .description("the data of a large Kubernetes cluster through etcd's API, beside etcd")
+  .option('--keys <n>', 'number of pods; other sizes follow', wholeNumber(1000, 10 ** 7), 100_000)
+  .option('--rounds <n>', 'new clusters of each system; medians', wholeNumber(1, 100), 3)
+  .option('--systems <names>', 'separated by commas', systemsOf, SYSTEMS)
+  .option('--only <pattern>', 'only these rows, and those that they need', (text) => RegExp(text))
+  .option('--memory <size>', 'limit of each server of kvs', parseSize, parseSize('2GiB'))
+  .option('--no-tls', 'without certificates')
+  .option('--node-options <options>', "of the servers, as '--cpu-prof --cpu-prof-dir=/tmp/p'")
+  .option('--keep', 'keep the logs and the data of all processes')
+  .addOption(
+    new Option('--save', 'put the results into docs/benchmarks.md').conflicts([
+      'systems',
+      'only',
+      'nodeOptions',
+    ]),
+  )
+  .action(async (options: ProductionOptions & { save?: boolean }) => {
+    const measured = await measureProduction(options, say);
+    say(`\n${productionTables(measured)}`);
+    for (const fault of faultsOf(measured)) {
+      process.stderr.write(`FAILED: ${fault}\n`);
+      process.exitCode = 1;
+    }
+    if (options.save !== true) return;
+    saveProduction(DOCS, measured);
+    writePage(DOCS);
+  });
 program
   .command('page')
   .description('measure nothing; write docs/benchmarks.md from the saved results')

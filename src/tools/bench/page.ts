@@ -4,7 +4,16 @@ import { dirname, join } from 'node:path';
 import { count, plural } from '../../cli/output.js';
 import { KEY_BYTES, VALUE_BYTES } from '../../cli/workload/mix.js';
 import { backupsSections } from './backups.js';
-import { type Figure, FIGURES, quantile, ratiosText, threeDigits, verdictOf } from './figures.js';
+import {
+  type Figure,
+  FIGURES,
+  quantile,
+  ratiosText,
+  rounded,
+  threeDigits,
+  verdictOf,
+} from './figures.js';
+import { productionSections } from './production/page.js';
 import { EVENT_RATE, IDLE, type Measured, RECORDS, type Sample } from './runner.js';
 import type { Goal, Scenario } from './scenario.js';
 import { SCENARIOS } from './scenarios.js';
@@ -53,7 +62,7 @@ export function pageOf(docs: string): string {
     const parts = [`## ${title}`, notes, events && EVENTS, tablesOf(scenario, samples), source];
     return [parts.filter((part) => part !== undefined).join('\n\n')];
   });
-  sections.push(valuesSection(docs), ...backupsSections(docs));
+  sections.push(valuesSection(docs), ...productionSections(docs), ...backupsSections(docs));
   const others = Object.entries(SCENARIOS)
     .filter(([name]) => results[name] === undefined)
     .map(([name, { title }]) => `- ${title}: \`make bench BENCH=${name}\`\n`);
@@ -133,12 +142,6 @@ function figureText(turns: readonly Sample[], name: Figure): string {
 function ratioText(over: readonly Sample[], under: readonly Sample[]): string {
   const ratios = over.map(({ figures }, at) => figures.perSecond! / under[at]!.figures.perSecond!);
   return ratiosText(ratios);
-}
-
-function rounded(_: string, value: unknown): unknown {
-  return typeof value === 'number' && !Number.isInteger(value)
-    ? Number(value.toPrecision(5))
-    : value;
 }
 
 function resultsIn(docs: string): Results {

@@ -93,16 +93,30 @@ export function measure(
   });
 }
 
-/** Runs `work`, then stops the systems that it has started and removes their data. */
-export function withSurroundings<T>(work: (surroundings: Surroundings) => Promise<T>): Promise<T> {
-  return withClusters(async (create, directory) => {
-    const cleanups: (() => unknown)[] = [];
-    try {
-      return await work({ create, directory, defer: (cleanup) => void cleanups.unshift(cleanup) });
-    } finally {
-      for (const cleanup of cleanups) await cleanup();
-    }
-  });
+/**
+ * Runs `work`, then stops the systems that it has started and removes their data. With `onKept` the
+ * data stays, and `onKept` receives its directory.
+ */
+export function withSurroundings<T>(
+  work: (surroundings: Surroundings) => Promise<T>,
+  onKept?: (directory: string) => void,
+): Promise<T> {
+  return withClusters(
+    async (create, directory) => {
+      const cleanups: (() => unknown)[] = [];
+      try {
+        return await work({
+          create,
+          directory,
+          defer: (cleanup) => void cleanups.unshift(cleanup),
+        });
+      } finally {
+        for (const cleanup of cleanups) await cleanup();
+      }
+    },
+    onKept,
+    onKept !== undefined,
+  );
 }
 
 /** Measures all sides at once, because they do not compete for the cores. */

@@ -1,5 +1,5 @@
 // A client of etcd's API on grpc-js, which shares no transport code with the server.
-import { Buffer } from 'node:buffer';
+import type { Buffer } from 'node:buffer';
 import { once } from 'node:events';
 
 import {
@@ -10,6 +10,7 @@ import {
   type ServiceError,
 } from '@grpc/grpc-js';
 
+import { bytes, prefix } from '../../../src/tools/harness/etcd-requests.js';
 import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type Credentials, PLAIN } from '../../../src/transport/security/credentials.js';
@@ -28,15 +29,7 @@ import { afterTest } from '../support.js';
 
 const DEADLINE_MS = 30_000;
 
-export const bytes = (text: string): Buffer => Buffer.from(text, 'latin1');
-
-/** Returns `key` and `rangeEnd` of all keys that begin with `start`. */
-export function prefix(start: string): { key: Buffer; rangeEnd: Buffer } {
-  if (start === '') return { key: bytes('\0'), rangeEnd: bytes('\0') };
-  const rangeEnd = bytes(start);
-  rangeEnd[rangeEnd.length - 1]! += 1;
-  return { key: bytes(start), rangeEnd };
-}
+export { bytes, prefix };
 
 type Callable<Request, Response> = Pick<
   MethodDefinition<Request, Response>,

@@ -11,6 +11,8 @@ type Callable<Request, Response> = Pick<
 /** Longer than the time after which a server reports a timeout. */
 const DEADLINE_MS = 10_000;
 const RECONNECT_MS = 200;
+/** The size to which the Go client grows its windows. */
+const WINDOW_BYTES = 16 * 1024 * 1024;
 
 /** A connection to etcd's API on one server. It repeats no call. */
 export class EtcdConnection {
@@ -23,6 +25,8 @@ export class EtcdConnection {
   ) {
     this.client = new Client(address, channelCredentials(credentials, address), {
       ...channelOptions(),
+      'grpc.max_receive_message_length': -1,
+      'grpc-node.flow_control_window': WINDOW_BYTES,
       'grpc.initial_reconnect_backoff_ms': RECONNECT_MS,
       'grpc.max_reconnect_backoff_ms': RECONNECT_MS,
     });
@@ -44,9 +48,10 @@ export class EtcdConnection {
 
   stream<Request, Response>(
     method: Callable<Request, Response>,
+    metadata = new Metadata(),
   ): ClientDuplexStream<Request, Response> {
     const { path, requestSerialize: encode, responseDeserialize: decode } = method;
-    return this.client.makeBidiStreamRequest(path, encode, decode, new Metadata());
+    return this.client.makeBidiStreamRequest(path, encode, decode, metadata);
   }
 
   close(): void {
