@@ -49,22 +49,25 @@ function readToWire(range: KeyRange, options: ReadOptions): wire.OrderedRead {
     withTotal = false,
     namesOnly = false,
     sortBy = 0,
+    sortedKeys = 0,
     filter,
     after = '',
     ...more
   } = options;
-  const sorting = { sortBy: sortBy as number, filter, after: fromBinary(after) };
+  const sorting = { sortBy: sortBy as number, sortedKeys, filter, after: fromBinary(after) };
   return { range: rangeToWire(range), reverse, withTotal, namesOnly, ...sorting, ...more };
 }
 
 function readFromWire(read: wire.OrderedRead): Extract<OrderedRequest, { type: 'read' }> {
   const { range, reverse: isReverse, withTotal, namesOnly, sortBy, filter, after, ...more } = read;
+  const { sortedKeys, ...plain } = more;
   const options = {
-    ...more,
+    ...plain,
     isReverse,
     ...(withTotal && { withTotal }),
     ...(namesOnly && { namesOnly }),
     ...((sortBy as number) !== 0 && { sortBy: known(Field, sortBy) }),
+    ...(sortedKeys > 0 && { sortedKeys }),
     ...(filter && { filter }),
     ...(after.length > 0 && { after: toBinary(after) }),
   };

@@ -305,7 +305,13 @@ const OPERATIONS = {
     minModified: NUMBER,
     maxModified: NUMBER,
   },
-  OrderedRead: { revision: NUMBER, limit: SMALL, sortBy: NAMED_OR_NONE, after: KEY },
+  OrderedRead: {
+    revision: NUMBER,
+    limit: SMALL,
+    sortBy: NAMED_OR_NONE,
+    sortedKeys: SMALL,
+    after: KEY,
+  },
   NestedTransaction: BRANCHES,
   OrderedTransaction: {
     ...BRANCHES,

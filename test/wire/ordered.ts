@@ -23,6 +23,7 @@ const read = fc.record({
       withTotal: yes,
       namesOnly: yes,
       sortBy: fc.constantFrom(...Object.values(Field)),
+      sortedKeys: fc.integer({ min: 1, max: 2 ** 31 }),
       filter: fc.record({
         minCreated: whole,
         maxCreated: whole,

@@ -156,6 +156,8 @@ export interface ReadOptions {
   readonly withTotal?: boolean;
   /** Default: by key. Keys with equal fields are in ascending order, also with `isReverse`. */
   readonly sortBy?: Field;
+  /** With `sortBy`: only this number of keys from the start of the range take part. */
+  readonly sortedKeys?: number;
   readonly filter?: RevisionFilter;
   /** Continues after this key: the last one of the previous page, at the same revision. */
   readonly after?: Key;
@@ -177,8 +179,8 @@ export function newestUpTo(maxCreated: Revision, limit: number): ReadOptions {
 }
 
 /** True if a read takes the keys as they come from one end of its range. */
-export function isUnsorted({ sortBy, filter, after }: ReadOptions): boolean {
-  return sortBy === undefined && filter === undefined && after === undefined;
+export function isUnsorted({ sortBy, sortedKeys, filter, after }: ReadOptions): boolean {
+  return (sortBy ?? sortedKeys ?? filter ?? after) === undefined;
 }
 
 export type OrderedRequest =

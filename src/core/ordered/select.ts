@@ -184,14 +184,14 @@ function* inKeyOrder(
   return after === undefined && !page.hasMore ? seen : undefined;
 }
 
-/** Fills the page. Returns the number of keys in the range, or null without the key `after`. */
+/** Like `inKeyOrder`. Returns null without the key `after`. */
 function* sorted(
   keys: KeyState,
   range: KeyRange,
   options: ReadOptions,
   page: Page,
-): Reading<number | null> {
-  const { after, filter, limit, sortBy } = options;
+): Reading<number | undefined | null> {
+  const { after, filter, limit, sortBy, sortedKeys = Infinity } = options;
   const hasValues = sortBy === Field.Value;
   const comparable = (one: KeyVersion): KeyVersion => (hasValues ? keys.base.whole(one) : one);
   const last = after === undefined ? null : yield* keys.get(after);
@@ -202,11 +202,12 @@ function* sorted(
   let seen = 0;
   yield* keys.walk(range, (found) => {
     seen += 1;
+    if (seen > sortedKeys) return false;
     if (filter !== undefined && !passes(found, filter)) return true;
     const version = comparable(found);
     if (cursor === null || order(version, cursor) > 0) ranking.add(version);
     return true;
   });
   ranking.fill(page);
-  return seen;
+  return seen > sortedKeys ? undefined : seen;
 }

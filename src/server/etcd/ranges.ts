@@ -36,6 +36,10 @@ export function optionsOf(request: RangeRequest): ReadOptions {
   const sortBy = SORTED_BY[sortTarget];
   const filter = filterOf(request);
   if (sortBy === undefined && filter === undefined) return options;
+  if (sortBy && sortOrder === SortOrder.NONE && filter === undefined && options.limit > 0) {
+    // Without an order, etcd reads one key more than the limit, and sorts only these.
+    return { ...options, sortBy, sortedKeys: options.limit + 1 };
+  }
   return { ...options, ...(sortBy && { sortBy }), ...(filter && { filter }) };
 }
 

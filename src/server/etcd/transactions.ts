@@ -13,6 +13,7 @@ import {
   rangeOfStep,
   Relation,
   type Step,
+  type StepResult,
   stepsIn,
   stepsThatRan,
 } from '../../core/common/ordered.js';
@@ -27,7 +28,6 @@ import type {
   DeleteRangeRequest,
   PutRequest,
   RequestOp,
-  ResponseHeader,
   ResponseOp,
   TxnRequest,
   TxnResponse,
@@ -66,9 +66,10 @@ export async function transact(call: EtcdCall, request: TxnRequest): Promise<Txn
   const isLong = success.some(deletesRange) || failure.some(deletesRange);
   const { ordered } = await call.ask(asked, isLong ? LONG : undefined);
   const isShort = ordered.results.some(({ restAt }) => restAt !== undefined);
-  const rests = isShort ? await restsOf(call, stepsThatRan(asked, ordered), ordered) : [];
+  const steps = stepsThatRan(asked, ordered);
+  const rests = isShort ? await restsOf(call, steps, ordered) : [];
   const { succeeded, revision } = ordered;
-  const responses = new Responses(ordered, rests).of(succeeded ? success : failure);
+  const responses = new Responses(ordered, rests, steps).of(succeeded ? success : failure);
   return { header: call.header(revision), succeeded, responses };
 }
 
@@ -200,16 +201,23 @@ async function restsOf(call: EtcdCall, steps: Step[], answer: OrderedAnswer): Pr
   }
 }
 
+function changes({ type }: Step, { count }: StepResult): boolean {
+  return type === 'put' || (type === 'delete' && count > 0);
+}
+
 /** Turns the flat list of results into etcd's tree of responses. */
 class Responses {
   private at = 0;
-  private readonly header: ResponseHeader;
+  /** Revision after the steps that have their responses. */
+  private revision: number;
 
   constructor(
     private readonly answer: OrderedAnswer,
     private readonly rests: readonly Rest[],
+    steps: readonly Step[],
   ) {
-    this.header = { clusterId: '0', memberId: '0', revision: answer.revision, raftTerm: 0 };
+    this.revision =
+      answer.revision - Number(steps.some((step, at) => changes(step, answer.results[at]!)));
   }
 
   of(steps: readonly Step[]): ResponseOp[] {
@@ -217,7 +225,10 @@ class Responses {
   }
 
   private next(step: Step): ResponseOp['response'] {
-    const { header } = this;
+    if (changes(step, this.answer.results[this.at]!)) this.revision = this.answer.revision;
+    // etcd leaves the header of a nested transaction empty.
+    const revision = step.type === 'transact' ? 0 : this.revision;
+    const header = { clusterId: '0', memberId: '0', revision, raftTerm: 0 };
     const rest = this.rests[this.at];
     const { versions, count, hasMore = false, succeeded = false } = this.answer.results[this.at++]!;
     if (step.type === 'transact') {

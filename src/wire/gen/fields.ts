@@ -112,6 +112,7 @@ export const FIELDS = {
     countOnly: [6, 'bool'],
     withTotal: [7, 'bool'],
     sortBy: [8, 'ComparedField'],
+    sortedKeys: [14, 'uint32'],
     filter: [9, 'RevisionFilter'],
     after: [10, 'bytes'],
     namesOnly: [11, 'bool'],

@@ -156,6 +156,8 @@ export interface OrderedRead {
   withTotal: boolean;
   /** Default: by key. Keys with equal fields are in ascending order, also with `reverse`. */
   sortBy: ComparedField;
+  /** With `sort_by`, if not 0: only this number of keys from the start of the range take part. */
+  sortedKeys: number;
   filter:
     | RevisionFilter
     | undefined;
@@ -1316,6 +1318,7 @@ function createBaseOrderedRead(): OrderedRead {
     countOnly: false,
     withTotal: false,
     sortBy: 0,
+    sortedKeys: 0,
     filter: undefined,
     after: Buffer.alloc(0),
     namesOnly: false,
@@ -1347,6 +1350,9 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     }
     if (message.sortBy !== 0) {
       writer.uint32(64).int32(message.sortBy);
+    }
+    if (message.sortedKeys !== 0) {
+      writer.uint32(112).uint32(message.sortedKeys);
     }
     if (message.filter !== undefined) {
       RevisionFilter.encode(message.filter, writer.uint32(74).fork()).join();
@@ -1437,6 +1443,14 @@ export const OrderedRead: MessageFns<OrderedRead> = {
             message.sortBy = reader.int32() as any;
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.sortedKeys = reader.uint32();
+            continue;
+          }
           case 9: {
             if (tag !== 74) {
               break;
@@ -1488,6 +1502,7 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     message.countOnly = object.countOnly ?? false;
     message.withTotal = object.withTotal ?? false;
     message.sortBy = object.sortBy ?? 0;
+    message.sortedKeys = object.sortedKeys ?? 0;
     message.filter = (object.filter !== undefined && object.filter !== null)
       ? RevisionFilter.fromPartial(object.filter)
       : undefined;
