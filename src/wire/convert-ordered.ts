@@ -183,10 +183,17 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     case 'read':
       return { request: { $case: 'read', value: readToWire(ordered.range, ordered.options) } };
     case 'transact': {
-      const { under, isPaged: paged = false, isBare: bare = false } = ordered;
+      const { under, isPaged: paged = false, isBare: bare = false, isStepwise = false } = ordered;
       const nested: wire.NestedTransaction[] = [];
       const lock = under && { ...under, key: fromBinary(under.key) };
-      const value = { ...branchesToWire(ordered, nested), under: lock, nested, paged, bare };
+      const value = {
+        ...branchesToWire(ordered, nested),
+        under: lock,
+        nested,
+        paged,
+        bare,
+        stepwise: isStepwise,
+      };
       return { request: { $case: 'transact', value } };
     }
     case 'changes': {
@@ -237,13 +244,14 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
     case 'read':
       return readFromWire(asked.value);
     case 'transact': {
-      const { under, nested, paged: isPaged, bare: isBare } = asked.value;
+      const { under, nested, paged: isPaged, bare: isBare, stepwise: isStepwise } = asked.value;
       return {
         type: 'transact',
         ...branchesFromWire(asked.value, [...nested]),
         ...(under && { under: { ...under, key: toBinary(under.key) } }),
         ...(isPaged && { isPaged }),
         ...(isBare && { isBare }),
+        ...(isStepwise && { isStepwise }),
       };
     }
     case 'changes': {

@@ -70,6 +70,7 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     conditions: fc.constant([]),
     success: some(step),
     isBare: fc.constant(true),
+    isStepwise: fc.constant(true),
     failure: fc.constant([]),
   }),
 );

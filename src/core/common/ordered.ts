@@ -195,6 +195,8 @@ export type OrderedRequest =
       readonly isPaged?: boolean;
       /** Puts and deletes return previous versions without values, and replace lost keys (D7). */
       readonly isBare?: boolean;
+      /** Watchers receive the changes of each step, as in etcd: see `Change.versions`. */
+      readonly isStepwise?: boolean;
     })
   /**
    * Returns the transactions after a revision that changed keys of the range; waits for one. If
@@ -304,6 +306,10 @@ export interface StepResult {
 /** A transaction, as a watcher sees it. */
 export interface Change {
   readonly revision: Revision;
+  /**
+   * A stepwise transaction without `deleted` has a version for each step that changed a key. The
+   * last one of a key stays; the earlier ones are *superseded*, and only watchers see them.
+   */
   readonly versions: readonly KeyVersion[];
   /**
    * The versions that the transaction replaced, if the watcher asked for them. A value that is null

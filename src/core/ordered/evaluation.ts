@@ -70,6 +70,8 @@ export class Evaluation {
   private readonly before: KeyState;
   private readonly now: KeyState;
   private readonly room: Room;
+  /** The new versions of all steps, in their order. */
+  private written: KeyVersion[] = [];
   /** Indexes of the steps that have changed keys. */
   private readonly writers: number[] = [];
   /** Keys of ranges that were put into `changed`. */
@@ -85,6 +87,12 @@ export class Evaluation {
     this.before = new KeyState(base);
     this.now = new KeyState(base, 0, this);
     this.room = new Room(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
+  }
+
+  /** What the transaction logs: see `Change.versions`. */
+  get versions(): readonly KeyVersion[] {
+    const isStepwise = this.transaction.isStepwise === true && this.deleted.length === 0;
+    return isStepwise ? this.written : Array.from(this.changed.values());
   }
 
   /** Reads only what the conditions and the steps that run need. */
@@ -231,11 +239,13 @@ export class Evaluation {
     }
     this.listed = listed;
     for (const { key } of versions) {
+      const deletion = deletionOf(key, this.base.revision + 1);
+      this.written.push(deletion);
       // A key that the transaction itself has created was never there.
       if (grown.delete(key)) changed.delete(key);
       else {
         grown.set(key, -1);
-        changed.set(key, deletionOf(key, this.base.revision + 1));
+        changed.set(key, deletion);
       }
     }
     if (versions.length > 0) this.writers.push(this.steps.length);
@@ -268,7 +278,9 @@ export class Evaluation {
   private write(before: KeyVersion | undefined, key: Key, value: Uint8Array, lease: LeaseId): void {
     const modified = this.base.revision + 1;
     const { created = modified, writes = 0 } = before ?? {};
-    this.changed.set(key, { key, value, created, modified, writes: writes + 1, lease });
+    const version = { key, value, created, modified, writes: writes + 1, lease };
+    this.changed.set(key, version);
+    this.written.push(version);
     // Counts have a lost key already.
     if (before === undefined && !this.grown.delete(key) && !this.isLost(key))
       this.grown.set(key, 1);

@@ -187,7 +187,8 @@ export class Restores {
 
   /** True if the keys are as the transaction with these versions left them. */
   private hasLeft(space: Space, versions: readonly KeyVersion[]): boolean {
-    return versions.every(({ key, value, modified }) => {
+    const last = new Map(versions.map((version) => [version.key, version]));
+    return Array.from(last.values()).every(({ key, value, modified }) => {
       const { rows } = this.spaces;
       if (rows.isLostKey(space, key) || rows.isLost(space, valueRow(key, modified))) return false;
       const present = rows.peek(space, key, false);

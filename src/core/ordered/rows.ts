@@ -477,8 +477,13 @@ export function ancestryAfter(
   return { revision, block, changes: changes + 1, skips };
 }
 
-/** Packs the row of a key. The value is left out if it is larger than `COPIED_BYTES`. */
-export function packVersion(into: Packer, version: KeyVersion, ancestry: Ancestry): void {
+/** Packs the row of a key. The value is left out if it is larger than `mostBytes`. */
+export function packVersion(
+  into: Packer,
+  version: KeyVersion,
+  ancestry: Ancestry,
+  mostBytes = COPIED_BYTES,
+): void {
   const { value, created, modified, writes, lease } = version;
   const { block, changes, skips } = ancestry;
   into.stamp().number(modified).number(created).number(writes).int64(lease);
@@ -486,7 +491,7 @@ export function packVersion(into: Packer, version: KeyVersion, ancestry: Ancestr
   for (const skip of skips)
     into.number(modified - skip.revision).number(skip.revision - skip.block);
   if (value === null) return;
-  const isApart = value.length > COPIED_BYTES;
+  const isApart = value.length > mostBytes;
   into.number(isApart ? value.length : 0);
   if (!isApart) into.add(value);
 }

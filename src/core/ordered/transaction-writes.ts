@@ -123,10 +123,17 @@ function packKeys(
 ): number {
   const moved: MovedKey[] = [];
   let replacedBytes = 0;
+  const last = lastOfRepeated(versions);
   for (const version of versions) {
     const { key, value, lease } = version;
     const name = newestRow(key);
     const former = formerOf(name);
+    const kept = last?.get(key);
+    // A key that the transaction creates and deletes gets no row.
+    if (kept !== undefined && (kept !== version || (value === null && !former?.created))) {
+      packSuperseded(version, position);
+      continue;
+    }
     const row = packer.beginRow(effectsOf(version, former), name, former?.row ?? null);
     packVersion(row, version, ancestryAfter(former, position));
     packer.endRow();
@@ -142,6 +149,20 @@ function packKeys(
       rows.push({ key: prefix + key, value });
   }
   return replacedBytes;
+}
+
+/** Returns the last version of each key that has several; null if no key has. */
+function lastOfRepeated(versions: readonly KeyVersion[]): Map<Key, KeyVersion> | null {
+  if (versions.length === 1) return null;
+  const seen = new Set<Key>();
+  const repeated = versions.filter(({ key }) => seen.size === seen.add(key).size);
+  return repeated.length === 0 ? null : new Map(repeated.map((one) => [one.key, one]));
+}
+
+function packSuperseded(version: KeyVersion, position: BlockPosition): void {
+  const row = packer.beginRow(Effect.Superseded, newestRow(version.key), null);
+  packVersion(row, version, ancestryAfter(null, position), Infinity);
+  packer.endRow();
 }
 
 /**
@@ -182,7 +203,12 @@ export function keptRowsOf({ versions, previous = [] }: Change, state: SpaceStat
   const { compacted: revision } = state;
   const existed = new Set(previous.map(({ key }) => key));
   packer.begin(revision, 0, versions.length);
+  const last = lastOfRepeated(versions);
   for (const version of versions) {
+    if ((last?.get(version.key) ?? version) !== version) {
+      packSuperseded(version, { revision, block: revision });
+      continue;
+    }
     const former = existed.has(version.key) ? COMPACTED_ROW : null;
     const row = packer.beginRow(effectsOf(version, null), newestRow(version.key), former);
     packVersion(row, version, ancestryAfter(null, { revision, block: revision }));

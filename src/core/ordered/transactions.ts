@@ -111,7 +111,7 @@ export class OrderedTransactions {
     }
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
     const answer = this.answerOf(space, evaluation);
-    const versions = Array.from(changed.values());
+    const { versions } = evaluation;
     let entry: Entry;
     if (ranges.length > 0) {
       entry = spaces.writeWithRanges(operation, space, versions, { ranges, counts }, answer);
@@ -210,14 +210,17 @@ export class OrderedTransactions {
     request: number,
     operation: Operation,
     space: Space,
-    { refusal, steps, changed, deleted, grants }: Evaluation,
+    { refusal, steps, versions, deleted, grants }: Evaluation,
   ): boolean {
     if (refusal !== null) {
-      this.refuse(request, operation, space, refusal);
+      // As in etcd, the first step that fails decides.
+      const ended = steps.map(leaseNeededBy).find((one) => one && !this.leases.isThere(space, one));
+      if (ended === undefined) this.refuse(request, operation, space, refusal);
+      else this.leases.refuse(request, operation, space, ended);
       return true;
     }
     if (deleted.length > 0 && this.awaitsSweep(request, operation, space)) return true;
-    const bytes = loggedBytes(changed.values(), deleted);
+    const bytes = loggedBytes(versions, deleted);
     let why = bytes > LIMITS.orderedBytes ? CHANGES_TOO_MUCH : '';
     for (const step of steps) {
       const named = leaseNamedBy(step);
@@ -330,6 +333,11 @@ function leaseNamedBy(step: Step): LeaseId {
   if (step.type === 'put') return step.lease;
   if (step.type === 'add') return step.ifNew?.lease ?? 0;
   return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;
+}
+
+/** Returns the lease that must exist for a step; 0: none. */
+function leaseNeededBy(step: Step): LeaseId {
+  return step.type === 'put' && !step.ttlMs ? step.lease : 0;
 }
 
 function hasRange(transaction: TransactRequest): boolean {

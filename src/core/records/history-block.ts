@@ -33,6 +33,8 @@ export const BLOCK_BYTES = 32 * 1024;
 
 /** What a change of a key does besides writing a value. Flags. Only records have the last two. */
 export const Effect = {
+  /** Only for watchers: see `Change.versions`. It has no former row, and a value of any size. */
+  Superseded: 64,
   Deletes: 1,
   Recreates: 2,
   ReplacesLarge: 4,
@@ -145,6 +147,7 @@ export function visitRows(
     if (isFirst) from.skipText();
     from.at = from.partEnd();
     const row = from.part();
+    if ((effects & Effect.Superseded) !== 0) continue;
     const isDeleted = (effects & Effect.Deletes) !== 0;
     visit(stored, isDeleted ? null : row);
     if (!isDeleted && (effects & Effect.Recreates) === 0) continue;

@@ -91,6 +91,6 @@ export function deletionOf(key: Key, modified: Revision): KeyVersion {
 /** Returns what a transaction made of a key that existed before it; undefined if nothing. */
 export function changeOf(change: Change, key: Key): KeyVersion | undefined {
   const { versions, revision, deleted = NO_RANGES } = change;
-  const listed = versions.find((one) => one.key === key);
+  const listed = versions.findLast((one) => one.key === key);
   return listed ?? (covers(deleted, key) ? deletionOf(key, revision) : undefined);
 }

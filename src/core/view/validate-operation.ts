@@ -278,13 +278,14 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   if ((isLast || part.backup === 0) && keys.length + changes.length + leases.length > 0) {
     return invalid('a last part, or one without a backup, has no keys, changes or leases');
   }
-  if (!arePossible(keys) || keys.some((one) => one.value === null || one.modified > oldest)) {
+  const isLater = keys.some((one) => one.value === null || one.modified > oldest);
+  if (isLater || !arePossible(keys) || repeatKeys(keys)) {
     return invalid(`the backup has keys that revision ${oldest} cannot have left`);
   }
   for (const { revision, versions, deleted = [] } of changes) {
     const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
-    if (isOwn && revision > FIRST_REVISION && arePossible(versions) && areInOrder(deleted))
-      continue;
+    const fitsRanges = deleted.length === 0 || (areInOrder(deleted) && !repeatKeys(versions));
+    if (isOwn && revision > FIRST_REVISION && arePossible(versions) && fitsRanges) continue;
     return invalid(`the backup has changes that transaction ${revision} cannot have made`);
   }
   return leases.map(grantObjection).find((problem) => problem !== null) ?? null;
@@ -298,9 +299,12 @@ function areInOrder(ranges: readonly KeyRange[]): boolean {
   });
 }
 
-/** True if the versions are of different keys, and transactions can have made them. */
+function repeatKeys(versions: readonly KeyVersion[]): boolean {
+  return new Set(versions.map(({ key }) => key)).size < versions.length;
+}
+
+/** True if transactions can have made the versions. */
 function arePossible(versions: readonly KeyVersion[]): boolean {
-  if (new Set(versions.map(({ key }) => key)).size < versions.length) return false;
   return versions.every(({ key, value, created, modified, writes, lease }) => {
     if (key === '' || key.length > LIMITS.keyBytes) return false;
     if (value === null) return created + writes === 0 && lease === 0;

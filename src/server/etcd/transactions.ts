@@ -61,7 +61,14 @@ export async function transact(call: EtcdCall, request: TxnRequest): Promise<Txn
   writesOf(success);
   writesOf(failure);
   if (call.sender.role === Role.User) checkPrevious(call, transaction);
-  const asked = { type: 'transact', conditions, success, failure, isPaged: true } as const;
+  const asked = {
+    type: 'transact',
+    conditions,
+    success,
+    failure,
+    isPaged: true,
+    isStepwise: true,
+  } as const;
   // Counting a million keys takes longer than an operation may. The client's deadline still holds.
   const isLong = success.some(deletesRange) || failure.some(deletesRange);
   const { ordered } = await call.ask(asked, isLong ? LONG : undefined);

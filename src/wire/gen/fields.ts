@@ -134,6 +134,7 @@ export const FIELDS = {
     nested: [5, 'NestedTransaction', 'repeated'],
     paged: [6, 'bool'],
     bare: [7, 'bool'],
+    stepwise: [8, 'bool'],
   },
   OrderedWatch: {
     range: [1, 'KeyRange'],

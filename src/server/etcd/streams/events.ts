@@ -44,7 +44,8 @@ export function selected(change: Change, by: Selection): Change {
 export function eventsOf({ versions, previous = [] }: Change): Event[] {
   const replaced = new Map(previous.map((version) => [version.key, keyValueOf(version)]));
   return versions.map((version) => {
-    const prevKv = replaced.get(version.key);
+    // A key that its transaction has deleted and created again is new.
+    const prevKv = version.created === version.modified ? undefined : replaced.get(version.key);
     if (version.value !== null) return { type: EventType.PUT, kv: keyValueOf(version), prevKv };
     const kv = keyValueOf({ ...version, created: 0, writes: 0, lease: 0 });
     return { type: EventType.DELETE, kv, prevKv };

@@ -198,6 +198,11 @@ export interface OrderedTransaction {
    * instead of failing with DAMAGED: a put treats it as new, and a delete returns revision 0.
    */
   bare: boolean;
+  /**
+   * Watchers receive the changes of each step, so a key that is put and deleted has two versions,
+   * of which the last one stays. This does not hold if `OrderedChange.deleted` has ranges.
+   */
+  stepwise: boolean;
 }
 
 /**
@@ -1659,7 +1664,16 @@ export const NestedTransaction: MessageFns<NestedTransaction> = {
 };
 
 function createBaseOrderedTransaction(): OrderedTransaction {
-  return { conditions: [], success: [], failure: [], under: undefined, nested: [], paged: false, bare: false };
+  return {
+    conditions: [],
+    success: [],
+    failure: [],
+    under: undefined,
+    nested: [],
+    paged: false,
+    bare: false,
+    stepwise: false,
+  };
 }
 
 export const OrderedTransaction: MessageFns<OrderedTransaction> = {
@@ -1684,6 +1698,9 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     }
     if (message.bare !== false) {
       writer.uint32(56).bool(message.bare);
+    }
+    if (message.stepwise !== false) {
+      writer.uint32(64).bool(message.stepwise);
     }
     return writer;
   },
@@ -1757,6 +1774,14 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
             message.bare = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.stepwise = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1783,6 +1808,7 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     message.nested = object.nested?.map((e) => NestedTransaction.fromPartial(e)) || [];
     message.paged = object.paged ?? false;
     message.bare = object.bare ?? false;
+    message.stepwise = object.stepwise ?? false;
     return message;
   },
 };
