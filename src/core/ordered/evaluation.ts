@@ -67,6 +67,8 @@ export class Evaluation {
   readonly grants: LeaseGrant[] = [];
   /** If set, the transaction must have no effect, and the other fields are incomplete. */
   refusal: { readonly code: Code; readonly detail: string } | null = null;
+  /** If not 0, the refusal is that a step reads at this revision. */
+  unreadable: Revision = 0;
   private readonly before: KeyState;
   private readonly now: KeyState;
   private readonly room: Room;
@@ -101,7 +103,14 @@ export class Evaluation {
     const left: Step[] = [];
     this.succeeded = yield* this.choose(this.transaction, left);
     let hasShort = false;
+    let unreadable = 0;
     for (let step = left.pop(); step !== undefined; step = left.pop()) {
+      const { revision = 0 } = (step.type === 'read' && step.options) || {};
+      if (revision > 0 && this.base.canRead?.(revision) === false) {
+        // As in etcd, a later put that fails decides the refusal.
+        unreadable ||= revision;
+        continue;
+      }
       const result = yield* this.carryOut(step, left);
       if (result === null) return this;
       this.steps.push(step);
@@ -117,6 +126,8 @@ export class Evaluation {
     if (key !== null && changed.size === 0)
       changed.set(key, deletionOf(key, this.base.revision + 1));
     if (hasShort) this.placeRests();
+    this.unreadable = unreadable;
+    if (unreadable > 0) this.refuse(Code.Compacted, `revision ${unreadable} cannot be read`);
     return this;
   }
 

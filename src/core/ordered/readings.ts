@@ -61,6 +61,11 @@ class MeteredBase implements Base {
     return this.rows.isLostKey(this.space, key) || (this.isRetry && isLostVersion(this.get(key)));
   }
 
+  canRead(revision: Revision): boolean {
+    const state = this.rows.stateOf(this.space, true);
+    return revision <= this.revision && readableFrom(state, revision) === revision;
+  }
+
   spend(bytes: number): void {
     this.workBytes += bytes;
   }

@@ -42,6 +42,8 @@ export interface Base {
   get(key: Key): KeyVersion | undefined;
   /** True if no replica has an intact copy of the key, so that `get` fails (D7). */
   isLost?(key: Key): boolean;
+  /** False if a revision is compacted, or later than the base. */
+  canRead?(revision: Revision): boolean;
   /** Returns the version with its value. */
   readonly whole: (version: KeyVersion) => KeyVersion;
   /** Counts work, in the unit of `Slices`. */

@@ -210,13 +210,21 @@ export class OrderedTransactions {
     request: number,
     operation: Operation,
     space: Space,
-    { refusal, steps, versions, deleted, grants }: Evaluation,
+    { refusal, unreadable, steps, versions, deleted, grants }: Evaluation,
   ): boolean {
     if (refusal !== null) {
       // As in etcd, the first step that fails decides.
       const ended = steps.map(leaseNeededBy).find((one) => one && !this.leases.isThere(space, one));
-      if (ended === undefined) this.refuse(request, operation, space, refusal);
-      else this.leases.refuse(request, operation, space, ended);
+      if (ended !== undefined) this.leases.refuse(request, operation, space, ended);
+      else if (unreadable === 0) this.refuse(request, operation, space, refusal);
+      else {
+        // If the revision exists by now, the transaction is evaluated again.
+        this.fetched = null;
+        this.reads.onFailed(request, operation, space, {
+          type: 'unreadable',
+          revision: unreadable,
+        });
+      }
       return true;
     }
     if (deleted.length > 0 && this.awaitsSweep(request, operation, space)) return true;
