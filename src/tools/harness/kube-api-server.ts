@@ -70,6 +70,11 @@ export class KubeApiServer {
     return `https://${this.host}:${this.port}`;
   }
 
+  /** Null while the process does not run. */
+  get pid(): number | null {
+    return this.process?.alive === true ? this.process.pid : null;
+  }
+
   /** Returns the value of `--view-store`. */
   url(name = 'kvs-view'): string {
     return `kubernetes://default/${name}`;

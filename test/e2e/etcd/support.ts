@@ -127,13 +127,17 @@ interface Server {
 }
 
 /** Returns the server that names itself as the leader. */
-export async function primaryOf<One extends Server>(cluster: {
-  servers: readonly One[];
-}): Promise<One> {
+export async function primaryOf<One extends Server>(
+  cluster: { servers: readonly One[] },
+  credentials = PLAIN,
+): Promise<One> {
   let primary: One | undefined;
   await waitFor('a primary', DEADLINE_MS, async () => {
     for (const server of cluster.servers.filter(({ alive }) => alive !== false)) {
-      const status = await new EtcdClient(server.listen).call(MaintenanceService.status, {});
+      const status = await new EtcdClient(server.listen, credentials).call(
+        MaintenanceService.status,
+        {},
+      );
       if (status.leader === status.header!.memberId) primary = server;
     }
     return primary !== undefined;
