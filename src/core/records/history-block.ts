@@ -228,7 +228,8 @@ export interface ChangedRow {
 
 /** Returns what the write of a transaction changes. */
 export function changesIn({ value }: TransactionWrite): ChangedRow[] {
-  return unpackChanges(new Unpacker(value, HEAD_BYTES));
+  const all = unpackChanges(new Unpacker(value, HEAD_BYTES));
+  return all.filter(({ effects }) => (effects & Effect.Superseded) === 0);
 }
 
 /** A transaction in a block: `from` is at its first byte after the length. */

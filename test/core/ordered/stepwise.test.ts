@@ -43,8 +43,16 @@ function written(): Cluster {
   for (const steps of HISTORY) {
     const request = { ...transaction(steps), isStepwise: true } as OrderedRequest;
     expect(settled(cluster, asked(request))?.code).toBe(Code.Ok);
+    // From the first count on, the primary keeps it up to date.
+    expect(countOf(cluster, 1)).toBe(1);
   }
   return cluster;
+}
+
+function countOf(cluster: Cluster, at: number): number | undefined {
+  const options = { ...PLAIN_READ, countOnly: true };
+  const result = answerOf(cluster, at, asked({ type: 'read', range: ALL, options }));
+  return result?.ordered?.results[0]?.count;
 }
 
 function textOf({ versions }: Pick<Change, 'versions'>): string {
@@ -66,12 +74,7 @@ test('watchers receive each step, and reads see only the last one, also at the n
     if (primary === 2) loseRows(cluster, []);
     expect(changesAfter(cluster, primary, 1).map(textOf)).toEqual(EVENTS);
     expect([2, 3, 4, 5].map((revision) => stateAt(cluster, primary, revision))).toEqual(STATES);
-    const count = {
-      type: 'read',
-      range: ALL,
-      options: { ...PLAIN_READ, countOnly: true },
-    } as const;
-    expect(answerOf(cluster, primary, asked(count))?.ordered?.results[0]?.count).toBe(1);
+    expect(countOf(cluster, primary)).toBe(1);
   }
 });
 
