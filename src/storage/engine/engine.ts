@@ -18,10 +18,10 @@ import {
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import {
-  compactionBytes,
   compactRows,
   type Database,
   flushRows,
+  growthBytes,
   markClosed,
   markOpen,
   type StoredCounts,
@@ -222,21 +222,28 @@ export class Engine implements StateStore {
     return this.bytesTaken + this.active.cost;
   }
 
-  /** The part of `layeredBytes` that rows with large values have. */
+  /** The part of `layeredBytes` that large values have, which go into no table. */
   get layeredLargeBytes(): number {
     return this.largeTaken + this.active.largeBytes;
   }
 
   get(bucket: BucketId, key: Key): StoredRecord | undefined {
-    const record = this.peek(bucket, key);
-    return record === undefined ? undefined : { ...record, value: Buffer.from(record.value) };
+    const place = this.memory.find(bucket, key);
+    if (place === NOWHERE) return this.load(bucket, key, false);
+    return unmarked(bucket, this.memory.record(place, key));
   }
 
   /** Throws DamagedBucket. */
   peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const { memory } = this;
     const place = memory.find(bucket, key);
-    if (place !== NOWHERE) return unmarked(bucket, memory.peek(place, key));
+    if (place === NOWHERE) return this.load(bucket, key, isHead);
+    return unmarked(bucket, memory.peek(place, key));
+  }
+
+  /** Reads a record that is not in memory. Its value stays valid. */
+  private load(bucket: BucketId, key: Key, isHead: boolean): StoredRecord | undefined {
+    const { memory } = this;
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     const record = row === undefined ? undefined : this.values.decode(rowKey, row, isHead);
@@ -263,7 +270,9 @@ export class Engine implements StateStore {
     if (memory.version(place) === 0) unmarked(bucket, memory.peek(place, key));
     const before = memory.size(place);
     const { active } = this;
-    if (memory.list(place)) active.add(bucket, place, memory.memoryOf(place));
+    if (memory.list(place)) {
+      active.add(bucket, place, memory.memoryOf(place), (before ?? 0) - key.length);
+    }
     const grown = memory.append(place, key, value, version);
     if (grown !== place) {
       // All of the new room counts, because a block may end long before it is full.
@@ -309,8 +318,11 @@ export class Engine implements StateStore {
   /** Counts a write that replaced a record of size `before`, and lists its row. */
   private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
     const { memory } = this;
-    this.countsOf(bucket).change(key, before, memory.size(place));
-    if (memory.list(place)) this.active.add(bucket, place, memory.memoryOf(place));
+    const size = memory.size(place);
+    this.countsOf(bucket).change(key, before, size);
+    if (memory.list(place)) {
+      this.active.add(bucket, place, memory.memoryOf(place), (size ?? 0) - key.length);
+    }
     this.startDrain();
   }
 
@@ -342,6 +354,8 @@ export class Engine implements StateStore {
   /** See `Outbox.scan`. Rejects with DamagedBucket. */
   async scan(request: PageRequest): Promise<ScanPage> {
     const { isBulk = false, isHead = false } = request;
+    const sorted = request.mayWait === true ? this.sortForScan(request.buckets) : null;
+    if (sorted !== null) await sorted;
     const part = isBulk ? BULK_FROM_LAYERS : 1;
     const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
     // Counts and sweeps take turns. Moves have a limit of their own.
@@ -527,9 +541,9 @@ export class Engine implements StateStore {
     return removeReplacedTables(this.database);
   }
 
-  /** See `compactionBytes`. */
-  get compactionBytes(): number {
-    return compactionBytes(this.database, this.layeredBytes);
+  /** See `growthBytes`. */
+  growthBytes(comingBytes: number): number {
+    return growthBytes(this.database, comingBytes, this.bytesTaken);
   }
 
   /** Total bytes of all records. */
