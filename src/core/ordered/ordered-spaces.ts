@@ -518,7 +518,8 @@ export class OrderedSpaces implements SpaceWriter {
     if (sweep === null) return null;
     const keys = named.filter((key) => {
       const former = covers(sweep.ranges, key) ? rows.formerOf(space, newestRow(key)) : null;
-      if (former === null || former.created === 0 || former.revision >= sweep.revision) return false;
+      if (former === null || former.created === 0 || former.revision >= sweep.revision)
+        return false;
       return deletes(sweep.ranges, key, former.lease);
     });
     if (keys.length === 0) return null;
@@ -586,7 +587,8 @@ export class OrderedSpaces implements SpaceWriter {
   private compact(request: number, operation: Operation, space: Space, before: Revision): void {
     if (!this.log.admitWrite(request, operation)) return;
     const state = this.rows.stateOf(space, false);
-    if (before > state.revision || before <= state.compacted) {
+    // As in etcd, revision 0 is not compacted in a new namespace.
+    if (before > state.revision || (before <= state.compacted && state.compacted > 0)) {
       this.logRefusal(request, operation, space);
       return;
     }

@@ -1,4 +1,5 @@
 import { KvsError } from '../../runtime/kvs-error.js';
+import { int64Of } from '../../core/common/int64.js';
 import { toBinary } from '../../wire/binary.js';
 import type {
   DeleteRangeResponse,
@@ -9,7 +10,7 @@ import type {
   RequestOp,
 } from '../../wire/gen/etcd/rpc.js';
 import { keyValueOf, rangeOf } from './convert.js';
-import { ERRORS } from './errors.js';
+import { ERRORS, etcdErrorOf } from './errors.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
 import type { EtcdHandlers } from './handlers.js';
 import { joined, optionsOf } from './ranges.js';
@@ -25,7 +26,8 @@ export const KV: EtcdHandlers<typeof KVService> = {
   put: (call, request) => {
     const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
     if (key.length === 0 || lease !== '0' || prevKv || ignoreValue || ignoreLease) {
-      return alone<PutResponse>(call, { $case: 'requestPut', value: request });
+      const answer = alone<PutResponse>(call, { $case: 'requestPut', value: request });
+      return ignoreValue && lease !== '0' ? withLeaseFirst(call, lease, answer) : answer;
     }
     return call.store.write(toBinary(key), value, OPERATION, ({ version }) => {
       return { header: call.header(version), prevKv: undefined };
@@ -68,6 +70,15 @@ async function read(
     call.release();
     return read(call, request, restarts - 1);
   }
+}
+
+/** Outside of a transaction, etcd reports a missing lease before a missing key. */
+function withLeaseFirst<T>(call: EtcdCall, id: string, answer: Promise<T>): Promise<T> {
+  return answer.catch(async (error: unknown) => {
+    if (etcdErrorOf(error) !== ERRORS.keyNotFound) throw error;
+    const { ordered } = await call.ask({ type: 'timeToLive', lease: int64Of(id), withKeys: false });
+    throw ordered.leases[0]?.ttlMs === 0 ? ERRORS.leaseNotFound : error;
+  });
 }
 
 /** Carries out an operation as a transaction of its own. */

@@ -101,6 +101,7 @@ describeWith('etcd')(`kvs beside etcd, with PROPERTY_SEED=${SEED}`, () => {
     for (const one of failing) {
       for (const other of failing) expect(await pair.txn([one, other])).toBeNull();
     }
+    expect(await pair.put({ key: keyAt(3), ignoreValue: true, lease: '7' })).toBeNull();
   });
 
   test('random reads of 3,000 keys, while runs of about 256 and 1,024 keys come and go', async () => {

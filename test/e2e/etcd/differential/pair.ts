@@ -187,6 +187,8 @@ export class Pair {
     });
     const highest = Math.max(...(await Promise.all(revisions)));
     for (const client of both) while ((await client.put('tick', '')).header!.revision <= highest);
+    // Only a new store accepts this.
+    await this.compact(0);
     await this.delete({ key: TICK });
     await this.put({ key: TICK });
     await this.compact(this.revision);
