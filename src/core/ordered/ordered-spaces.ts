@@ -587,8 +587,7 @@ export class OrderedSpaces implements SpaceWriter {
   private compact(request: number, operation: Operation, space: Space, before: Revision): void {
     if (!this.log.admitWrite(request, operation)) return;
     const state = this.rows.stateOf(space, false);
-    // As in etcd, revision 0 is not compacted in a new namespace.
-    if (before > state.revision || (before <= state.compacted && state.compacted > 0)) {
+    if (before > state.revision || before <= state.compacted) {
       this.logRefusal(request, operation, space);
       return;
     }

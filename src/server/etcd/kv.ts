@@ -1,5 +1,6 @@
 import { KvsError } from '../../runtime/kvs-error.js';
 import { int64Of } from '../../core/common/int64.js';
+import { FIRST_REVISION } from '../../core/common/ordered.js';
 import { toBinary } from '../../wire/binary.js';
 import type {
   DeleteRangeResponse,
@@ -42,7 +43,8 @@ export const KV: EtcdHandlers<typeof KVService> = {
   // Space is reclaimed in the background, so `physical` makes no difference.
   compact: async (call, { revision }) => {
     if (revision < 0) throw ERRORS.compacted;
-    const { ordered } = await call.ask({ type: 'compact', revision });
+    // etcd accepts revision 0 as its first compaction. Revision 1 removes nothing either.
+    const { ordered } = await call.ask({ type: 'compact', revision: revision || FIRST_REVISION });
     return { header: call.header(ordered.revision) };
   },
 };
