@@ -21,7 +21,7 @@ import {
   read,
   settled,
   transaction,
-} from './namespace.js';
+} from '../ordered/namespace.js';
 
 const LARGE = 'x'.repeat(5000);
 /** Revisions 2 to 5. */
