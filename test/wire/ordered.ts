@@ -22,6 +22,8 @@ const read = fc.record({
       countOnly: fc.boolean(),
       withTotal: yes,
       namesOnly: yes,
+      withLengths: yes,
+      holdsHistory: yes,
       sortBy: fc.constantFrom(...Object.values(Field)),
       sortedKeys: fc.integer({ min: 1, max: 2 ** 31 }),
       filter: fc.record({
@@ -63,7 +65,15 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     previous: fc.boolean(),
   }),
   fc.record({ type: fc.constant('revoke' as const), lease: id }),
-  fc.record({ type: fc.constant('timeToLive' as const), lease: id, withKeys: fc.boolean() }),
+  fc.record(
+    {
+      type: fc.constant('timeToLive' as const),
+      lease: id,
+      withKeys: fc.boolean(),
+      after: binary.filter((key) => key !== ''),
+    },
+    { requiredKeys: ['type', 'lease', 'withKeys'] },
+  ),
   fc.record({ type: fc.constant('renew' as const), leases: some(id) }),
   fc.record({
     type: fc.constant('transact' as const),

@@ -37,6 +37,8 @@ const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
 const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
+/** A read with `holdsHistory` keeps its history for at least this time and at most twice, ms. */
+export const HOLD_MS = 15_000;
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
 /** The effects that leave a row outside of their block. */
@@ -55,14 +57,20 @@ export class HistoryTrimmer {
   private readonly nextMs = new Map<Key, number>();
   /** For each namespace, while a disk is full: its history then, and its parts since; bytes. */
   private readonly whenFull = new Map<Key, { readonly historyBytes: number; partBytes: number }>();
+  /** For each namespace: the lowest revisions that were held since `sinceMs`, and just before. */
+  private readonly holds = new Map<Key, { sinceMs: number; lowest: Revision; earlier: Revision }>();
   /** For each namespace, the last part that is known to have no values. */
   private readonly stripped = new Map<Key, number>();
+  /** Until then, reads may not have renewed the holds that they had at a former primary. */
+  private readonly knowsHoldsMs: number;
 
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
-  ) {}
+  ) {
+    this.knowsHoldsMs = log.commitPoint > 0 ? host.now + HOLD_MS / 2 : 0;
+  }
 
   /** Refuses reads before a revision from now on. The versions are removed later. */
   drop(operation: Operation, space: Space, before: Revision): Entry {
@@ -71,6 +79,26 @@ export class HistoryTrimmer {
     this.nextMs.delete(space.prefix);
     const rows = [{ key: Row.state, value: packState({ ...state, compacted }) }];
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
+  }
+
+  /** Keeps the history after a revision despite compactions, but not beyond its limits. */
+  hold({ prefix }: Space, revision: Revision): void {
+    const hold = this.holds.get(prefix);
+    if (hold !== undefined) hold.lowest = Math.min(hold.lowest, revision);
+    else this.holds.set(prefix, { sinceMs: this.host.now, lowest: revision, earlier: Infinity });
+  }
+
+  /** Returns the lowest revision that a read holds. Holds give way when space is short. */
+  private heldIn({ prefix }: Space): Revision {
+    const { now, quotas } = this.host;
+    const hold = this.holds.get(prefix);
+    if (hold !== undefined && now - hold.sinceMs >= HOLD_MS) {
+      Object.assign(hold, { sinceMs: now, lowest: Infinity, earlier: hold.lowest });
+    }
+    const lowest = hold === undefined ? Infinity : Math.min(hold.lowest, hold.earlier);
+    if (lowest === Infinity) this.holds.delete(prefix);
+    if (this.log.isDiskFull || quotas.isFull(namespaceOf(prefix))) return Infinity;
+    return now < this.knowsHoldsMs ? 0 : lowest;
   }
 
   tick(space: KeptSpace): void {
@@ -121,6 +149,7 @@ export class HistoryTrimmer {
     const state = rows.stateOf(space, false);
     const { block: growing } = rows.stateOf(space, true);
     const isGrowing = rows.pendingIn(space) > 0;
+    const held = this.heldIn(space);
     const removed: EntryWrite[] = [];
     let next = state;
     let removedBytes = 0;
@@ -147,7 +176,8 @@ export class HistoryTrimmer {
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
-      if (last > next.compacted && !isOld && !this.isTooLarge(space, next)) break;
+      const isNeeded = last > Math.min(next.compacted, held);
+      if (isNeeded && !isOld && !this.isTooLarge(space, next)) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);

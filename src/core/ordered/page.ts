@@ -3,6 +3,7 @@ import { LIMITS } from '../common/limits.js';
 import {
   Field,
   type KeyVersion,
+  lengthAsValue,
   type LeaseId,
   type ReadOptions,
   type RevisionFilter,
@@ -10,6 +11,7 @@ import {
 } from '../common/ordered.js';
 import type { DamagedBucket } from '../protocol/outbox.js';
 import { deletionOf } from '../records/range-lists.js';
+import { valueBytesOf } from './rows.js';
 
 const NO_BYTES = new Uint8Array(0);
 /** Least size that a version counts as, because its numbers take room in the message, too. */
@@ -51,7 +53,7 @@ export class Page {
 
   /** `whole`: returns a version with its value, if that has not been read yet. */
   constructor(
-    private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly' | 'namesOnly'>,
+    private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly' | 'namesOnly' | 'withLengths'>,
     private readonly room = new Room(),
     private readonly whole: (version: KeyVersion) => KeyVersion = same,
   ) {}
@@ -60,8 +62,7 @@ export class Page {
   take(version: KeyVersion): boolean {
     const { options, room, versions } = this;
     if (versions.length < mostOf(options.limit, room.keys)) {
-      const named = options.namesOnly === true ? nameOf(version) : version;
-      const shown = options.keysOnly ? withoutValue(named) : this.whole(version);
+      const shown = options.keysOnly ? this.withoutValue(version) : this.whole(version);
       const bytes = bytesOf(shown);
       if (bytes <= room.bytes) {
         room.bytes -= bytes;
@@ -76,6 +77,15 @@ export class Page {
   resultWith(count: number): StepResult {
     const { versions, hasMore } = this;
     return hasMore ? { versions, count, hasMore } : { versions, count };
+  }
+
+  private withoutValue(version: KeyVersion): KeyVersion {
+    const { namesOnly, withLengths } = this.options;
+    if (namesOnly === true) return nameOf(version);
+    const { key, created, modified, writes, lease } = version;
+    if (withLengths !== true) return { key, value: NO_BYTES, created, modified, writes, lease };
+    const length = valueBytesOf(version) ?? this.whole(version).value!.length;
+    return { key, value: lengthAsValue(length), created, modified, writes, lease };
   }
 }
 
@@ -181,11 +191,7 @@ export function mostOf(limit: number, keys: number = LIMITS.rangeKeys): number {
 
 function nameOf(version: KeyVersion): KeyVersion {
   const lease = isLostVersion(version) ? version.heldBy : version.lease;
-  return { ...deletionOf(version.key, 0), lease };
-}
-
-function withoutValue(version: KeyVersion): KeyVersion {
-  return { ...version, value: NO_BYTES };
+  return { ...deletionOf(version.key, 0), value: NO_BYTES, lease };
 }
 
 function bytesOf({ key, value }: KeyVersion): number {

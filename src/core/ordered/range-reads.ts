@@ -14,10 +14,11 @@ import { RunsResult } from '../common/kept-run.js';
 import type { Operation } from '../common/operation.js';
 import { LATE_SCAN, restOf } from '../records/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, Room } from './page.js';
 import type { Outcome, Readings, Sources } from './readings.js';
-import { forNames, readableFrom } from './rows.js';
+import { forNames, readableFrom, seenBy } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -28,6 +29,13 @@ const MOST_LOADS = 8;
 /** A sorted read waits for loads only if its range has fewer keys than one turn may pass. */
 const MOST_SORTED_KEYS = 4096;
 
+/** Counts of former revisions need the history from the compacted revision on. */
+function holdsHistory({ ordered }: Operation): boolean {
+  if (ordered?.type !== 'read') return false;
+  const { options } = ordered;
+  return options.holdsHistory === true && options.withTotal !== true && !options.countOnly;
+}
+
 /** Reads of ranges, as the newest committed transaction or a former one left them (O1). */
 export class RangeReads {
   constructor(
@@ -35,7 +43,7 @@ export class RangeReads {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     readonly readings: Readings,
-    private readonly sources: Sources,
+    private readonly sources: Sources & { readonly history: Pick<HistoryTrimmer, 'hold'> },
   ) {}
 
   /** `loads`: times that this read has taken keys into memory. */
@@ -45,6 +53,7 @@ export class RangeReads {
     const state = this.spaces.rows.stateOf(space, true);
     const revision = options.revision === 0 ? state.revision : options.revision;
     if (!this.isReadable(request, operation, space, revision)) return;
+    if (holdsHistory(operation)) this.sources.history.hold(space, revision);
     const key = onlyKeyOf(range);
     const isPlain = isUnsorted(options) && !options.countOnly;
     const isInMemory = revision === state.revision && loads < MOST_LOADS && newest.mayLoad(space);
@@ -147,7 +156,12 @@ export class RangeReads {
     onRead: (value: T) => void,
   ): void {
     const untilMs = this.host.now + operation.timeoutMs;
-    const run = { ...at, untilMs, isForNames: isForNames(operation) };
+    const run = {
+      ...at,
+      untilMs,
+      isForNames: isForNames(operation),
+      holdsHistory: holdsHistory(operation),
+    };
     this.readings.inPages(run, begin, (outcome) => {
       if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
       else if (this.log.mayAnswer(request)) onRead(outcome.value);
@@ -191,7 +205,7 @@ export class RangeReads {
     if (this.log.unleased(request, operation)) return false;
     const state = this.spaces.rows.stateOf(space, true);
     const isNamed = isForNames(operation) && readableFrom(forNames(state), wanted) === wanted;
-    const oldest = isNamed ? wanted : readableFrom(state, wanted);
+    const oldest = isNamed ? wanted : readableFrom(seenBy(state, holdsHistory(operation)), wanted);
     if (wanted <= state.revision && wanted === oldest) return true;
     this.refuse(request, wanted, oldest, state.revision);
     return false;

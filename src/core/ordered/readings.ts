@@ -7,7 +7,7 @@ import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
-import { APART, forNames, readableFrom, valueRow } from './rows.js';
+import { APART, forNames, readableFrom, seenBy, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -38,6 +38,8 @@ export interface Run extends Vantage {
   readonly isForNames?: boolean;
   /** True if the next transaction is evaluated again. It may have replaced lost keys (D4). */
   readonly isRetry?: boolean;
+  /** See `ReadOptions`. */
+  readonly holdsHistory?: boolean;
 }
 
 /** What readings use beside the rows. */
@@ -167,7 +169,8 @@ export class Readings {
     let oldest = newest;
     const resume = (count: number | null): void => {
       const committed = rows.stateOf(space, true);
-      const state = run.isForNames === true ? forNames(committed) : committed;
+      const state =
+        run.isForNames === true ? forNames(committed) : seenBy(committed, run.holdsHistory);
       const stop = count === null ? 'damaged' : this.isLate(run) ? 'late' : null;
       if (stop !== null || state.compacted > oldest) {
         done({ type: stop ?? 'compacted' });

@@ -152,7 +152,10 @@ export class SpaceRows {
     const state = this.stateOf(space, false);
     if (state.doubted === 0 && !this.isLost(space, name)) return false;
     const former = this.formerOf(space, name);
-    return isUnknown(former, state) && !isHidden(state.sweep, { ...former!, key, modified: former!.revision });
+    return (
+      isUnknown(former, state) &&
+      !isHidden(state.sweep, { ...former!, key, modified: former!.revision })
+    );
   }
 
   /** True if the row of the key is lost, and the open range tombstone has deleted it. */
@@ -466,5 +469,6 @@ export function versionFrom(
   if (version === undefined || version.value === null) return undefined;
   if (version.value !== APART) return version;
   const value = rowOf(valueRow(key, version.modified));
-  return value === null ? undefined : { ...version, value };
+  if (value === null) return undefined;
+  return value === APART ? version : { ...version, value };
 }

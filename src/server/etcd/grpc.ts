@@ -4,11 +4,12 @@ import type { MethodDefinition, ServiceError } from '@grpc/grpc-js';
 
 import { STATUS } from '../../transport/grpc/call-error.js';
 import type { Handler } from '../../transport/grpc/method.js';
+import type { PartedMessage } from '../../transport/grpc/parted-message.js';
 import type { StreamCall } from '../../transport/grpc/stream-call.js';
 import type { UnaryCall } from '../../transport/grpc/unary-call.js';
 import type { Listener } from '../../transport/listener.js';
 import type { Identity } from '../../transport/security/identity.js';
-import { ENCODERS, withSlicedAnswer } from './encoders.js';
+import { ENCODERS } from './encoders.js';
 import { ERRORS, EtcdError } from './errors.js';
 import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
@@ -25,8 +26,7 @@ export function addEtcdServices(listener: Listener, server: EtcdServer): void {
       responseSerialize: ENCODERS[method.path] ?? method.responseSerialize,
     } as unknown as MethodDefinition<unknown, unknown>;
     const serve = method.responseStream ? serveStream : serveUnary;
-    const served = withSlicedAnswer(method);
-    const handler: Handler = (call, done) => serve(server, served, call as never, done);
+    const handler: Handler = (call, done) => serve(server, method, call as never, done);
     listener.addService({ definition }, { definition: handler }, rewordRefusal);
   }
 }
@@ -52,7 +52,9 @@ function serveUnary(
   }
   const call = new EtcdCall(server, unary);
   unary.onCancelled = () => call.end(ERRORS.cancelled);
-  call.run(method, request).then((response) => answer(null, response), answer);
+  const send: Send<unknown> = ([message], written) =>
+    void unary.answerInParts(message as PartedMessage, written!);
+  call.run(method, request, send).then((response) => answer(null, response), answer);
 }
 
 function serveStream(

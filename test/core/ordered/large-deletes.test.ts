@@ -175,7 +175,9 @@ test('a compaction leaves only the deleted names, even before the sweep, and the
   cluster.pass(2000);
   const { records } = cluster.node(1).store.page(0, PREFIX, Infinity);
   const parts = records.filter(({ key }) => key.startsWith(PREFIX + Row.part));
-  expect(parts.map(({ value }) => Buffer.from(value).includes('old'))).toEqual(Array(4).fill(false));
+  expect(parts.map(({ value }) => Buffer.from(value).includes('old'))).toEqual(
+    Array(4).fill(false),
+  );
   expect(rowsIn(cluster, Row.value)).toBe(0);
   settled(cluster, asked({ type: 'compact', revision: revision + 1 }));
   cluster.pass(2000);
@@ -255,4 +257,18 @@ test('a delete that would return too many keys is refused, and changes nothing',
   expect(remove('k')?.code).toBe(Code.TooLarge);
   expect(remove(nameOf(250))?.ordered?.results[0]?.versions).toHaveLength(LIMITS.orderedKeys);
   expect(countOf(cluster)).toBe(252);
+});
+
+test('a paged delete returns any number of keys, the rest at the revision before', () => {
+  const cluster = filled(LIMITS.orderedKeys + 250);
+  const success = [{ type: 'delete', range: { start: 'k', end: 'l' } }] as const;
+  const request = {
+    type: 'transact',
+    conditions: [],
+    success,
+    failure: [],
+    isPaged: true,
+  } as const;
+  const { revision, results } = settled(cluster, asked(request))!.ordered!;
+  expect(results[0]).toMatchObject({ count: LIMITS.orderedKeys + 250, restAt: revision - 1 });
 });
