@@ -61,26 +61,28 @@ function readToWire(range: KeyRange, options: ReadOptions): wire.OrderedRead {
     withLengths = false,
     holdsHistory = false,
     sortBy = 0,
+    sortedKeys = 0,
     filter,
     after = '',
     ...more
   } = options;
-  const sorting = { sortBy: sortBy as number, filter, after: fromBinary(after) };
+  const sorting = { sortBy: sortBy as number, sortedKeys, filter, after: fromBinary(after) };
   const flags = { reverse, withTotal, namesOnly, withLengths, holdsHistory };
   return { range: rangeToWire(range), ...flags, ...sorting, ...more };
 }
 
 function readFromWire(read: wire.OrderedRead): Extract<OrderedRequest, { type: 'read' }> {
   const { range, reverse: isReverse, withTotal, namesOnly, sortBy, filter, after, ...rest } = read;
-  const { withLengths, holdsHistory, ...more } = rest;
+  const { withLengths, holdsHistory, sortedKeys, ...plain } = rest;
   const options = {
-    ...more,
+    ...plain,
     isReverse,
     ...(withTotal && { withTotal }),
     ...(namesOnly && { namesOnly }),
     ...(withLengths && { withLengths }),
     ...(holdsHistory && { holdsHistory }),
     ...((sortBy as number) !== 0 && { sortBy: known(Field, sortBy) }),
+    ...(sortedKeys > 0 && { sortedKeys }),
     ...(filter && { filter }),
     ...(after.length > 0 && { after: toBinary(after) }),
   };
@@ -196,10 +198,17 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     case 'read':
       return { request: { $case: 'read', value: readToWire(ordered.range, ordered.options) } };
     case 'transact': {
-      const { under, isPaged: paged = false, isBare: bare = false } = ordered;
+      const { under, isPaged: paged = false, isBare: bare = false, isStepwise = false } = ordered;
       const nested: wire.NestedTransaction[] = [];
       const lock = under && { ...under, key: fromBinary(under.key) };
-      const value = { ...branchesToWire(ordered, nested), under: lock, nested, paged, bare };
+      const value = {
+        ...branchesToWire(ordered, nested),
+        under: lock,
+        nested,
+        paged,
+        bare,
+        stepwise: isStepwise,
+      };
       return { request: { $case: 'transact', value } };
     }
     case 'changes': {
@@ -252,13 +261,14 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
     case 'read':
       return readFromWire(asked.value);
     case 'transact': {
-      const { under, nested, paged: isPaged, bare: isBare } = asked.value;
+      const { under, nested, paged: isPaged, bare: isBare, stepwise: isStepwise } = asked.value;
       return {
         type: 'transact',
         ...branchesFromWire(asked.value, [...nested]),
         ...(under && { under: { ...under, key: toBinary(under.key) } }),
         ...(isPaged && { isPaged }),
         ...(isBare && { isBare }),
+        ...(isStepwise && { isStepwise }),
       };
     }
     case 'changes': {

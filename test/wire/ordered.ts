@@ -25,6 +25,7 @@ const read = fc.record({
       withLengths: yes,
       holdsHistory: yes,
       sortBy: fc.constantFrom(...Object.values(Field)),
+      sortedKeys: fc.integer({ min: 1, max: 2 ** 31 }),
       filter: fc.record({
         minCreated: whole,
         maxCreated: whole,
@@ -83,6 +84,7 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     conditions: fc.constant([]),
     success: some(step),
     isBare: fc.constant(true),
+    isStepwise: fc.constant(true),
     failure: fc.constant([]),
   }),
 );

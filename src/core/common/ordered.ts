@@ -169,6 +169,8 @@ export interface ReadOptions {
   readonly withTotal?: boolean;
   /** Default: by key. Keys with equal fields are in ascending order, also with `isReverse`. */
   readonly sortBy?: Field;
+  /** With `sortBy`: only this number of keys from the start of the range take part. */
+  readonly sortedKeys?: number;
   readonly filter?: RevisionFilter;
   /** Continues after this key: the last one of the previous page, at the same revision. */
   readonly after?: Key;
@@ -199,8 +201,8 @@ export function newestUpTo(maxCreated: Revision, limit: number): ReadOptions {
 }
 
 /** True if a read takes the keys as they come from one end of its range. */
-export function isUnsorted({ sortBy, filter, after }: ReadOptions): boolean {
-  return sortBy === undefined && filter === undefined && after === undefined;
+export function isUnsorted({ sortBy, sortedKeys, filter, after }: ReadOptions): boolean {
+  return (sortBy ?? sortedKeys ?? filter ?? after) === undefined;
 }
 
 export type OrderedRequest =
@@ -215,6 +217,8 @@ export type OrderedRequest =
       readonly isPaged?: boolean;
       /** Puts and deletes return previous versions without values, and replace lost keys (D7). */
       readonly isBare?: boolean;
+      /** Watchers receive the changes of each step, as in etcd: see `Change.versions`. */
+      readonly isStepwise?: boolean;
     })
   /**
    * Returns the transactions after a revision that changed keys of the range; waits for one. If
@@ -335,6 +339,10 @@ export interface StepResult {
 /** A transaction, as a watcher sees it. */
 export interface Change {
   readonly revision: Revision;
+  /**
+   * A stepwise transaction without `deleted` has a version for each step that changed a key. The
+   * last one of a key stays; the earlier ones are *superseded*, and only watchers see them.
+   */
   readonly versions: readonly KeyVersion[];
   /**
    * The versions that the transaction replaced, if the watcher asked for them. A value that is null

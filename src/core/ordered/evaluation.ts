@@ -66,9 +66,13 @@ export class Evaluation {
   readonly grants: LeaseGrant[] = [];
   /** If set, the transaction must have no effect, and the other fields are incomplete. */
   refusal: { readonly code: Code; readonly detail: string } | null = null;
+  /** If not 0, the refusal is that a step reads at this revision. */
+  unreadable: Revision = 0;
   private readonly before: KeyState;
   private readonly now: KeyState;
   private readonly room: Room;
+  /** The new versions of all steps, in their order. */
+  private written: KeyVersion[] = [];
   /** Indexes of the steps that have changed keys. */
   private readonly writers: number[] = [];
   /** Keys of ranges that were put into `changed`. */
@@ -87,13 +91,26 @@ export class Evaluation {
     this.room = new Room(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
   }
 
+  /** What the transaction logs: see `Change.versions`. */
+  get versions(): readonly KeyVersion[] {
+    const isStepwise = this.transaction.isStepwise === true && this.deleted.length === 0;
+    return isStepwise ? this.written : Array.from(this.changed.values());
+  }
+
   /** Reads only what the conditions and the steps that run need. */
   *run(): Reading<Evaluation> {
     /** The next step is the last. */
     const left: Step[] = [];
     this.succeeded = yield* this.choose(this.transaction, left);
     let hasShort = false;
+    let unreadable = 0;
     for (let step = left.pop(); step !== undefined; step = left.pop()) {
+      const { revision = 0 } = (step.type === 'read' && step.options) || {};
+      if (revision > 0 && this.base.canRead?.(revision) === false) {
+        // As in etcd, a later put that fails decides the refusal.
+        unreadable ||= revision;
+        continue;
+      }
       const result = yield* this.carryOut(step, left);
       if (result === null) return this;
       this.steps.push(step);
@@ -109,6 +126,8 @@ export class Evaluation {
     if (key !== null && changed.size === 0)
       changed.set(key, deletionOf(key, this.base.revision + 1));
     if (hasShort) this.placeRests();
+    this.unreadable = unreadable;
+    if (unreadable > 0) this.refuse(Code.Compacted, `revision ${unreadable} cannot be read`);
     return this;
   }
 
@@ -126,6 +145,7 @@ export class Evaluation {
       return { ...one, modified: to, created: one.created === from ? to : one.created };
     };
     for (const [key, version] of this.changed) this.changed.set(key, moved(version));
+    this.written = this.written.map(moved);
     for (const [at, result] of this.results.entries()) {
       const rest = result.restAt === from && { restAt: to };
       this.results[at] = { ...result, versions: result.versions.map(moved), ...rest };
@@ -253,11 +273,13 @@ export class Evaluation {
     }
     this.listed = listed;
     for (const { key } of versions) {
+      const deletion = deletionOf(key, this.base.revision + 1);
+      this.written.push(deletion);
       // A key that the transaction itself has created was never there.
       if (grown.delete(key)) changed.delete(key);
       else {
         grown.set(key, -1);
-        changed.set(key, deletionOf(key, this.base.revision + 1));
+        changed.set(key, deletion);
       }
     }
     if (versions.length > 0) this.writers.push(this.steps.length);
@@ -291,7 +313,9 @@ export class Evaluation {
   private write(before: KeyVersion | undefined, key: Key, value: Uint8Array, lease: LeaseId): void {
     const modified = this.base.revision + 1;
     const { created = modified, writes = 0 } = before ?? {};
-    this.changed.set(key, { key, value, created, modified, writes: writes + 1, lease });
+    const version = { key, value, created, modified, writes: writes + 1, lease };
+    this.changed.set(key, version);
+    this.written.push(version);
     // Counts have a lost key already.
     if (before === undefined && !this.grown.delete(key) && !this.isLost(key))
       this.grown.set(key, 1);

@@ -42,6 +42,8 @@ export interface Base {
   get(key: Key): KeyVersion | undefined;
   /** True if no replica has an intact copy of the key, so that `get` fails (D7). */
   isLost?(key: Key): boolean;
+  /** False if a revision is compacted, or later than the base. */
+  canRead?(revision: Revision): boolean;
   /** Returns the version with its value. */
   readonly whole: (version: KeyVersion) => KeyVersion;
   /** Counts work, in the unit of `Slices`. */
@@ -184,14 +186,14 @@ function* inKeyOrder(
   return after === undefined && !page.hasMore ? seen : undefined;
 }
 
-/** Fills the page. Returns the number of keys in the range, or null without the key `after`. */
+/** Like `inKeyOrder`. Returns null without the key `after`. */
 function* sorted(
   keys: KeyState,
   range: KeyRange,
   options: ReadOptions,
   page: Page,
-): Reading<number | null> {
-  const { after, filter, limit, sortBy } = options;
+): Reading<number | undefined | null> {
+  const { after, filter, limit, sortBy, sortedKeys = Infinity } = options;
   const hasValues = sortBy === Field.Value;
   const comparable = (one: KeyVersion): KeyVersion => (hasValues ? keys.base.whole(one) : one);
   const last = after === undefined ? null : yield* keys.get(after);
@@ -202,11 +204,12 @@ function* sorted(
   let seen = 0;
   yield* keys.walk(range, (found) => {
     seen += 1;
+    if (seen > sortedKeys) return false;
     if (filter !== undefined && !passes(found, filter)) return true;
     const version = comparable(found);
     if (cursor === null || order(version, cursor) > 0) ranking.add(version);
     return true;
   });
   ranking.fill(page);
-  return seen;
+  return seen > sortedKeys ? undefined : seen;
 }

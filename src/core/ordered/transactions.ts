@@ -118,7 +118,7 @@ export class OrderedTransactions {
     }
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
     const answer = this.answerOf(space, evaluation);
-    const versions = Array.from(changed.values());
+    const { versions } = evaluation;
     let entry: Entry;
     if (ranges.length > 0) {
       entry = spaces.writeWithRanges(operation, space, versions, { ranges, counts }, answer);
@@ -216,10 +216,21 @@ export class OrderedTransactions {
     request: number,
     operation: Operation,
     space: Space,
-    { refusal, steps, changed, deleted, grants }: Evaluation,
+    { refusal, unreadable, steps, versions, deleted, grants }: Evaluation,
   ): boolean {
     if (refusal !== null) {
-      this.refuse(request, operation, space, refusal);
+      // As in etcd, the first step that fails decides.
+      const ended = steps.map(leaseNeededBy).find((one) => one && !this.leases.isThere(space, one));
+      if (ended !== undefined) this.leases.refuse(request, operation, space, ended);
+      else if (unreadable === 0) this.refuse(request, operation, space, refusal);
+      else {
+        // If the revision exists by now, the transaction is evaluated again.
+        this.fetched = null;
+        this.reads.onFailed(request, operation, space, {
+          type: 'unreadable',
+          revision: unreadable,
+        });
+      }
       return true;
     }
     if (deleted.length > 0 && this.awaitsSweep(request, operation, space)) return true;
@@ -246,7 +257,7 @@ export class OrderedTransactions {
         return this.awaitsSweep(request, operation, space);
       }
     }
-    if (loggedBytes(changed.values(), deleted) <= LIMITS.orderedBytes) {
+    if (loggedBytes(versions, deleted) <= LIMITS.orderedBytes) {
       return grants.length > 0 && this.leases.refusesNew(request, operation, space);
     }
     this.host.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
@@ -313,7 +324,14 @@ export class OrderedTransactions {
         this.fetched = null;
       } else {
         this.conflicted.add(operation);
-        host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, rangeQueueOf(space));
+        host.parking.add(
+          request,
+          operation,
+          log.id,
+          Code.Unavailable,
+          RESERVED,
+          rangeQueueOf(space),
+        );
       }
       if (isWrite) spaces.onFree(space);
     });
@@ -335,7 +353,9 @@ export class OrderedTransactions {
     // Other users must not keep writers waiting for long (R2).
     const isTrusted = mayChange(host.view.users, operation.identity, space.prefix);
     const mostMs = Math.max(RESERVED_MS, isTrusted ? operation.timeoutMs : 0);
-    if (!spaces.readSets.begin(space, request, ranges, this.conflicted.has(operation) ? mostMs : 0)) {
+    if (
+      !spaces.readSets.begin(space, request, ranges, this.conflicted.has(operation) ? mostMs : 0)
+    ) {
       host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, rangeQueueOf(space));
       return false;
     }
@@ -357,6 +377,11 @@ function leaseNamedBy(step: Step): LeaseId {
   if (step.type === 'put') return step.lease;
   if (step.type === 'add') return step.ifNew?.lease ?? 0;
   return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;
+}
+
+/** Returns the lease that must exist for a step; 0: none. */
+function leaseNeededBy(step: Step): LeaseId {
+  return step.type === 'put' && !step.ttlMs ? step.lease : 0;
 }
 
 function rangesOf(transaction: TransactRequest): KeyRange[] {

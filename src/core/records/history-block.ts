@@ -33,6 +33,8 @@ export const BLOCK_BYTES = 32 * 1024;
 
 /** What a change of a key does besides writing a value. Flags. Only records have the last two. */
 export const Effect = {
+  /** Only for watchers: see `Change.versions`. It has no former row, and a value of any size. */
+  Superseded: 64,
   Deletes: 1,
   Recreates: 2,
   ReplacesLarge: 4,
@@ -146,6 +148,7 @@ export function visitRows(
     if (isFirst) from.skipText();
     from.at = from.partEnd();
     const row = from.part();
+    if ((effects & Effect.Superseded) !== 0) continue;
     const isDeleted = (effects & Effect.Deletes) !== 0;
     visit(stored, isDeleted ? null : row);
     if (!isDeleted && (effects & Effect.Recreates) === 0) continue;
@@ -227,7 +230,8 @@ export interface ChangedRow {
 
 /** Returns what the write of a transaction changes. */
 export function changesIn({ value }: TransactionWrite): ChangedRow[] {
-  return unpackChanges(new Unpacker(value, HEAD_BYTES));
+  const all = unpackChanges(new Unpacker(value, HEAD_BYTES));
+  return all.filter(({ effects }) => (effects & Effect.Superseded) === 0);
 }
 
 /** A transaction in a block: `from` is at its first byte after the length. */

@@ -1,5 +1,12 @@
 import type { Key } from '../common/ids.js';
-import type { Change, DeletedRange, KeyRange, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
+import type {
+  Change,
+  DeletedRange,
+  KeyRange,
+  KeyVersion,
+  LeaseId,
+  Revision,
+} from '../common/ordered.js';
 import type { Packer, Unpacker } from './packing.js';
 
 /** Ranges in key order, of which none is empty and no two overlap. */
@@ -79,7 +86,9 @@ export function including(list: RangeList, range: KeyRange): RangeList {
 /** Returns the keys of all ranges. */
 export function unionOf(ranges: readonly KeyRange[]): RangeList {
   const list: KeyRange[] = [];
-  for (const { start, end } of ranges.toSorted((one, other) => (one.start < other.start ? -1 : 1))) {
+  for (const { start, end } of ranges.toSorted((one, other) =>
+    one.start < other.start ? -1 : 1,
+  )) {
     const last = list.at(-1);
     if (!isBefore(start, end)) continue;
     if (last === undefined || !isBefore(start, last.end)) list.push({ start, end });
@@ -113,6 +122,6 @@ export function deletionOf(key: Key, modified: Revision): KeyVersion {
 /** Returns what a transaction made of a key that existed with this lease; undefined if nothing. */
 export function changeOf(change: Change, key: Key, lease: LeaseId): KeyVersion | undefined {
   const { versions, revision, deleted = NO_RANGES } = change;
-  const listed = versions.find((one) => one.key === key);
+  const listed = versions.findLast((one) => one.key === key);
   return listed ?? (deletes(deleted, key, lease) ? deletionOf(key, revision) : undefined);
 }

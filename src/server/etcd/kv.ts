@@ -1,5 +1,6 @@
 import type { Answered } from '../../client/ordered/ordered-store.js';
-import type { OrderedRequest } from '../../core/common/ordered.js';
+import { int64Of } from '../../core/common/int64.js';
+import { FIRST_REVISION, type OrderedRequest } from '../../core/common/ordered.js';
 import { toBinary } from '../../wire/binary.js';
 import type {
   DeleteRangeResponse,
@@ -12,7 +13,7 @@ import type {
 } from '../../wire/gen/etcd/rpc.js';
 import { keyValueOf, rangeOf } from './convert.js';
 import { piecesOf } from './encoders.js';
-import { ERRORS } from './errors.js';
+import { ERRORS, etcdErrorOf } from './errors.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
 import type { Encoded, EtcdHandlers } from './handlers.js';
 import { TAGS } from './key-values.js';
@@ -31,7 +32,8 @@ export const KV: EtcdHandlers<typeof KVService> = {
   put: (call, request) => {
     const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
     if (key.length === 0 || lease !== '0' || prevKv || ignoreValue || ignoreLease) {
-      return alone<PutResponse>(call, { $case: 'requestPut', value: request });
+      const answer = alone<PutResponse>(call, { $case: 'requestPut', value: request });
+      return ignoreValue && lease !== '0' ? withLeaseFirst(call, lease, answer) : answer;
     }
     return call.store.write(toBinary(key), value, OPERATION, ({ version }) => {
       return { header: call.header(version), prevKv: undefined };
@@ -46,7 +48,8 @@ export const KV: EtcdHandlers<typeof KVService> = {
   // Space is reclaimed in the background, so `physical` makes no difference.
   compact: async (call, { revision }) => {
     if (revision < 0) throw ERRORS.compacted;
-    const { ordered } = await call.ask({ type: 'compact', revision });
+    // etcd accepts revision 0 as its first compaction. Revision 1 removes nothing either.
+    const { ordered } = await call.ask({ type: 'compact', revision: revision || FIRST_REVISION });
     return { header: call.header(ordered.revision) };
   },
 };
@@ -87,6 +90,15 @@ function answerOf(
   return answer.finish(() => {
     const value = { header, kvs: [], more: whole.more, count };
     return piecesOf({ $case: 'responseRange', value }, () => list);
+  });
+}
+
+/** Outside of a transaction, etcd reports a missing lease before a missing key. */
+function withLeaseFirst<T>(call: EtcdCall, id: string, answer: Promise<T>): Promise<T> {
+  return answer.catch(async (error: unknown) => {
+    if (etcdErrorOf(error) !== ERRORS.keyNotFound) throw error;
+    const { ordered } = await call.ask({ type: 'timeToLive', lease: int64Of(id), withKeys: false });
+    throw ordered.leases[0]?.ttlMs === 0 ? ERRORS.leaseNotFound : error;
   });
 }
 

@@ -30,7 +30,6 @@ import type {
   DeleteRangeRequest,
   PutRequest,
   RequestOp,
-  ResponseHeader,
   ResponseOp,
   TxnRequest,
 } from '../../wire/gen/etcd/rpc.js';
@@ -76,7 +75,14 @@ export async function transact(
   writesOf(success);
   writesOf(failure);
   if (call.sender.role === Role.User) checkPrevious(call, transaction);
-  const asked = { type: 'transact', conditions, success, failure, isPaged: true } as const;
+  const asked = {
+    type: 'transact',
+    conditions,
+    success,
+    failure,
+    isPaged: true,
+    isStepwise: true,
+  } as const;
   // Counting a million keys takes longer than an operation may. The client's deadline still holds.
   const isLong = success.some(deletesRange) || failure.some(deletesRange);
   const steps = stepsIn(asked);
@@ -84,10 +90,9 @@ export async function transact(
     ? readPatiently(call, asked, () => call.served.findLeader())
     : call.ask(asked, isLong ? LONG : undefined));
   const { succeeded, revision } = ordered;
-  const lists = areFew(ordered.results)
-    ? null
-    : new Lists(call, stepsThatRan(asked, ordered), ordered);
-  const responses = new Responses(ordered, lists).of(succeeded ? success : failure);
+  const ran = stepsThatRan(asked, ordered);
+  const lists = areFew(ordered.results) ? null : new Lists(call, ran, ordered);
+  const responses = new Responses(ordered, lists, ran).of(succeeded ? success : failure);
   const header = call.header(revision);
   const answer: Answer = isAlone
     ? responses[0]!.response!
@@ -289,16 +294,23 @@ class Lists {
   }
 }
 
+function changes({ type }: Step, { count }: StepResult): boolean {
+  return type === 'put' || (type === 'delete' && count > 0);
+}
+
 /** Turns the flat list of results into etcd's tree of responses. */
 class Responses {
   private at = 0;
-  private readonly header: ResponseHeader;
+  /** Revision after the steps that have their responses. */
+  private revision: number;
 
   constructor(
     private readonly answer: OrderedAnswer,
     private readonly lists: Lists | null,
+    steps: readonly Step[],
   ) {
-    this.header = { clusterId: '0', memberId: '0', revision: answer.revision, raftTerm: 0 };
+    this.revision =
+      answer.revision - Number(steps.some((step, at) => changes(step, answer.results[at]!)));
   }
 
   of(steps: readonly Step[]): ResponseOp[] {
@@ -306,9 +318,12 @@ class Responses {
   }
 
   private next(step: Step): ResponseOp['response'] {
-    const { header } = this;
     const at = this.at++;
     const result = this.answer.results[at]!;
+    if (changes(step, result)) this.revision = this.answer.revision;
+    // etcd leaves the header of a nested transaction empty.
+    const revision = step.type === 'transact' ? 0 : this.revision;
+    const header = { clusterId: '0', memberId: '0', revision, raftTerm: 0 };
     const { versions, count, hasMore: more = false, succeeded = false } = result;
     if (step.type === 'transact') {
       const responses = this.of(succeeded ? step.success : step.failure);

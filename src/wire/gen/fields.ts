@@ -117,6 +117,7 @@ export const FIELDS = {
     countOnly: [6, 'bool'],
     withTotal: [7, 'bool'],
     sortBy: [8, 'ComparedField'],
+    sortedKeys: [14, 'uint32'],
     filter: [9, 'RevisionFilter'],
     after: [10, 'bytes'],
     namesOnly: [11, 'bool'],
@@ -140,6 +141,7 @@ export const FIELDS = {
     nested: [5, 'NestedTransaction', 'repeated'],
     paged: [6, 'bool'],
     bare: [7, 'bool'],
+    stepwise: [8, 'bool'],
   },
   OrderedWatch: {
     range: [1, 'KeyRange'],

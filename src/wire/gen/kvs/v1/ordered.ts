@@ -164,6 +164,8 @@ export interface OrderedRead {
   withTotal: boolean;
   /** Default: by key. Keys with equal fields are in ascending order, also with `reverse`. */
   sortBy: ComparedField;
+  /** With `sort_by`, if not 0: only this number of keys from the start of the range take part. */
+  sortedKeys: number;
   filter:
     | RevisionFilter
     | undefined;
@@ -215,6 +217,11 @@ export interface OrderedTransaction {
    * instead of failing with DAMAGED: a put treats it as new, and a delete returns revision 0.
    */
   bare: boolean;
+  /**
+   * Watchers receive the changes of each step, so a key that is put and deleted has two versions,
+   * of which the last one stays. This does not hold if `OrderedChange.deleted` has ranges.
+   */
+  stepwise: boolean;
 }
 
 /**
@@ -1427,6 +1434,7 @@ function createBaseOrderedRead(): OrderedRead {
     countOnly: false,
     withTotal: false,
     sortBy: 0,
+    sortedKeys: 0,
     filter: undefined,
     after: Buffer.alloc(0),
     namesOnly: false,
@@ -1460,6 +1468,9 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     }
     if (message.sortBy !== 0) {
       writer.uint32(64).int32(message.sortBy);
+    }
+    if (message.sortedKeys !== 0) {
+      writer.uint32(112).uint32(message.sortedKeys);
     }
     if (message.filter !== undefined) {
       RevisionFilter.encode(message.filter, writer.uint32(74).fork()).join();
@@ -1556,6 +1567,14 @@ export const OrderedRead: MessageFns<OrderedRead> = {
             message.sortBy = reader.int32() as any;
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.sortedKeys = reader.uint32();
+            continue;
+          }
           case 9: {
             if (tag !== 74) {
               break;
@@ -1623,6 +1642,7 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     message.countOnly = object.countOnly ?? false;
     message.withTotal = object.withTotal ?? false;
     message.sortBy = object.sortBy ?? 0;
+    message.sortedKeys = object.sortedKeys ?? 0;
     message.filter = (object.filter !== undefined && object.filter !== null)
       ? RevisionFilter.fromPartial(object.filter)
       : undefined;
@@ -1781,7 +1801,16 @@ export const NestedTransaction: MessageFns<NestedTransaction> = {
 };
 
 function createBaseOrderedTransaction(): OrderedTransaction {
-  return { conditions: [], success: [], failure: [], under: undefined, nested: [], paged: false, bare: false };
+  return {
+    conditions: [],
+    success: [],
+    failure: [],
+    under: undefined,
+    nested: [],
+    paged: false,
+    bare: false,
+    stepwise: false,
+  };
 }
 
 export const OrderedTransaction: MessageFns<OrderedTransaction> = {
@@ -1806,6 +1835,9 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     }
     if (message.bare !== false) {
       writer.uint32(56).bool(message.bare);
+    }
+    if (message.stepwise !== false) {
+      writer.uint32(64).bool(message.stepwise);
     }
     return writer;
   },
@@ -1879,6 +1911,14 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
             message.bare = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.stepwise = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1905,6 +1945,7 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     message.nested = object.nested?.map((e) => NestedTransaction.fromPartial(e)) || [];
     message.paged = object.paged ?? false;
     message.bare = object.bare ?? false;
+    message.stepwise = object.stepwise ?? false;
     return message;
   },
 };
