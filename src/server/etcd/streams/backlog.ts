@@ -1,7 +1,7 @@
 import type { Epoch, Key } from '../../../core/common/ids.js';
 import { sizeOf } from '../../../core/common/operation.js';
 import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
-import { meets } from '../../../core/records/range-lists.js';
+import { meets, unionOf } from '../../../core/records/range-lists.js';
 import type { MemoryShare } from '../../../transport/http2/memory.js';
 import {
   bytesOf,
@@ -169,17 +169,4 @@ export function memoryOf({ versions, previous = [] }: Change): number {
 
 function compare(one: Key, other: Key): number {
   return one < other ? -1 : one > other ? 1 : 0;
-}
-
-/** Returns the keys of the ranges as disjoint ranges in key order. */
-function unionOf(ranges: readonly KeyRange[]): KeyRange[] {
-  const union: KeyRange[] = [];
-  for (const range of ranges.toSorted((one, other) => compare(one.start, other.start))) {
-    const last = union.at(-1);
-    if (last === undefined || (last.end !== '' && last.end < range.start)) union.push(range);
-    else if (last.end !== '' && (range.end === '' || range.end > last.end)) {
-      union[union.length - 1] = { start: last.start, end: range.end };
-    }
-  }
-  return union;
 }

@@ -217,20 +217,10 @@ export class LargeRevision {
     if (events.length > 0) yield events;
   }
 
-  /** Leaves out a replaced version that is compacted, as etcd does. */
   private async withPrevious({ version }: KeyEvent, ask: AskRead): Promise<KeyEvent> {
     const options = { ...PLAIN_READ, revision: this.change.revision - 1 };
-    try {
-      const { ordered } = await ask({
-        type: 'read',
-        range: only(version.key),
-        options,
-      });
-      return { version, previous: ordered.results[0]?.versions[0] };
-    } catch (error) {
-      if (!isRefusal(error, 'COMPACTED')) throw error;
-      return { version, previous: undefined };
-    }
+    const { ordered } = await ask({ type: 'read', range: only(version.key), options });
+    return { version, previous: ordered.results[0]?.versions[0] };
   }
 }
 
