@@ -19,6 +19,7 @@ import {
 } from '../transport/grpc-errors.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
+import { StreamCall } from '../transport/grpc/stream-call.js';
 import { IS_OVER } from '../transport/security/guard.js';
 import { isOf, ownerOf, Role } from '../transport/security/identity.js';
 import { WireError } from '../wire/binary.js';
@@ -428,6 +429,7 @@ function serveHeartbeats(
           return;
         }
         server = message.ordinal;
+        if (call instanceof StreamCall) call.memory.isPeer = true;
         driver.connect(server, reply);
       }
       if (server !== 0) driver.receive(server, message, reply);

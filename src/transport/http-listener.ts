@@ -12,6 +12,7 @@ import { formatAddress, parseAddress } from './address.js';
 import type { HeaderFields } from './http2/hpack.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { Places } from './places.js';
+import { scheduler } from './scheduler.js';
 import type { Guard } from './security/guard.js';
 import { type Identity, ownerOf, Role, STRANGERS } from './security/identity.js';
 import { nameOfPage, ruleOfPage } from './security/rules.js';
@@ -63,6 +64,8 @@ export interface HttpPages {
 interface Client {
   readonly peer: Identity;
   open: number;
+  /** The owner of its last request: see `Share`. */
+  ownerName: string;
 }
 
 /** `/livez`, `/readyz`, `/healthz`, `/metrics`, and the console. */
@@ -70,8 +73,6 @@ export class HttpListener {
   private readonly server: Server;
   private readonly places = new Places(CONNECTIONS);
   private readonly clients = new WeakMap<Socket, Client>();
-  /** Requests that wait, by owner (see `ownerOf`). Owners take turns. */
-  private readonly waiting = new Map<string, (() => void)[]>();
   /** Number of requests that keep the place of their connection, by user. */
   private readonly holding = new Map<string, number>();
   private console: Promise<Site> | null = null;
@@ -100,8 +101,7 @@ export class HttpListener {
       headers: { authorization },
     } = request;
     if (socket.destroyed) return;
-    const client = this.clients.get(socket) ?? { peer: this.guard.identityOfPeer(socket), open: 0 };
-    this.clients.set(socket, client);
+    const client = this.clients.get(socket) ?? this.greet(socket);
     client.open += 1;
     if (client.open > MOST_PIPELINED) {
       socket.destroy();
@@ -113,14 +113,17 @@ export class HttpListener {
     const sender = this.guard.identityOf(client.peer, fields);
     const owner = ownerOf(sender);
     if (owner !== STRANGERS && client.open === 1) this.hold(owner, socket, response);
-    const answer = (): void => {
+    client.ownerName = owner;
+    scheduler.run(client, () => {
       if (!socket.destroyed) this.answer(request, response, sender);
-    };
-    if (this.waiting.size === 0) setImmediate(() => this.answerNext());
-    const own = this.waiting.get(owner) ?? [];
-    this.waiting.set(owner, own);
-    if (own.length < CONNECTIONS * MOST_PIPELINED) own.push(answer);
-    else socket.destroy();
+    });
+  }
+
+  private greet(socket: Socket): Client {
+    const client = { peer: this.guard.identityOfPeer(socket), open: 0, ownerName: STRANGERS };
+    this.clients.set(socket, client);
+    socket.once('close', () => scheduler.cancel(client));
+    return client;
   }
 
   /** Keeps the place of the connection until the response ends, within the user's share. */
@@ -136,16 +139,6 @@ export class HttpListener {
       if (left > 0) holding.set(owner, left);
       else holding.delete(owner);
     });
-  }
-
-  /** Answers one request in each turn of the event loop, which also serves the gRPC port. */
-  private answerNext(): void {
-    const [owner, own] = this.waiting.entries().next().value!;
-    const answer = own.shift()!;
-    this.waiting.delete(owner);
-    if (own.length > 0) this.waiting.set(owner, own);
-    if (this.waiting.size > 0) setImmediate(() => this.answerNext());
-    answer();
   }
 
   private answer(request: IncomingMessage, response: ServerResponse, sender: Identity): void {

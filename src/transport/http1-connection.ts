@@ -9,6 +9,7 @@ import { decodeFields, type HeaderField } from './http2/hpack.js';
 import type { Memory, MemoryShare } from './http2/memory.js';
 import type { RequestHead } from './http2/request-head.js';
 import type { CallStream, OnWritten, ServeCall, StreamOwner } from './http2/stream.js';
+import { scheduler } from './scheduler.js';
 
 /** A connection is closed when it exceeds one of these times, ms. */
 export const HTTP1_TIMES = {
@@ -112,17 +113,15 @@ export class Http1Connection implements AcceptedConnection {
     setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
   }
 
-  /** Runs `work` at the cost of the client's user. An exception ends this connection only. */
+  /** Runs `work`. An exception ends this connection only. */
   private guard(work: () => void): void {
     if (this.isOver) return;
-    const sinceMs = performance.now();
     try {
       work();
     } catch (error) {
       this.socket.destroy(error instanceof Error ? error : new Error(String(error)));
       this.end();
     }
-    this.memory.turns?.spend(performance.now() - sinceMs);
   }
 
   private receive(chunk: Buffer): void {
@@ -132,15 +131,10 @@ export class Http1Connection implements AcceptedConnection {
     }
     this.isParsing = true;
     this.socket.pause();
-    this.parse(chunk);
+    scheduler.run(this.memory, () => this.parse(chunk));
   }
 
   private parse(chunk: Buffer): void {
-    const { turns } = this.memory;
-    if (turns?.isUsedUp === true) {
-      turns.wait(() => this.parse(chunk));
-      return;
-    }
     this.guard(() => this.pipe.push(chunk));
     setImmediate(() => {
       this.isParsing = false;

@@ -20,7 +20,6 @@ import { PeerNetwork } from '../../src/server/peer-network.js';
 import { parseAddress } from '../../src/transport/address.js';
 import { HttpListener } from '../../src/transport/http-listener.js';
 import { Memory } from '../../src/transport/http2/memory.js';
-import { TurnBudget } from '../../src/transport/http2/turn-budget.js';
 import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../src/transport/limits.js';
 import { Listener, type ListenerOptions } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
@@ -178,23 +177,6 @@ test('forwarding: a user that fills its stream to another server delays no other
   }
   await until(() => (memory.accounts.get('eve')?.used ?? 0) >= STREAM_LIMITS.outstandingBytes);
   expect(await forward(get('k'), 'ann')).toMatchObject(OK);
-});
-
-test('time: the connections of a user wait in order when its part of a turn is used up', async () => {
-  const turns = new TurnBudget();
-  const read: number[] = [];
-  turns.spend(100);
-  expect(turns.isUsedUp).toBe(true);
-  for (let at = 0; at < 3; at += 1) {
-    turns.wait(() => {
-      read.push(at);
-      turns.spend(15);
-    });
-  }
-  await new Promise(setImmediate);
-  expect(read).toEqual([0, 1]);
-  await new Promise(setImmediate);
-  expect(read).toEqual([0, 1, 2]);
 });
 
 test('audit log: only the user whose lines are behind is refused', async () => {

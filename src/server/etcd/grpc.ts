@@ -7,13 +7,13 @@ import type { Handler } from '../../transport/grpc/method.js';
 import type { StreamCall } from '../../transport/grpc/stream-call.js';
 import type { UnaryCall } from '../../transport/grpc/unary-call.js';
 import type { Listener } from '../../transport/listener.js';
+import { scheduler } from '../../transport/scheduler.js';
 import type { Identity } from '../../transport/security/identity.js';
 import { ENCODERS, withSlicedAnswer } from './encoders.js';
 import { ERRORS, EtcdError } from './errors.js';
 import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
 import { decodeRequest, ETCD_METHODS, type ServedMethod } from './methods.js';
-import { turnOf } from './streams/request-turns.js';
 
 /** Serves etcd's API over gRPC. */
 export function addEtcdServices(listener: Listener, server: EtcdServer): void {
@@ -93,7 +93,7 @@ function requestsOf(stream: StreamCall, call: EtcdCall): AsyncIterable<unknown> 
     while (!call.cancelled) {
       if (next instanceof EtcdError) throw next;
       if (next !== undefined) {
-        await turnOf(stream.memory.owner);
+        await scheduler.turn(stream.memory);
         yield next;
         next = undefined;
         stream.resume();

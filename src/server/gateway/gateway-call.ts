@@ -22,6 +22,7 @@ import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
 import { NO_MEMORY } from '../../transport/limits.js';
+import { scheduler } from '../../transport/scheduler.js';
 import type { Quota } from '../../transport/security/client-limits.js';
 import { IS_OVER } from '../../transport/security/guard.js';
 import { type Identity, timeLeftOf, userOf } from '../../transport/security/identity.js';
@@ -163,7 +164,7 @@ export class GatewayCall implements StoreConnection {
   private async turn(deadlineMs: number): Promise<Result | null> {
     const { quota, sender } = this.call;
     // This server may answer at once, so a loop of requests would block the event loop.
-    await new Promise((resolve) => setImmediate(resolve));
+    await scheduler.turn(this.call.memory);
     for (let late = refused(Code.Unavailable, 'the call did not end in time'); ;) {
       if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
       const leftMs = deadlineMs - clock.now();

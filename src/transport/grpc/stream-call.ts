@@ -307,7 +307,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     }
     this.isInflating = true;
     this.stream.pause();
-    inflate(bytes, this.memory.owner, (plain) => {
+    inflate(bytes, this.memory, (plain) => {
       this.isInflating = false;
       if (this.isOver) {
         this.memory.add(-costOf(bytes));

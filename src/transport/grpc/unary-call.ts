@@ -151,7 +151,7 @@ export class UnaryCall implements StreamOwner {
       this.refuse({ code: status.UNIMPLEMENTED, details });
       return;
     }
-    inflate(Buffer.from(message), this.stream.memory.owner, (plain) => {
+    inflate(Buffer.from(message), this.stream.memory, (plain) => {
       if (plain === null) this.fail('the request cannot be read', 'it cannot be decompressed');
       else if (this.count(plain.length)) this.runInTime(plain);
     });

@@ -114,36 +114,33 @@ export abstract class Http2Connection implements FrameSink {
 
   protected receive(chunk: Buffer): void {
     this.heardMs = clock.now();
-    if (this.rest === null) this.read(chunk);
+    if (this.rest === null) this.readArrived(chunk);
     else this.rest = Buffer.concat([this.rest, chunk]);
+  }
+
+  protected readArrived(chunk: Buffer): void {
+    this.read(chunk);
   }
 
   /** Reads for at most `SLICE_MS`. The rest is read after other connections had their turn. */
   private read(chunk: Buffer): void {
-    const { turns } = this.memory;
-    if (turns?.isUsedUp === true) {
-      this.rest = chunk;
-      this.socket.pause();
-      turns.wait(() => this.guard(() => this.readRest()));
-      return;
-    }
     this.sinceMs = clock.now();
-    try {
-      this.readSlice(chunk);
-    } finally {
-      turns?.spend(clock.now() - this.sinceMs);
-    }
-  }
-
-  private readSlice(chunk: Buffer): void {
     const at = this.reader.read(chunk);
     // Done once for all window updates that arrived together.
     if (this.hasWindow) this.flushBlocked();
     this.hasWindow = false;
-    if (at === chunk.length || this.isOver) return;
-    this.rest = chunk.subarray(at);
+    if (at < chunk.length && !this.isOver) this.readLater(chunk.subarray(at));
+  }
+
+  protected readLater(rest: Buffer): void {
+    this.rest = rest;
     this.socket.pause();
-    clock.setImmediate(() => this.guard(() => this.readRest()));
+    this.later(() => this.guard(() => this.readRest()));
+  }
+
+  /** Runs a step after other connections had their turn. */
+  protected later(step: () => void): void {
+    clock.setImmediate(step);
   }
 
   private readRest(): void {

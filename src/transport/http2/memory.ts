@@ -3,7 +3,6 @@ import { totalmem } from 'node:os';
 
 import { clock } from '../../runtime/clock.js';
 import { STRANGERS, UNLIMITED } from '../security/identity.js';
-import { TurnBudget } from './turn-budget.js';
 
 const MiB = 1024 * 1024;
 /** Part of the machine's memory for requests and answers. The worst case is twice that. */
@@ -35,15 +34,11 @@ function bytesHere(): number {
 class Account {
   used = 0;
   connections = 0;
-  /** Null: the connections are not limited together. */
-  readonly turns: TurnBudget | null;
 
   constructor(
     readonly owner: string,
     readonly mostBytes: number,
-  ) {
-    this.turns = owner === UNLIMITED ? null : new TurnBudget();
-  }
+  ) {}
 }
 
 /**
@@ -92,7 +87,7 @@ export class MemoryShare {
   private used = 0;
   /** When it began to use memory, or last gave some back. */
   private movedMs = 0;
-  /** True if the other end is a server. */
+  /** True if the other end is a server that sends its own messages. They never wait for clients. */
   isPeer = false;
 
   private account: Account;
@@ -130,11 +125,6 @@ export class MemoryShare {
     if (memory.accounts.get(account.owner) === account) memory.accounts.delete(account.owner);
   }
 
-  /** Identifies whose turn it is in a queue: the user, or the connection if it has none. */
-  get owner(): object {
-    return this.account.owner === UNLIMITED ? this : this.account;
-  }
-
   /** See `ownerOf`. */
   get ownerName(): string {
     return this.account.owner;
@@ -142,10 +132,6 @@ export class MemoryShare {
 
   get isOfStranger(): boolean {
     return this.account.owner === STRANGERS;
-  }
-
-  get turns(): TurnBudget | null {
-    return this.account.turns;
   }
 
   /** Bytes that the owner may use, regardless of other owners. */

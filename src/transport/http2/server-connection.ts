@@ -1,6 +1,8 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
+import { clock } from '../../runtime/clock.js';
+import { scheduler } from '../scheduler.js';
 import { Http2Connection } from './connection.js';
 import {
   ConnectionError,
@@ -113,6 +115,23 @@ export class ServerConnection extends Http2Connection {
       this.prefaceAt += 1;
     }
     super.receive(at === 0 ? chunk : chunk.subarray(at));
+  }
+
+  protected override readArrived(chunk: Buffer): void {
+    if (this.memory.isPeer) super.readArrived(chunk);
+    else if (scheduler.isUsedUp) this.readLater(chunk);
+    else {
+      try {
+        super.readArrived(chunk);
+      } finally {
+        scheduler.spend(clock.now() - this.heardMs);
+      }
+    }
+  }
+
+  protected override later(step: () => void): void {
+    if (this.memory.isPeer) super.later(step);
+    else scheduler.run(this.memory, step);
   }
 
   protected override sayHello(direct: boolean): void {

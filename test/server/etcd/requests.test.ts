@@ -10,7 +10,6 @@ import { rangeOf } from '../../../src/server/etcd/convert.js';
 import { ENCODERS, SLICE_KEYS, withSlicedAnswer } from '../../../src/server/etcd/encoders.js';
 import { ERRORS } from '../../../src/server/etcd/errors.js';
 import type { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
-import { TURN_REQUESTS, turnOf } from '../../../src/server/etcd/streams/request-turns.js';
 import { transact } from '../../../src/server/etcd/transactions.js';
 import { KVService, TxnRequest, TxnResponse } from '../../../src/wire/gen/etcd/rpc.js';
 
@@ -64,16 +63,4 @@ test('the answer to a transaction with long ranges is encoded in several turns',
   await counting;
   const decoded = TxnResponse.decode(ENCODERS[method.path]!(answer as never));
   expect(JSON.stringify(decoded) === JSON.stringify(response)).toBe(true);
-});
-
-test('a flood of requests on the streams of one user delays no other user (R2)', async () => {
-  const [greedy, modest] = [{}, {}];
-  let done = 0;
-  const streams = Array.from({ length: 4 * TURN_REQUESTS }, async () => {
-    for (let left = 3; left > 0; left -= 1, done += 1) await turnOf(greedy);
-  });
-  expect(turnOf(modest)).toBeUndefined();
-  await nextTurn();
-  expect(done).toBe(2 * TURN_REQUESTS);
-  await Promise.all(streams);
 });

@@ -3,6 +3,7 @@ import { Buffer } from 'node:buffer';
 import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { Code } from '../../../core/common/codes.js';
+import type { Slots } from '../../../transport/fair-queue.js';
 import { CODE_FIELD } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { PREFIX_BYTES } from '../../../transport/grpc/message-reader.js';
@@ -13,6 +14,7 @@ import { decodeFields, type HeaderFields, valueOf } from '../../../transport/htt
 import type { MemoryShare } from '../../../transport/http2/memory.js';
 import type { CallStream, OnWritten, StreamOwner } from '../../../transport/http2/stream.js';
 import { NO_MEMORY, OBJECT_BYTES } from '../../../transport/limits.js';
+import { scheduler } from '../../../transport/scheduler.js';
 import {
   errorLine,
   errorText,
@@ -22,10 +24,8 @@ import {
   sendHead,
   sendText,
 } from './answers.js';
-import type { CallLimit } from './call-limit.js';
 import type { JsonCodec } from './codec.js';
 import type { JsonReader } from './reader.js';
-import { inTurn } from './turns.js';
 
 /** Part of the body that one step reads. It can hold 128 requests, which take about 1 ms. */
 const STEP_BYTES = 256;
@@ -50,7 +50,8 @@ interface JsonCallOptions {
   /** From `Grpc-Timeout`. A gRPC client would cancel its call then. */
   readonly deadline: Date | number;
   readonly codec: Promise<JsonCodec>;
-  readonly limit: CallLimit;
+  /** Returns the slots for the calls of a user. */
+  readonly slotsOf: (user: string) => Slots;
   /** Begins the gRPC call on this stream. */
   readonly begin: (stream: CallStream) => StreamOwner;
 }
@@ -63,7 +64,7 @@ interface JsonCallOptions {
 export class JsonCall implements StreamOwner, CallStream {
   private readonly call: StreamOwner;
   private readonly deadlineMs: number;
-  /** False while the call waits for `CallLimit`. It gets no request until then. */
+  /** False while the call waits for a slot. It gets no request until then. */
   private isAdmitted = false;
   private leave: (() => void) | null;
   /** Null while it is loaded. */
@@ -90,12 +91,12 @@ export class JsonCall implements StreamOwner, CallStream {
 
   constructor(
     private readonly stream: CallStream,
-    { deadline, codec, limit, begin }: JsonCallOptions,
+    { deadline, codec, slotsOf, begin }: JsonCallOptions,
   ) {
     this.deadlineMs = Number(deadline);
     this.call = begin(this);
     // After `begin`, which assigns the connection to the user of a token.
-    this.leave = limit.enter(this.memory.ownerName, () => {
+    this.leave = slotsOf(this.memory.ownerName).enter(this.memory, () => {
       this.isAdmitted = true;
       this.schedule();
     });
@@ -196,7 +197,7 @@ export class JsonCall implements StreamOwner, CallStream {
   // The conversion
 
   private schedule(): void {
-    if (!this.isOver && this.codec !== null) inTurn(this.memory.owner, this.step);
+    if (!this.isOver && this.codec !== null) scheduler.run(this.memory, this.step);
   }
 
   private readonly step = (): void => {

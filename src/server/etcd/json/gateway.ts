@@ -2,6 +2,7 @@ import { isIP } from 'node:net';
 
 import { status } from '@grpc/grpc-js';
 
+import { Slots } from '../../../transport/fair-queue.js';
 import { deadlineOf } from '../../../transport/grpc/method.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { RequestHead } from '../../../transport/http2/request-head.js';
@@ -12,7 +13,6 @@ import { BEARER } from '../../../transport/security/guard.js';
 import { ETCD_VERSION } from '../settings.js';
 import { errorText, NO_TRAILERS, sendHead, sendText } from './answers.js';
 import { JsonCall } from './call.js';
-import { CallLimit } from './call-limit.js';
 import type { JsonCodec } from './codec.js';
 import { ROUTES } from './routes.js';
 
@@ -39,7 +39,12 @@ export interface JsonGatewayOptions {
 /** Returns etcd's JSON gateway: `/version`, `/health`, and each gRPC method below `/v3/`. */
 export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
   let codecs: Promise<{ codecOf(path: string): JsonCodec }> | null = null;
-  const limit = new CallLimit(options.mostCalls);
+  // Only users of the view and of certificates have a name here.
+  const slots = new Map<string, Slots>();
+  const slotsOf = (user: string): Slots => {
+    if (!slots.has(user)) slots.set(user, new Slots(options.mostCalls || Infinity));
+    return slots.get(user)!;
+  };
   return (stream, head, call) => {
     const objection = objectionTo(head.fields, options);
     if (objection !== '') return refuse(stream, head, 403, status.PERMISSION_DENIED, objection);
@@ -61,7 +66,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     return new JsonCall(stream, {
       deadline: deadlineOf(inner.fields),
       codec: codecs.then((loaded) => loaded.codecOf(method)),
-      limit,
+      slotsOf,
       begin: (own) => call(own, inner),
     });
   };

@@ -1,0 +1,67 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+
+import { expect, test } from '@jest/globals';
+
+import { Slots } from '../../src/transport/fair-queue.js';
+import { Scheduler, TURN_MS, WAITING_MS } from '../../src/transport/scheduler.js';
+
+/** Returns a scheduler whose time passes only by work. */
+function open() {
+  let nowMs = 0;
+  const scheduler = new Scheduler(() => nowMs);
+  const done: string[] = [];
+  /** Works on a new connection. The time of a slice passes at the end of a chain of promises. */
+  const work = async (name: string, slices: number, sliceMs: number): Promise<void> => {
+    const share = { ownerName: name[0]! };
+    for (let left = slices; left > 0; left -= 1) {
+      await scheduler.turn(share);
+      for (let link = 0; link < 20; link += 1) await Promise.resolve();
+      nowMs += sliceMs;
+      done.push(name);
+    }
+  };
+  return { scheduler, done, work };
+}
+
+test('users take turns, and so do the connections of each (R2)', async () => {
+  const { done, work } = open();
+  await Promise.all(['a1', 'a2', 'a3', 'b1'].map((name) => work(name, 3, 2)));
+  expect(done.join(' ')).toBe('a1 b1 a2 b1 a3 b1 a1 a2 a3 a1 a2 a3');
+});
+
+test('a connection with short steps gets several in its turn', async () => {
+  const { done, work } = open();
+  await Promise.all([work('a', 2, 1), work('b', 8, 0.25)]);
+  expect(done.join('')).toBe('abbbbabbbb');
+});
+
+test('the work of any number of connections has one budget for a turn (R1)', async () => {
+  const { done, work } = open();
+  const all = Array.from({ length: 100 }, (_, at) => work(String(at), 1, 1));
+  await nextTurn();
+  expect(done).toHaveLength(WAITING_MS);
+  await nextTurn();
+  expect(done).toHaveLength(2 * WAITING_MS);
+  await Promise.all(all);
+});
+
+test('arriving requests have their part of the budget again in the next turn', async () => {
+  const { scheduler } = open();
+  scheduler.spend(TURN_MS - WAITING_MS - 1);
+  expect(scheduler.isUsedUp).toBe(false);
+  scheduler.spend(1);
+  expect(scheduler.isUsedUp).toBe(true);
+  await nextTurn();
+  expect(scheduler.isUsedUp).toBe(false);
+});
+
+test('a slot goes to the next connection, and not to a job that has left', () => {
+  const slots = new Slots(1);
+  const [greedy, modest] = [{ ownerName: '' }, { ownerName: '' }];
+  const started: number[] = [];
+  const leave = [greedy, greedy, greedy, greedy, modest].map((share, at) =>
+    slots.enter(share, () => started.push(at)),
+  );
+  for (const at of [1, 0, 2, 4]) leave[at]!();
+  expect(started).toEqual([0, 2, 4, 3]);
+});
