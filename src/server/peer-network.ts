@@ -1,8 +1,8 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../core/protocol/messages.js';
-import type { Operation, Result } from '../core/common/operation.js';
+import { isLongPoll, type Operation, type Result } from '../core/common/operation.js';
 import { isUp, type View } from '../core/view/view.js';
-import { PEER_PATIENCE } from '../transport/limits.js';
+import { PEER_PATIENCE, STREAM_LIMITS } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
 import { ExchangeClient } from '../transport/streams/exchange-client.js';
@@ -78,10 +78,11 @@ export class PeerNetwork implements Network {
       done(null);
       return;
     }
-    let own = this.forwarders.get(operation.identity);
+    const name = this.streamFor(to, operation);
+    let own = this.forwarders.get(name);
     if (own === undefined) {
       own = new Map();
-      this.forwarders.set(operation.identity, own);
+      this.forwarders.set(name, own);
     }
     let forwarder = own.get(to);
     if (forwarder?.address !== address) {
@@ -99,6 +100,15 @@ export class PeerNetwork implements Network {
     const { bucketEpoch, timeoutMs } = operation;
     const onBroken = (): void => done(null);
     forwarder.frames.submit({ operation, bucketEpoch, timeoutMs, onResult: done, onBroken });
+  }
+
+  /** Returns the name of a stream. Long polls leave half of each one to other operations. */
+  private streamFor(to: Ordinal, operation: Operation): string {
+    if (!isLongPoll(operation)) return operation.identity;
+    for (let name = operation.identity; ; name += '\0') {
+      const open = this.forwarders.get(name)?.get(to)?.frames.size ?? 0;
+      if (open < STREAM_LIMITS.outstanding / 2) return name;
+    }
   }
 
   close(): void {

@@ -147,7 +147,10 @@ export class ServerProcess {
       protocol: () => (this.inbound.view === null ? 0 : protocolOf(this.inbound.view)),
       limits: clientLimitsOf(clientLimits, this.audit),
       gateway: jsonGateway({
-        problem: (isLocal) => this.healthProblem(isLocal),
+        checks: {
+          obstacles: () => this.look().obstacles,
+          hasLeader: () => this.etcd!.hasLeader(),
+        },
         acceptsHost: (host) => this.acceptsHost(host),
         mostCalls: (options.etcd ?? ETCD_DEFAULTS).jsonCalls,
       }),
@@ -186,13 +189,6 @@ export class ServerProcess {
     const waits = `it waits for the view leader at ${this.leaders.join(', ')}: ${link?.problem}`;
     const starts = link === null ? 'it starts, and reads its log' : waits;
     return { obstacles: [this.isStopping ? 'it is stopping' : starts], limits: [] };
-  }
-
-  /** Returns the `reason` of etcd's `/health`. */
-  private async healthProblem(isLocal: boolean): Promise<string> {
-    const { obstacles } = this.look();
-    if (obstacles.length > 0 || isLocal) return obstacles.join('; ');
-    return (await this.etcd!.hasLeader()) ? '' : 'RAFT NO LEADER';
   }
 
   /** A server that only its own machine may reach accepts no foreign name (DNS rebinding). */

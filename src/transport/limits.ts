@@ -5,6 +5,8 @@ export const MESSAGE_BYTES = 16 * 1024 * 1024;
 
 /** Memory of an operation in addition to the bytes in which it arrived. */
 export const OBJECT_BYTES = 512;
+/** Memory of an open call. The first call of a connection is part of the connection's cost. */
+export const CALL_BYTES = 4096;
 /** Why a request is refused when memory is short. */
 export const NO_MEMORY = 'this server has no memory left for more requests';
 

@@ -299,6 +299,11 @@ export function isWrite({ kind }: Operation): boolean {
   return !isRead(kind);
 }
 
+/** True when the operation waits for a change, unless there is one already. */
+export function isLongPoll({ ordered }: Operation): boolean {
+  return ordered !== null && 'waitMs' in ordered && ordered.waitMs > 0;
+}
+
 /** Keys that the operation names. */
 export function keysOf({ key, writes, reads }: Operation): readonly Key[] {
   if (writes === null && reads === null) return [key];

@@ -3,6 +3,7 @@ import { isAdmin } from '../../core/view/access.js';
 import { Mode, namespaceNamed, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import type { Handler } from '../../transport/grpc/method.js';
+import type { MemoryShare } from '../../transport/http2/memory.js';
 import type { Guard } from '../../transport/security/guard.js';
 import { type Identity, Role, TRUSTED } from '../../transport/security/identity.js';
 import { Rule } from '../../transport/security/rules.js';
@@ -20,6 +21,13 @@ const LOOK_MS = 20;
 const CREATE_MS = 500;
 /** A new server waits for the copies of a namespace only during this time after its start, ms. */
 const JOIN_MS = 30_000;
+/** Memory of a call that waits, in addition to `CALL_BYTES`. */
+export const WAITING_CALL_BYTES = 8 * 1024;
+const NO_STREAMS = ownError(
+  'RESOURCE_EXHAUSTED',
+  'the client has used up its share of memory for streams and waiting calls',
+  'its open ones continue; close some, or put several watchers on one stream',
+);
 
 /** What the translation needs of its process. */
 export interface EtcdHost {
@@ -36,6 +44,7 @@ export interface EtcdHost {
 /** A call that waits for something else than the answer to an operation. */
 export interface WaitingCall {
   readonly sender: Identity;
+  readonly memory: MemoryShare;
   readonly served: ServedStore;
   readonly needsLeader: boolean;
   end(why: EtcdError): void;
@@ -95,15 +104,21 @@ export class EtcdServer {
     return store !== undefined && (store.hadLeader || (await store.findLeader()));
   }
 
-  /** Ends the call when its store is replaced or has no leader, or when this server stops. */
+  /**
+   * Ends the call when its store is replaced or has no leader, or when this server stops. Ends it
+   * at once if it would take the memory that is left to short calls.
+   */
   add(call: WaitingCall): void {
-    this.waiting.add(call);
     if (this.isStopped) call.end(ERRORS.stopped);
-    else this.timer ??= clock.setInterval(() => this.look(), PROBE_MS).unref();
+    else if (!call.memory.takeLasting(WAITING_CALL_BYTES)) call.end(NO_STREAMS);
+    else {
+      this.waiting.add(call);
+      this.timer ??= clock.setInterval(() => this.look(), PROBE_MS).unref();
+    }
   }
 
   remove(call: WaitingCall): void {
-    this.waiting.delete(call);
+    if (this.waiting.delete(call)) call.memory.add(-WAITING_CALL_BYTES);
   }
 
   endIfReplaced(call: WaitingCall): void {

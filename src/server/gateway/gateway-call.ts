@@ -30,6 +30,7 @@ import { ScanQueue } from '../../transport/streams/scan-queue.js';
 import { clientIdOf } from '../../wire/client-id.js';
 import { AuditedOperations } from '../audited-operations.js';
 import type { Gateway } from './gateway.js';
+import { windowFor } from './work-window.js';
 
 /** Time for each operation of a call without a deadline, ms. */
 const DEFAULT_TIMEOUT_MS = 5000;
@@ -37,6 +38,10 @@ const RETRY_MS = 50;
 /** Memory of a record in an answer, in addition to its key and value. */
 const RECORD_BYTES = 128;
 const IDS = [0];
+const NO_ROOM = refused(
+  Code.Overloaded,
+  'earlier calls on this connection did not end in time, or their answers are not read',
+);
 
 /** The server's end of a gRPC call, unary or streaming. */
 export interface IncomingCall {
@@ -98,14 +103,23 @@ export class GatewayCall implements StoreConnection {
     const draft: Draft<Operation> = operation;
     draft.identity = userOf(call.sender) ?? '';
     draft.client = clientSequence === 0 ? '' : clientIdOf(draft.identity, client);
-    const ownMs = Math.min(timeoutMs, timeLeftOf(call.sender));
     const beganMs = clock.now();
-    const deadlineMs = Math.min(this.deadlineMs, beganMs + ownMs);
     const isFirst = this.last === null;
     this.last = operation;
-    const refusal = isFirst ? null : await this.turn(deadlineMs);
-    let result = refusal ?? (await this.attempt(operation, deadlineMs));
-    if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
+    const refusal = isFirst ? null : await this.turn(this.deadlineFor(timeoutMs));
+    const window = windowFor(call.memory, operation);
+    const place =
+      refusal === null
+        ? (window.tryToEnter(operation) ?? (await window.enter(operation, this.patience())))
+        : null;
+    let result = refusal ?? NO_ROOM;
+    if (place !== null) {
+      // The wait for room is no part of the operation's timeout, so a slow reader is served (R3).
+      const deadlineMs = this.deadlineFor(timeoutMs);
+      result = await this.attempt(operation, deadlineMs);
+      if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
+      window.leave(place, result.code === Code.Ok ? answerBytes(result) : null);
+    }
     if (this.router === gateway) gateway.numbering.resolve(clientSequence);
     gateway.inbound.counts.add(operation, result.code, clock.now() - beganMs);
     if (gateway.audit !== null) {
@@ -130,6 +144,17 @@ export class GatewayCall implements StoreConnection {
 
   private get isOver(): boolean {
     return this.isClosed || this.call.cancelled;
+  }
+
+  private deadlineFor(timeoutMs: number): number {
+    const ownMs = Math.min(timeoutMs, timeLeftOf(this.call.sender));
+    return Math.min(this.deadlineMs, clock.now() + ownMs);
+  }
+
+  /** Returns a function that is true as long as an operation should wait for its window. */
+  private patience(): () => boolean {
+    const endMs = this.deadlineFor(LIMITS.timeoutMs);
+    return () => !this.isOver && clock.now() < endMs && !this.call.sender.isOver();
   }
 
   private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
@@ -182,7 +207,8 @@ export class GatewayCall implements StoreConnection {
     const { attempts } = this.views;
     const sent = readdressed(operation, 0, Math.max(1, Math.round(deadlineMs - clock.now())), 0);
     return new Promise((resolve) => {
-      const answers = { answer: (_: number, result: Result) => resolve(this.kept(sent, result)) };
+      const answer = (_: number, result: Result): void => resolve(this.kept(sent, result));
+      const answers = { from: this.call.memory, answer };
       if (!isOfBucket(sent.kind)) attempts.submit([sent], IDS, answers);
       else {
         this.scans ??= new ScanQueue(this.call.memory, attempts, () => 0);
@@ -199,17 +225,23 @@ export class GatewayCall implements StoreConnection {
     if (!isPage || this.isClosed) return result;
     const { memory } = this.call;
     const source = isOfBucket(kind) ? (this.views.view?.rows[bucket]?.log ?? 0) : request!.type;
-    const { changes = [], results = [] } = result.ordered ?? {};
-    const lists = [
-      result.records,
-      ...results.map(({ versions }) => versions),
-      ...changes.flatMap(({ versions, previous = [] }) => [versions, previous]),
-    ];
-    const bytes = lists.reduce((sum, list) => sum + sizeOf(list) + list.length * RECORD_BYTES, 0);
+    const bytes = answerBytes(result);
     this.pages ??= new Map();
     memory.add(-(this.pages.get(source) ?? 0));
     const hasRoom = bytes === 0 || memory.take(bytes);
     this.pages.set(source, hasRoom ? bytes : 0);
     return hasRoom ? result : refused(Code.Overloaded, NO_MEMORY);
   }
+}
+
+/** Returns the memory of an answer. */
+function answerBytes({ value, records, ordered }: Result): number {
+  const of = (list: Parameters<typeof sizeOf>[0]): number =>
+    list.length === 0 ? 0 : sizeOf(list) + list.length * RECORD_BYTES;
+  let bytes = (value?.length ?? 0) + of(records);
+  for (const { versions } of ordered?.results ?? []) bytes += of(versions);
+  for (const { versions, previous = [] } of ordered?.changes ?? []) {
+    bytes += of(versions) + of(previous);
+  }
+  return bytes;
 }

@@ -10,7 +10,7 @@ import { refusalOf } from '../checked.js';
 import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
 import type { CallStream, StreamOwner, OnWritten } from '../http2/stream.js';
-import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
+import { CALL_BYTES, NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
 import { frameFor, frameForAll } from './frame-for.js';
 import type { Quota } from '../security/client-limits.js';
@@ -34,8 +34,6 @@ const MOST_RECEIVED = 2 * STREAM_LIMITS.outstandingBytes;
 const KEPT_REQUEST_BYTES = 1024;
 /** That of a watch has keys and a token. It is counted as memory of the call. */
 const WATCH_REQUEST_BYTES = 128 * 1024;
-/** Memory of an open call. The first call of a connection is part of the connection's cost. */
-const CALL_BYTES = 4096;
 
 /** Returns the bytes that a waiting message is counted for. */
 function costOf(bytes: Buffer): number {

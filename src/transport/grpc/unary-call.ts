@@ -9,7 +9,7 @@ import { HEAD_BYTES } from '../http2/frame.js';
 import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
 import type { CallStream, StreamOwner } from '../http2/stream.js';
-import { MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
+import { CALL_BYTES, MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
 import type { Quota } from '../security/client-limits.js';
 import { IS_OVER } from '../security/guard.js';
@@ -57,7 +57,7 @@ export class UnaryCall implements StreamOwner {
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
     this.needsLeader = needsLeader(fields);
-    this.count(OBJECT_BYTES);
+    this.count(stream.id === 1 ? OBJECT_BYTES : CALL_BYTES);
   }
 
   get memory(): MemoryShare {

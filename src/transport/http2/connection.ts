@@ -35,6 +35,8 @@ const LINGER_MS = 1000;
 /** One connection is read for at most 5 ms at once; the clock is read every 4 frames. */
 const SLICE_MS = 5;
 const STEPS = 4;
+/** Number of streams of a closed connection that end in one step. */
+const LOST_AT_ONCE = 64;
 /** Number of ended streams that are remembered, to distinguish a late frame from a wrong one. */
 const ENDED = 64;
 /** Sets the size of the header table to 0 (RFC 7541, §6.3), because our blocks do not use it. */
@@ -207,8 +209,18 @@ export abstract class Http2Connection implements FrameSink {
     this.isOver = true;
     this.allMemory.leave(this.memory);
     this.reader.stop();
-    for (const stream of this.streams.values()) stream.lose(why);
+    this.lose(this.streams.values(), why);
     this.onClosed(why);
+  }
+
+  /** Informs the owners of streams in steps, because there may be tens of thousands. */
+  private lose(streams: Iterator<Stream>, why: string): void {
+    for (let left = LOST_AT_ONCE; left > 0; left -= 1) {
+      const { done, value } = streams.next();
+      if (done === true) return;
+      value.lose(why);
+    }
+    this.later(() => this.lose(streams, why));
   }
 
   protected sayGoodbye(reason: number, message: string): void {

@@ -89,6 +89,8 @@ export class MemoryShare {
   private movedMs = 0;
   /** True if the other end is a server that sends its own messages. They never wait for clients. */
   isPeer = false;
+  /** Bytes of answers that wait for the peer's windows, and whose senders do not wait for that. */
+  unsentBytes = 0;
 
   private account: Account;
   private isOpen = true;
@@ -166,9 +168,15 @@ export class MemoryShare {
     return hasRoom;
   }
 
-  /** Takes `bytes` for state that stays: spare memory, or up to half of the owner's equal part. */
+  /**
+   * Takes `bytes` for state that stays: spare memory, or up to half of the equal part of the owner
+   * or of the connection. The rest is left to requests.
+   */
   takeLasting(bytes: number): boolean {
-    if (this.account.used + bytes > this.ownersPart / 2) return this.takeSpare(bytes);
+    const owners = this.account.used + bytes;
+    const half = this.ownersPart / 2;
+    const isSmall = this.used + bytes <= this.part / 2 && owners <= half * SMALL_FACTOR;
+    if (owners > half && !isSmall) return this.takeSpare(bytes);
     this.add(bytes);
     return true;
   }

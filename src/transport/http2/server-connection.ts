@@ -34,7 +34,9 @@ interface Allowance {
 }
 
 const SHARED: Allowance = {
-  streams: 1000,
+  // Each call counts its memory until its work has ended, also after a reset, and is refused if
+  // there is none. At a limit of their number, clients would wait without an error.
+  streams: 2 ** 31 - 1,
   windowBytes: 256 * 1024,
   frameBytes: DEFAULT_FRAME_BYTES,
 };
@@ -102,7 +104,7 @@ export class ServerConnection extends Http2Connection {
 
   /** Ends requests that did not arrive completely in time. */
   endOverdue(now: number): void {
-    for (const { owner } of Array.from(this.streams.values())) owner?.onTime?.(now);
+    for (const { owner } of this.streams.values()) owner?.onTime?.(now);
   }
 
   protected override receive(chunk: Buffer): void {

@@ -124,7 +124,7 @@ export class Stream {
       return connection.writeFrame(frame, written);
     }
     this.waiting.push({ frame, at: HEAD_BYTES, written });
-    connection.hold(size + OBJECT_BYTES);
+    this.hold(size + OBJECT_BYTES, written);
     this.flush();
     return false;
   }
@@ -195,7 +195,7 @@ export class Stream {
       const part = next.frame.subarray(next.at, next.at + size);
       next.at += size;
       const isWhole = next.at === next.frame.length;
-      connection.hold(isWhole ? -size - OBJECT_BYTES : -size);
+      this.hold(isWhole ? -size - OBJECT_BYTES : -size, next.written);
       if (isWhole) this.forgetNext();
       const frame = frameOf(FrameType.Data, 0, this.id, part);
       connection.writeFrame(frame, isWhole ? next.written : undefined);
@@ -229,6 +229,11 @@ export class Stream {
     this.connection.forget(this);
   }
 
+  private hold(bytes: number, written: OnWritten | undefined): void {
+    if (written === undefined) this.memory.unsentBytes += bytes;
+    this.connection.hold(bytes);
+  }
+
   /** Advances an index, because `shift` copies a long list each time. */
   private forgetNext(): void {
     this.next += 1;
@@ -242,7 +247,7 @@ export class Stream {
     this.waiting = [];
     this.next = 0;
     for (const { frame, at, written } of waiting) {
-      this.connection.hold(at - frame.length - OBJECT_BYTES);
+      this.hold(at - frame.length - OBJECT_BYTES, written);
       written?.(new Error('the stream is closed'));
     }
   }

@@ -86,9 +86,13 @@ export class ExchangeClient {
     private readonly clusterId = '',
   ) {}
 
-  /** True if no operation waits to be sent or answered. */
+  /** Number of operations that wait to be sent or answered. */
+  get size(): number {
+    return this.queue.length + this.waiting.size;
+  }
+
   get isIdle(): boolean {
-    return this.queue.length + this.waiting.size === 0;
+    return this.size === 0;
   }
 
   submit(asker: Asker): void {

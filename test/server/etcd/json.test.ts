@@ -40,7 +40,7 @@ async function open(options: Partial<ListenerOptions> = {}, mostCalls = 0) {
   const faults: Error[] = [];
   const { memory = new Memory() } = options;
   const gateway = jsonGateway({
-    problem: (isLocal) => Promise.resolve(isLocal ? '' : 'RAFT NO LEADER'),
+    checks: { obstacles: () => [], hasLeader: () => Promise.resolve(false) },
     acceptsHost: (host) => host === 'db1',
     mostCalls,
   });
@@ -167,6 +167,27 @@ describe.each(Object.entries(CLIENTS))('over %s', (_, ask) => {
     );
     expect(await ask(address, '/v3/kv/put')).toMatch(/^501 .*"code":12/);
     expect(await ask(address, '/kvs.v1.KeyValueService/Get', '{}')).toMatch(/^404 .*"code":5/);
+  });
+
+  test('/livez and /readyz name their checks as etcd does', async () => {
+    const { address } = await open();
+    const local = '[+]data_corruption ok\n[+]serializable_read ok\n';
+    const failed = '[-]linearizable_read failed: RAFT NO LEADER\n\n';
+    const answers = {
+      '/livez': '200 ok\n',
+      '/livez?verbose': '200 [+]serializable_read ok\nok\n',
+      '/livez/serializable_read': '200 ok\n',
+      '/readyz': `503 ${local}${failed}`,
+      '/readyz?exclude=linearizable_read': '200 ok\n',
+      '/readyz?verbose&exclude=other&exclude=linearizable_read': `200 ${local}ok\n`,
+      '/readyz/data_corruption?verbose': '200 [+]data_corruption ok\nok\n',
+      '/readyz/linearizable_read?exclude=linearizable_read': `503 ${failed}`,
+    };
+    for (const [path, answer] of Object.entries(answers)) {
+      expect(await ask(address, path)).toBe(answer);
+    }
+    expect(await ask(address, '/livez/linearizable_read')).toMatch(/^404 /);
+    expect(await ask(address, '/readyz', '{}')).toMatch(/^405 /);
   });
 
   test('a stream has a line for each answer, and one for its failure', async () => {

@@ -59,6 +59,13 @@ describe('a client that breaks a rule meets the error that the standard names:',
     await expectOutcome(client, outcome);
   });
 
+  test('§5.1.2 more streams than the one of a direct connection', async () => {
+    const hello = settingsOf([[Setting.Direct, 1]]);
+    const client = await rawClient(await listen(() => undefined), hello);
+    client.send(headers(1, CHECK, Flag.EndHeaders), headers(3, CHECK, Flag.EndHeaders));
+    await expectOutcome(client, { stream: Reason.Refused, id: 3 });
+  });
+
   test('§3.4 the preface and the first SETTINGS are missing', async () => {
     const address = await listen(() => undefined);
     const client = await rawClient(address, frameOf(FrameType.Ping, 0, 0, PING));

@@ -27,7 +27,7 @@ import {
   WHOLE,
 } from './rule.js';
 
-const { Protocol, FrameSize, FlowControl, StreamClosed, Compression, Refused, Calm } = Reason;
+const { Protocol, FrameSize, FlowControl, StreamClosed, Compression, Calm } = Reason;
 const NOTHING = Buffer.alloc(0);
 const PADDED = 8;
 const check = [headers(1, CHECK, WHOLE), data(1, EMPTY_MESSAGE, END)];
@@ -152,12 +152,6 @@ export const FRAME_RULES: readonly Rule[] = [
     'a stream with a lower number than the last',
     [headers(5, CHECK), headers(3, CHECK)],
     onConnection(Protocol),
-  ),
-  rule(
-    '5.1.2',
-    'more streams than SETTINGS_MAX_CONCURRENT_STREAMS',
-    Array.from({ length: 1001 }, (_, at) => headers(1 + 2 * at, WATCH, WHOLE)),
-    onStream(Refused, 2001),
   ),
   rule(
     '5.5',

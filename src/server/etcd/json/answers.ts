@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer';
 import { STATUS_CODES } from 'node:http';
 
 import { HEAD_BYTES } from '../../../transport/http2/frame.js';
-import { encodeFields, type HeaderFields } from '../../../transport/http2/hpack.js';
+import { encodeFields, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { CallStream } from '../../../transport/http2/stream.js';
 
 /** The HTTP status of each gRPC status, by its number (google/rpc/code.proto). */
@@ -46,8 +46,9 @@ export function sendHead(
   more: HeaderFields = [],
 ): void {
   const length: HeaderFields = whole ? [['content-length', `${whole.length - HEAD_BYTES}`]] : [];
-  const type = ['content-type', 'application/json'] as const;
-  stream.head(encodeFields([[':status', String(status)], type, ...length, ...more]));
+  const hasType = valueOf(more, 'content-type') !== undefined;
+  const type: HeaderFields = hasType ? [] : [['content-type', 'application/json']];
+  stream.head(encodeFields([[':status', String(status)], ...type, ...length, ...more]));
 }
 
 /** Sends a whole answer. */

@@ -7,13 +7,13 @@ import { deadlineOf } from '../../../transport/grpc/method.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { RequestHead } from '../../../transport/http2/request-head.js';
 import type { CallStream, StreamOwner } from '../../../transport/http2/stream.js';
-import { NO_MEMORY, OBJECT_BYTES } from '../../../transport/limits.js';
 import { type HttpGateway, IGNORES } from '../../../transport/listener.js';
 import { BEARER } from '../../../transport/security/guard.js';
 import { ETCD_VERSION } from '../settings.js';
 import { errorText, NO_TRAILERS, sendHead, sendText } from './answers.js';
 import { JsonCall } from './call.js';
 import type { JsonCodec } from './codec.js';
+import { type Checks, PROBE_PATHS, sendProbe } from './probes.js';
 import { ROUTES } from './routes.js';
 
 /** Older clients, such as etcd3gw 2.0, use the earlier prefixes unless they are configured. */
@@ -25,18 +25,14 @@ const VERSION = JSON.stringify({
 });
 
 export interface JsonGatewayOptions {
-  /**
-   * Resolves to why the server is not healthy; '' if it is. `isLocal`: only the server itself is
-   * judged, and not whether the store has a primary.
-   */
-  readonly problem: (isLocal: boolean) => Promise<string>;
+  readonly checks: Checks;
   /** Returns true if requests may name this host, which is neither an address nor `localhost`. */
   readonly acceptsHost: (host: string) => boolean;
   /** See `EtcdSettings.jsonCalls`. */
   readonly mostCalls: number;
 }
 
-/** Returns etcd's JSON gateway: `/version`, `/health`, and each gRPC method below `/v3/`. */
+/** Returns etcd's JSON gateway: `/version`, the probes, and each gRPC method below `/v3/`. */
 export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
   let codecs: Promise<{ codecOf(path: string): JsonCodec }> | null = null;
   // Only users of the view and of certificates have a name here.
@@ -49,15 +45,16 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     const objection = objectionTo(head.fields, options);
     if (objection !== '') return refuse(stream, head, 403, status.PERMISSION_DENIED, objection);
     const [path = '', query] = head.path.split('?', 2);
-    if (path === '/version' || path === '/health') {
+    if (path === '/version' || PROBE_PATHS.has(path)) {
       if (head.method !== 'GET') return refuse(stream, head, 405, status.UNIMPLEMENTED, 'use GET');
       if (path === '/version') sendText(stream, 200, VERSION);
-      else void sendHealth(stream, options, new URLSearchParams(query));
+      else void sendProbe(stream, options.checks, path, new URLSearchParams(query));
       return IGNORES;
     }
     const method = PREFIX.test(path) ? ROUTES.get(path.replace(PREFIX, '')) : undefined;
     if (method === undefined) {
-      const why = "Not Found: this port serves gRPC, and etcd's /v3/…, /version and /health";
+      const why =
+        "Not Found: this port serves gRPC, and etcd's /v3/…, /version, /health, /livez and /readyz";
       return refuse(stream, head, 404, status.NOT_FOUND, why);
     }
     if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
@@ -98,20 +95,6 @@ function metadataOf(fields: HeaderFields): HeaderFields {
     if (field !== 'authorization' || value === '') return [];
     return [[field, value.startsWith(BEARER) ? value : BEARER + value]];
   });
-}
-
-async function sendHealth(
-  stream: CallStream,
-  { problem }: JsonGatewayOptions,
-  query: URLSearchParams,
-): Promise<void> {
-  let reason = NO_MEMORY;
-  // The answer can take seconds, and the client needs no identity.
-  if (stream.memory.take(OBJECT_BYTES)) {
-    reason = await problem(query.get('serializable') === 'true').catch(String);
-    stream.memory.add(-OBJECT_BYTES);
-  }
-  sendText(stream, reason ? 503 : 200, JSON.stringify({ health: String(!reason), reason }));
 }
 
 function refuse(

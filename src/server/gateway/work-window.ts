@@ -1,0 +1,136 @@
+import { isLongPoll, isOfBucket, isWrite, type Operation, sizeOf } from '../../core/common/operation.js';
+import { onlyKeyOf, putsOf } from '../../core/common/ordered.js';
+import { clock, type Timer } from '../../runtime/clock.js';
+import type { MemoryShare } from '../../transport/http2/memory.js';
+import { scheduler } from '../../transport/scheduler.js';
+
+/** Bytes of requests and expected answers in one window, and of unread answers of a connection. */
+export const WINDOW_BYTES = 4 * 1024 * 1024;
+/** Least cost of an operation, because the estimate may be wrong: 64 reads or 512 writes fit. */
+const READ_BYTES = WINDOW_BYTES / 64;
+const WRITE_BYTES = WINDOW_BYTES / 512;
+/** Expected size of an answer before the first has arrived. */
+const FIRST_BYTES = WINDOW_BYTES / 4;
+/** Factor by which a smaller answer lowers the estimate. */
+const DECAY = 3 / 4;
+/** Interval at which a window with waiting operations is checked, ms. */
+const LOOK_MS = 20;
+/** Operations stop counting if none has ended for this time, ms: they wait for a key or a log. */
+export const STALL_MS = 500;
+
+/** What an operation under way takes of its window. */
+export interface Place {
+  readonly bytes: number;
+  readonly round: number;
+}
+
+/** That of a long poll, which is no work while it waits. */
+const NO_PLACE: Place = { bytes: 0, round: -1 };
+
+interface Waiting {
+  readonly operation: Operation;
+  readonly isWanted: () => boolean;
+  readonly resolve: (place: Place | null) => void;
+}
+
+type Connection = Pick<MemoryShare, 'ownerName' | 'unsentBytes'>;
+
+const windows = new WeakMap<Connection, Map<number | string, WorkWindow>>();
+
+/**
+ * Returns the window of a connection for operations of this kind, so that its small requests do not
+ * wait behind its own lists.
+ */
+export function windowFor(connection: Connection, { kind, ordered }: Operation): WorkWindow {
+  const isRange = ordered?.type === 'read' && onlyKeyOf(ordered.range) === null;
+  const name = isRange ? 'range' : (ordered?.type ?? kind);
+  let own = windows.get(connection);
+  if (own === undefined) windows.set(connection, (own = new Map()));
+  let window = own.get(name);
+  if (window === undefined) own.set(name, (window = new WorkWindow(connection)));
+  return window;
+}
+
+/**
+ * Bounds the work that the calls of one connection have under way, here or at a primary, so that
+ * other connections of the user wait behind one window at most (promise R1). A small request can
+ * cause a large answer, so each counts with the size of recent answers. Further operations wait in
+ * the order of their arrival, and begin in the connection's turn. Their calls count their memory.
+ */
+export class WorkWindow {
+  private usedBytes = 0;
+  private expectedBytes = FIRST_BYTES;
+  /** True if the last answer was large. Only then do operations wait for a client that reads. */
+  private isLarge = false;
+  /** Places of earlier rounds do not count any more. */
+  private round = 0;
+  /** When an operation last began or ended. */
+  private movedMs = 0;
+  private readonly waiting = new Set<Waiting>();
+  private timer: Timer | null = null;
+
+  constructor(private readonly connection: Connection) {}
+
+  /** Returns null if the operation must wait with `enter`. */
+  tryToEnter(operation: Operation): Place | null {
+    if (isLongPoll(operation)) return NO_PLACE;
+    return this.waiting.size === 0 && this.hasRoom ? this.place(operation) : null;
+  }
+
+  /** Resolves when there is room, or to null if the operation is not wanted any more. */
+  enter(operation: Operation, isWanted: () => boolean): Promise<Place | null> {
+    this.timer ??= clock.setInterval(() => this.look(), LOOK_MS);
+    return new Promise((resolve) => this.waiting.add({ operation, isWanted, resolve }));
+  }
+
+  /** `answerBytes`: null for a refusal, which shows nothing about answers. */
+  leave({ bytes, round }: Place, answerBytes: number | null): void {
+    if (round === NO_PLACE.round) return;
+    if (round === this.round) this.usedBytes -= bytes;
+    if (answerBytes !== null) {
+      this.isLarge = answerBytes > WRITE_BYTES;
+      this.expectedBytes = Math.max(answerBytes, Math.floor(this.expectedBytes * DECAY));
+    }
+    this.movedMs = clock.now();
+    if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
+  }
+
+  private get hasRoom(): boolean {
+    const isUnread = this.isLarge && this.connection.unsentBytes >= WINDOW_BYTES;
+    return this.usedBytes < WINDOW_BYTES && !isUnread;
+  }
+
+  private place(operation: Operation): Place {
+    const { value, writes, ordered, kind } = operation;
+    const values = writes ?? (ordered === null ? [] : putsOf(ordered));
+    const least = isWrite(operation) && !isOfBucket(kind) ? WRITE_BYTES : READ_BYTES;
+    const bytes = Math.max(least, (value?.length ?? 0) + sizeOf(values) + this.expectedBytes);
+    this.usedBytes += bytes;
+    this.movedMs = clock.now();
+    return { bytes, round: this.round };
+  }
+
+  private readonly beginNext = (): void => {
+    const [first] = this.waiting;
+    if (first === undefined) return;
+    const isWanted = first.isWanted();
+    if (isWanted && !this.hasRoom) return;
+    this.waiting.delete(first);
+    first.resolve(isWanted ? this.place(first.operation) : null);
+    if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
+  };
+
+  private look(): void {
+    if (this.waiting.size === 0) {
+      clock.clear(this.timer);
+      this.timer = null;
+      return;
+    }
+    if (clock.now() - this.movedMs >= STALL_MS) {
+      this.round += 1;
+      this.usedBytes = 0;
+      if (!this.isLarge) this.expectedBytes >>= 1;
+    }
+    scheduler.run(this.connection, this.beginNext);
+  }
+}
