@@ -429,7 +429,7 @@ function serveHeartbeats(
           return;
         }
         server = message.ordinal;
-        if (call instanceof StreamCall) call.memory.isPeer = true;
+        if (call instanceof StreamCall) call.memory.isOfServer = true;
         driver.connect(server, reply);
       }
       if (server !== 0) driver.receive(server, message, reply);

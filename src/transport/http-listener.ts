@@ -114,9 +114,11 @@ export class HttpListener {
     const owner = ownerOf(sender);
     if (owner !== STRANGERS && client.open === 1) this.hold(owner, socket, response);
     client.ownerName = owner;
-    scheduler.run(client, () => {
+    const answer = (): void => {
       if (!socket.destroyed) this.answer(request, response, sender);
-    });
+    };
+    // Probes have short deadlines.
+    scheduler.run(client, answer, true);
   }
 
   private greet(socket: Socket): Client {

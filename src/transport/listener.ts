@@ -28,6 +28,7 @@ import type { ServiceHost } from './methods.js';
 import { type AcceptedConnection, NewConnection } from './new-connection.js';
 import { Places } from './places.js';
 import { addReflection } from './reflection.js';
+import { scheduler } from './scheduler.js';
 import { preconditionError, serviceError } from './grpc-errors.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from './security/guard.js';
@@ -135,6 +136,7 @@ export class Listener implements ServiceHost {
       // Node.js leaves the connection open after a handshake that took too long.
       this.server.on('tlsClientError', (_error, socket: Socket) => socket.destroy());
     }
+    this.server.on('connection', () => scheduler.onAccepted());
     this.server.on('listening', () => {
       const look = setInterval(() => {
         const now = performance.now();

@@ -1,32 +1,44 @@
 import { clock } from '../runtime/clock.js';
 import { FairQueue, type Share } from './fair-queue.js';
 
-/** Time for the work of clients in one turn of the event loop, ms. */
-export const TURN_MS = 15;
-/** The part of it for steps that wait. The rest is for requests that have just arrived. */
-export const WAITING_MS = 5;
+/**
+ * Clients have three parts of this length in a turn of the event loop, ms: for requests that are
+ * handled as they arrive, for prompt steps, and for bulk steps.
+ */
+export const PART_MS = 5;
 /** A connection keeps its turn for this time, so that short steps get a fair part, too. */
 const QUANTUM_MS = 1;
+/** Most turns in a row without bulk steps, while connections are accepted. */
+export const ACCEPTING_TURNS = 16;
+
+type Steps = FairQueue<() => void>;
 
 /**
  * Divides the thread between clients: first between users, then between the connections of each
- * (promises R1 and R2). Messages between servers, heartbeats and timers do not pass through it, so
- * they wait for at most `TURN_MS` and the steps that exceed it.
+ * (promises R1 and R2). Traffic between servers, heartbeats and timers do not pass through it, so
+ * they wait for one turn at most.
+ *
+ * Connections with a backlog can be so many that a round takes seconds. Small requests therefore
+ * have a queue of their own, like the sparse flows of FQ-CoDel (RFC 8290).
  */
 export class Scheduler {
-  private readonly waiting = new FairQueue<() => void>();
+  private readonly prompt: Steps = new FairQueue();
+  private readonly bulk: Steps = new FairQueue();
   private spentMs = 0;
   private isScheduled = false;
-  /** The connection whose steps run, and when its quantum and the part for waiting steps end. */
+  private hasAccepted = false;
+  private acceptingTurns = 0;
+  /** The queue and the connection whose steps run, and when their time ends. */
+  private steps = this.prompt;
   private current: Share | undefined;
+  private partEndMs = 0;
   private quantumEndMs = 0;
-  private endMs = 0;
 
   constructor(private readonly now = clock.now) {}
 
-  /** True if a request that arrives must wait with `run`. Otherwise its caller reports `spend`. */
+  /** True if what arrives must wait with `run`. Otherwise the caller reports its time. */
   get isUsedUp(): boolean {
-    return this.spentMs >= TURN_MS - WAITING_MS;
+    return this.spentMs >= PART_MS;
   }
 
   /** Counts time outside of steps. It adds up over turns, which spares idle turns a callback. */
@@ -36,17 +48,21 @@ export class Scheduler {
   }
 
   /**
-   * Runs a step of a few milliseconds in the connection's turn, once, however often it is added
-   * until then. The step must not throw. The caller counts the memory that it keeps.
+   * Keeps this turn short. Node.js accepts one connection in each turn, so new ones, also those of
+   * other servers, would wait for seconds behind a flood.
    */
-  run(share: Share, step: () => void): void {
-    this.waiting.add(share, step);
+  onAccepted(): void {
+    this.hasAccepted = true;
     this.schedule();
   }
 
-  /** Removes the steps of a connection that have not run. */
-  cancel(share: Share): void {
-    while (this.waiting.take(share) !== undefined);
+  /**
+   * Runs a step of a few milliseconds in the connection's turn, once, however often it is added
+   * until then. The step must not throw. The caller counts the memory that it keeps.
+   */
+  run(share: Share, step: () => void, isPrompt = false): void {
+    (isPrompt ? this.prompt : this.bulk).add(share, step);
+    this.schedule();
   }
 
   /** Resolves in the connection's turn. Bulk work awaits it before each slice. */
@@ -54,30 +70,35 @@ export class Scheduler {
     return new Promise((resolve) => this.run(share, resolve));
   }
 
+  /** Removes the steps of a connection that have not run. */
+  cancel(share: Share): void {
+    while ((this.prompt.take(share) ?? this.bulk.take(share)) !== undefined);
+  }
+
   private schedule(): void {
     if (this.isScheduled) return;
     this.isScheduled = true;
-    clock.setImmediate(() => {
-      this.endMs = this.now() + WAITING_MS;
-      this.runNext();
-    });
+    clock.setImmediate(() => this.beginPart(this.prompt));
+  }
+
+  private beginPart(steps: Steps): void {
+    this.steps = steps;
+    this.partEndMs = this.now() + PART_MS;
+    this.runNext();
   }
 
   private readonly runNext = (): void => {
-    const { waiting } = this;
+    const { steps } = this;
     const now = this.now();
-    if (waiting.isEmpty || now >= this.endMs) {
-      this.current = undefined;
-      this.spentMs = 0;
-      this.isScheduled = false;
-      if (!waiting.isEmpty) this.schedule();
+    if (steps.isEmpty || now >= this.partEndMs) {
+      this.endPart();
       return;
     }
-    let step = now < this.quantumEndMs ? waiting.take(this.current) : undefined;
+    let step = now < this.quantumEndMs ? steps.take(this.current) : undefined;
     if (step === undefined) {
-      this.current = waiting.next();
+      this.current = steps.next();
       this.quantumEndMs = now + QUANTUM_MS;
-      step = waiting.take(this.current)!;
+      step = steps.take(this.current)!;
     }
     // A tick that a microtask adds runs after all microtasks, so the promises of a step count, too.
     void Promise.resolve().then(this.afterPromises);
@@ -85,6 +106,22 @@ export class Scheduler {
   };
 
   private readonly afterPromises = (): void => process.nextTick(this.runNext);
+
+  private endPart(): void {
+    this.current = undefined;
+    if (this.steps === this.prompt) {
+      const isAccepting = this.hasAccepted && this.acceptingTurns < ACCEPTING_TURNS;
+      this.hasAccepted = false;
+      this.acceptingTurns = isAccepting ? this.acceptingTurns + 1 : 0;
+      if (!isAccepting) {
+        this.beginPart(this.bulk);
+        return;
+      }
+    }
+    this.spentMs = 0;
+    this.isScheduled = false;
+    if (!this.prompt.isEmpty || !this.bulk.isEmpty) this.schedule();
+  }
 }
 
 /** The scheduler of this thread. */

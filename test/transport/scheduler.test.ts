@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 
 import { Slots } from '../../src/transport/fair-queue.js';
-import { Scheduler, TURN_MS, WAITING_MS } from '../../src/transport/scheduler.js';
+import { ACCEPTING_TURNS, PART_MS, Scheduler } from '../../src/transport/scheduler.js';
 
 /** Returns a scheduler whose time passes only by work. */
 function open() {
@@ -39,20 +39,39 @@ test('the work of any number of connections has one budget for a turn (R1)', asy
   const { done, work } = open();
   const all = Array.from({ length: 100 }, (_, at) => work(String(at), 1, 1));
   await nextTurn();
-  expect(done).toHaveLength(WAITING_MS);
+  expect(done).toHaveLength(PART_MS);
   await nextTurn();
-  expect(done).toHaveLength(2 * WAITING_MS);
+  expect(done).toHaveLength(2 * PART_MS);
   await Promise.all(all);
 });
 
 test('arriving requests have their part of the budget again in the next turn', async () => {
   const { scheduler } = open();
-  scheduler.spend(TURN_MS - WAITING_MS - 1);
+  scheduler.spend(PART_MS - 1);
   expect(scheduler.isUsedUp).toBe(false);
   scheduler.spend(1);
   expect(scheduler.isUsedUp).toBe(true);
   await nextTurn();
   expect(scheduler.isUsedUp).toBe(false);
+});
+
+test('a small request passes any number of connections with a backlog', async () => {
+  const { scheduler, done, work } = open();
+  const all = Array.from({ length: 100 }, () => work('a', 1, 1));
+  scheduler.run({ ownerName: 'a' }, () => done.push('small'), true);
+  await Promise.all(all);
+  expect(done[0]).toBe('small');
+});
+
+test('steps wait while connections are accepted, but not for ever', async () => {
+  const { scheduler, done, work } = open();
+  void work('a', 1, 1);
+  let turns = 0;
+  for (; done.length === 0; turns += 1) {
+    scheduler.onAccepted();
+    await nextTurn();
+  }
+  expect(turns).toBe(ACCEPTING_TURNS + 1);
 });
 
 test('a slot goes to the next connection, and not to a job that has left', () => {

@@ -93,10 +93,11 @@ function requestsOf(stream: StreamCall, call: EtcdCall): AsyncIterable<unknown> 
     while (!call.cancelled) {
       if (next instanceof EtcdError) throw next;
       if (next !== undefined) {
-        await scheduler.turn(stream.memory);
         yield next;
         next = undefined;
         stream.resume();
+        // A backlog would otherwise be carried out in one chain of promises (R1).
+        if (next !== undefined) await scheduler.turn(stream.memory);
       } else if (isRead) return;
       else await new Promise<void>((resolve) => (wake = resolve));
     }

@@ -35,6 +35,8 @@ import { windowFor } from './work-window.js';
 /** Time for each operation of a call without a deadline, ms. */
 const DEFAULT_TIMEOUT_MS = 5000;
 const RETRY_MS = 50;
+/** Operations of a call that are this far apart, such as renewals, are no bulk work, ms. */
+const RARE_MS = 100;
 /** Memory of a record in an answer, in addition to its key and value. */
 const RECORD_BYTES = 128;
 const IDS = [0];
@@ -63,6 +65,8 @@ export class GatewayCall implements StoreConnection {
   /** The operation that was sent last. */
   last: Operation | null = null;
   private readonly deadlineMs: number;
+  /** When the call began, or its last further operation. */
+  private turnMs = clock.now();
   private isCausal = false;
   private isClosed = false;
   private scans: ScanQueue | null = null;
@@ -189,7 +193,8 @@ export class GatewayCall implements StoreConnection {
   private async turn(deadlineMs: number): Promise<Result | null> {
     const { quota, sender } = this.call;
     // This server may answer at once, so a loop of requests would block the event loop.
-    await scheduler.turn(this.call.memory);
+    if (clock.now() - this.turnMs < RARE_MS) await scheduler.turn(this.call.memory);
+    this.turnMs = clock.now();
     for (let late = refused(Code.Unavailable, 'the call did not end in time'); ;) {
       if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
       const leftMs = deadlineMs - clock.now();

@@ -201,10 +201,7 @@ program
   .option('--memory <mib>', 'hard limit for each process; needs root', Number, 512)
   .option('--tls', 'the cluster has certificates, and half of the connections use TLS', false)
   .action(async ({ memory, tls, ...asked }: FuzzFlags) => {
-    // `make known-failures` runs these.
-    const failing = tls ? ['greed'] : ['greed', 'etcd', 'json'];
-    const kinds = Object.keys(ATTACKS).filter((kind) => !failing.includes(kind));
-    const options = { kinds, ...asked };
+    const options = { kinds: Object.keys(ATTACKS), ...asked };
     const cells = new MemoryCells(memory * 2 ** 20);
     say(cells.isHere ? `limit of memory: ${memory} MiB` : 'no right to limit the memory');
     try {

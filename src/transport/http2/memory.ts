@@ -87,8 +87,10 @@ export class MemoryShare {
   private used = 0;
   /** When it began to use memory, or last gave some back. */
   private movedMs = 0;
-  /** True if the other end is a server that sends its own messages. They never wait for clients. */
+  /** True if the other end is a server that sends its own messages. */
   isPeer = false;
+  /** True if it is a server, also one that forwards. It does not wait for the turns of clients. */
+  isOfServer = false;
   /** Bytes of answers that wait for the peer's windows, and whose senders do not wait for that. */
   unsentBytes = 0;
 

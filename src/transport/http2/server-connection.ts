@@ -70,6 +70,9 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
 /** A client that does not close a connection after the server has ended it is cut off, ms. */
 const LINGER_MS = 1000;
+/** A larger chunk shows a backlog, and is bulk work. Before the first request, a smaller one does. */
+const SMALL_BYTES = 16 * 1024;
+const FIRST_BYTES = 1024;
 const EMPTY = Buffer.alloc(0);
 
 /** Returns the owner that serves a request. */
@@ -80,6 +83,8 @@ export class ServerConnection extends Http2Connection {
   private prefaceAt = 0;
   private allowance = SHARED;
   private isDraining = false;
+  /** True if the last chunk was small, or is from one of our own clients, which pings. */
+  private isPrompt = false;
   /** When the last request began, monotonic ms; 0 if there was none. */
   usedMs = 0;
   private lastHead: RequestHead | null = null;
@@ -120,7 +125,8 @@ export class ServerConnection extends Http2Connection {
   }
 
   protected override readArrived(chunk: Buffer): void {
-    if (this.memory.isPeer) super.readArrived(chunk);
+    this.isPrompt = this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_BYTES);
+    if (this.memory.isOfServer) super.readArrived(chunk);
     else if (scheduler.isUsedUp) this.readLater(chunk);
     else {
       try {
@@ -132,8 +138,8 @@ export class ServerConnection extends Http2Connection {
   }
 
   protected override later(step: () => void): void {
-    if (this.memory.isPeer) super.later(step);
-    else scheduler.run(this.memory, step);
+    if (this.memory.isOfServer) super.later(step);
+    else scheduler.run(this.memory, step, this.isPrompt && !this.isOver);
   }
 
   protected override sayHello(direct: boolean): void {

@@ -167,8 +167,11 @@ export class ExchangeServer {
       return;
     }
     if (ids.length === 0) return;
+    const { role } = this.call.sender;
     // A server forwards the operations of each user on a connection of their own.
-    if (this.call.sender.role === Role.Server) this.call.memory.assign(operations[0]!.identity);
+    if (role === Role.Server) this.call.memory.assign(operations[0]!.identity);
+    // They have had their turn at that server. Without certificates, only the hops show one.
+    if (role !== Role.User && operations[0]!.hops > 0) this.call.memory.isOfServer = true;
     this.outstanding += ids.length;
     const bytes = frame.length + ids.length * OBJECT_BYTES;
     let refusal = this.throttle?.refusalOf(operations[0]!) ?? null;

@@ -217,6 +217,7 @@ export function servePeer(
     ({ from } = head);
     if (from !== to) {
       call.memory.isPeer = true;
+      call.memory.isOfServer = true;
       sink.streams.get(from)?.();
       sink.streams.set(from, replace);
       sink.greet?.(from);

@@ -1,0 +1,96 @@
+// The calls of one connection on a fake server: what they have under way is bounded (R1, R3).
+import { setImmediate as nextTurn } from 'node:timers/promises';
+
+import { afterEach, expect, jest, test } from '@jest/globals';
+
+import { Code } from '../../src/core/common/codes.js';
+import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { only } from '../../src/core/common/ordered.js';
+import { clock } from '../../src/runtime/clock.js';
+import { GatewayCall } from '../../src/server/gateway/gateway-call.js';
+import { Gateway } from '../../src/server/gateway/gateway.js';
+import { STALL_MS, WINDOW_BYTES } from '../../src/server/gateway/work-window.js';
+import type { Inbound } from '../../src/server/inbound.js';
+import { RequestCounts } from '../../src/server/metrics/request-counts.js';
+import { Memory } from '../../src/transport/http2/memory.js';
+import { TRUSTED } from '../../src/transport/security/identity.js';
+import type { Answers } from '../../src/transport/streams/operation-sink.js';
+import { until } from '../transport/support.js';
+
+const LARGE = new Uint8Array(WINDOW_BYTES / 4);
+const SMALL = new Uint8Array(10);
+const GET = { kind: OperationKind.Get };
+
+afterEach(() => void jest.restoreAllMocks());
+
+/** Returns a connection to a server that answers, and whose time passes, only on request. */
+function open() {
+  const time = jest.spyOn(clock, 'now').mockReturnValue(0);
+  const underWay: Answers[] = [];
+  const submit = (_: unknown, _ids: unknown, answers: Answers): number => underWay.push(answers);
+  const counts = new RequestCounts(() => null);
+  const gateway = new Gateway({ submit, counts } as unknown as Inbound, null);
+  const memory = new Memory().share(() => undefined);
+  const call = { sender: TRUSTED, memory, quota: null, cancelled: false };
+  const outcomes: string[] = [];
+  const send = (count: number, fields: Partial<Operation> & Pick<Operation, 'kind'>): void => {
+    for (let left = count; left > 0; left -= 1) {
+      const operation = Operation.of({ key: 'k', timeoutMs: 1000, ...fields });
+      void new GatewayCall(gateway, call, Infinity)
+        .send(operation, {}, () => 'OK')
+        .catch(({ code }: { code: string }) => code)
+        .then((outcome) => outcomes.push(outcome));
+    }
+  };
+  const answerAll = async (value: Uint8Array): Promise<void> => {
+    for (const one of underWay.splice(0)) one.answer(0, Result.of({ code: Code.Ok, value }));
+    for (let turn = 0; turn < 3; turn += 1) await nextTurn();
+  };
+  return { time, underWay, call, outcomes, send, answerAll };
+}
+
+test('few reads of large values are under way, many of small ones, and all are served', async () => {
+  const { underWay, outcomes, send, answerAll } = open();
+  send(500, GET);
+  for (let round = 0; round < 3; round += 1) {
+    expect(underWay).toHaveLength(4);
+    await answerAll(LARGE);
+  }
+  for (let round = 0; round < 4; round += 1) await answerAll(SMALL);
+  expect(underWay).toHaveLength(64);
+  while (underWay.length > 0) await answerAll(SMALL);
+  expect(outcomes).toEqual(Array.from({ length: 500 }, () => 'OK'));
+});
+
+test('reads wait for a slow client beyond their timeout, and its writes pass them', async () => {
+  const { time, underWay, call, outcomes, send, answerAll } = open();
+  send(8, GET);
+  call.memory.unsentBytes = WINDOW_BYTES;
+  await answerAll(LARGE);
+  expect(underWay).toHaveLength(0);
+  send(1, { kind: OperationKind.Delete });
+  expect(underWay).toHaveLength(1);
+  time.mockReturnValue(10_000);
+  call.memory.unsentBytes = 0;
+  await until(() => underWay.length === 5);
+  await answerAll(LARGE);
+  expect(outcomes).toEqual(Array.from({ length: 9 }, () => 'OK'));
+});
+
+test('the waiting operations of a client that is gone are not carried out', async () => {
+  const { underWay, call, outcomes, send } = open();
+  send(100, GET);
+  call.cancelled = true;
+  await until(() => outcomes.length === 96);
+  expect([underWay.length, new Set(outcomes)]).toEqual([4, new Set(['OVERLOADED'])]);
+});
+
+test('long polls take no room, and operations that are stuck give theirs up', async () => {
+  const { time, underWay, send } = open();
+  const poll = { type: 'changes', range: only('k'), after: 1, waitMs: 9, previous: false } as const;
+  send(100, { kind: OperationKind.OrderedRead, ordered: poll });
+  send(6, GET);
+  expect(underWay).toHaveLength(104);
+  time.mockReturnValue(STALL_MS);
+  await until(() => underWay.length === 106);
+});
