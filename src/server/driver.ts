@@ -59,8 +59,16 @@ export interface Network {
   toLeader(message: LeaderMessage): void;
   /** Sends all gathered messages now. */
   flush(): void;
-  /** Forwards an operation to another server. The result is null if the link broke. */
-  forward(to: Ordinal, operation: Operation, done: (result: Result | null) => void): void;
+  /**
+   * Forwards an operation to another server. The result is null if the link broke. Operations
+   * `from` one connection keep their order.
+   */
+  forward(
+    to: Ordinal,
+    operation: Operation,
+    done: (result: Result | null) => void,
+    from?: object,
+  ): void;
 }
 
 /** Where a driver reports to. */
@@ -371,10 +379,11 @@ export class Driver implements Outbox {
     const deadlineMs = monotonicMs() + operation.timeoutMs;
     const served = this.requests.get(request);
     if (served !== undefined) served.forwardedTo = to;
-    this.network.forward(to, operation, (result) => {
+    const done = (result: Result | null): void => {
       if (result === null) this.routeAgain(request, operation, deadlineMs);
       else this.run((now) => this.machine.onForwarded(request, result, now, this));
-    });
+    };
+    this.network.forward(to, operation, done, served?.answers.from);
   }
 
   scan(token: number, request: PageRequest | KeptPageRequest): void {

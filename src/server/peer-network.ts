@@ -2,7 +2,7 @@ import type { Ordinal } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../core/protocol/messages.js';
 import { isLongPoll, type Operation, type Result } from '../core/common/operation.js';
 import { isUp, type View } from '../core/view/view.js';
-import { PEER_PATIENCE, STREAM_LIMITS } from '../transport/limits.js';
+import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
 import { ExchangeClient } from '../transport/streams/exchange-client.js';
@@ -10,6 +10,21 @@ import type { Network } from './driver.js';
 
 /** Interval at which streams that have forwarded nothing in the last one are closed, ms. */
 const UNUSED_MS = 30_000;
+
+/** Most streams of one user to one server, besides those for long polls. */
+const LANES = 4;
+/** Load from which a lane is avoided: 512 operations, or 512 KiB. */
+const FULL_LANE = 1 / 32;
+
+/** The lane of one connection to one server, and the number of its operations there. */
+interface Route {
+  lane: number;
+  open: number;
+}
+
+function nameOf({ identity }: Operation, lane: number): string {
+  return lane === 0 ? identity : `${identity}\0${lane}`;
+}
 
 /** The stream on which the operations of one user are forwarded to one server. */
 interface Forwarder {
@@ -21,8 +36,9 @@ interface Forwarder {
 /** Links to the other servers of the view, by ordinal. A new address gets a new link. */
 export class PeerNetwork implements Network {
   private readonly links = new Map<Ordinal, PeerLink>();
-  /** By user, because operations that fill a stream delay all others on it (promise R2). */
+  /** By user and lane, because operations that fill a stream delay all others on it (R2). */
   private readonly forwarders = new Map<string, Map<Ordinal, Forwarder>>();
+  private readonly routes = new WeakMap<object, Map<Ordinal, Route>>();
   private epoch = 0;
   private readonly sweeper = setInterval(() => this.closeUnused(), UNUSED_MS).unref();
 
@@ -72,13 +88,19 @@ export class PeerNetwork implements Network {
     this.leader(message);
   }
 
-  forward(to: Ordinal, operation: Operation, done: (result: Result | null) => void): void {
+  forward(
+    to: Ordinal,
+    operation: Operation,
+    done: (result: Result | null) => void,
+    from: object = this,
+  ): void {
     const address = this.addressOf(to);
     if (address === undefined) {
       done(null);
       return;
     }
-    const name = this.streamFor(to, operation);
+    const route = this.routeFor(from, to, operation);
+    const name = nameOf(operation, route.lane);
     let own = this.forwarders.get(name);
     if (own === undefined) {
       own = new Map();
@@ -98,17 +120,38 @@ export class PeerNetwork implements Network {
     }
     forwarder.isUsed = true;
     const { bucketEpoch, timeoutMs } = operation;
-    const onBroken = (): void => done(null);
-    forwarder.frames.submit({ operation, bucketEpoch, timeoutMs, onResult: done, onBroken });
+    route.open += 1;
+    const onResult = (result: Result | null): void => {
+      route.open -= 1;
+      done(result);
+    };
+    const onBroken = (): void => onResult(null);
+    forwarder.frames.submit({ operation, bucketEpoch, timeoutMs, onResult, onBroken });
   }
 
-  /** Returns the name of a stream. Long polls leave half of each one to other operations. */
-  private streamFor(to: Ordinal, operation: Operation): string {
-    if (!isLongPoll(operation)) return operation.identity;
-    for (let name = operation.identity; ; name += '\0') {
-      const open = this.forwarders.get(name)?.get(to)?.frames.size ?? 0;
-      if (open < STREAM_LIMITS.outstanding / 2) return name;
+  /**
+   * A connection stays in its lane while it has operations there, which keeps their order. Then it
+   * avoids lanes that other connections of its user have filled (R1).
+   */
+  private routeFor(from: object, to: Ordinal, operation: Operation): Route {
+    const loadOf = (lane: number): number =>
+      this.forwarders.get(nameOf(operation, lane))?.get(to)?.frames.load ?? 0;
+    if (isLongPoll(operation)) {
+      // They may be more than a stream holds, and have no order.
+      let lane = LANES;
+      while (loadOf(lane) >= 1) lane += 1;
+      return { lane, open: 0 };
     }
+    let routes = this.routes.get(from);
+    if (routes === undefined) this.routes.set(from, (routes = new Map()));
+    let route = routes.get(to);
+    if (route === undefined) routes.set(to, (route = { lane: 0, open: 0 }));
+    if (route.open > 0) return route;
+    route.lane = 0;
+    for (let lane = 1; lane < LANES && loadOf(route.lane) >= FULL_LANE; lane += 1) {
+      if (loadOf(lane) < loadOf(route.lane)) route.lane = lane;
+    }
+    return route;
   }
 
   close(): void {

@@ -60,7 +60,7 @@ export class FairQueue<T> {
 }
 
 /** Limits the jobs that run at once. Further ones wait in a `FairQueue`. */
-export class Slots {
+export class Semaphore {
   private running = 0;
   private readonly waiting = new FairQueue<() => void>();
 

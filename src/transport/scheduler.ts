@@ -18,7 +18,7 @@ type Steps = FairQueue<() => void>;
  * (promises R1 and R2). Traffic between servers, heartbeats and timers do not pass through it, so
  * they wait for one turn at most.
  *
- * Connections with a backlog can be so many that a round takes seconds. Small requests therefore
+ * A round over thousands of connections with a backlog takes seconds. Small requests therefore
  * have a queue of their own, like the sparse flows of FQ-CoDel (RFC 8290).
  */
 export class Scheduler {

@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { expect, test } from '@jest/globals';
 
-import { Slots } from '../../src/transport/fair-queue.js';
+import { Semaphore } from '../../src/transport/fair-queue.js';
 import { ACCEPTING_TURNS, PART_MS, Scheduler } from '../../src/transport/scheduler.js';
 
 /** Returns a scheduler whose time passes only by work. */
@@ -74,12 +74,12 @@ test('steps wait while connections are accepted, but not for ever', async () => 
   expect(turns).toBe(ACCEPTING_TURNS + 1);
 });
 
-test('a slot goes to the next connection, and not to a job that has left', () => {
-  const slots = new Slots(1);
+test('a semaphore passes to the next connection, and not to a job that has left', () => {
+  const semaphore = new Semaphore(1);
   const [greedy, modest] = [{ ownerName: '' }, { ownerName: '' }];
   const started: number[] = [];
   const leave = [greedy, greedy, greedy, greedy, modest].map((share, at) =>
-    slots.enter(share, () => started.push(at)),
+    semaphore.enter(share, () => started.push(at)),
   );
   for (const at of [1, 0, 2, 4]) leave[at]!();
   expect(started).toEqual([0, 2, 4, 3]);

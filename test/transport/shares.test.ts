@@ -19,8 +19,9 @@ import { Channel } from '../../src/transport/grpc/channel.js';
 import { PeerNetwork } from '../../src/server/peer-network.js';
 import { parseAddress } from '../../src/transport/address.js';
 import { HttpListener } from '../../src/transport/http-listener.js';
+import { Flag } from '../../src/transport/http2/frame.js';
 import { Memory } from '../../src/transport/http2/memory.js';
-import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../src/transport/limits.js';
+import { CALL_BYTES, CLIENT_PATIENCE, STREAM_LIMITS } from '../../src/transport/limits.js';
 import { Listener, type ListenerOptions } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
 import { ClientLimits } from '../../src/transport/security/client-limits.js';
@@ -29,6 +30,8 @@ import { TlsGuard } from '../../src/transport/security/guard.js';
 import { STRANGERS, userCalled } from '../../src/transport/security/identity.js';
 import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
 import { ScanQueue } from '../../src/transport/streams/scan-queue.js';
+import { KVService } from '../../src/wire/gen/etcd/rpc.js';
+import { data, headers, message, rawClient, requestFields, reset } from './raw-client.js';
 import { ask, exchange, get, resultOf, sinkOf, undo, until } from './support.js';
 
 const MiB = 1024 * 1024;
@@ -156,7 +159,7 @@ test('connections: the user with the most gives up busy ones, and takes none of 
   expect(lost).toEqual([]);
 });
 
-test('forwarding: a user that fills its stream to another server delays no other user', async () => {
+test('forwarding: a user that fills its stream to another server delays no other user or connection', async () => {
   const memory = new Memory();
   const [address] = await serve({ memory });
   const view = { members: new Map([[2, { address }]]) } as unknown as View;
@@ -168,15 +171,44 @@ test('forwarding: a user that fills its stream to another server delays no other
     guard().credentials,
   );
   undo.push(() => network.close());
-  const forward = (operation: Operation, identity: string): Promise<Result | null> =>
+  const forward = (operation: Operation, identity: string, from?: object): Promise<Result | null> =>
     new Promise((resolve) =>
-      network.forward(2, Object.assign(operation, { identity, hops: 1 }), resolve),
+      network.forward(2, Object.assign(operation, { identity, hops: 1 }), resolve, from),
     );
   for (let count = 0; count < 20; count += 1) {
     void forward(operationOf(OperationKind.Set, Buffer.alloc(MiB)), 'eve');
   }
   await until(() => (memory.accounts.get('eve')?.used ?? 0) >= STREAM_LIMITS.outstandingBytes);
   expect(await forward(get('k'), 'ann')).toMatchObject(OK);
+  expect(await forward(get('k'), 'eve', {})).toMatchObject(OK);
+});
+
+test('memory: lasting state of one connection leaves room for requests and other connections', () => {
+  const memory = new Memory(MiB);
+  const [greedy, modest] = [memory.share(() => undefined), memory.share(() => undefined)];
+  while (greedy.takeLasting(1024));
+  expect(memory.used).toBe(MiB / 2);
+  expect([greedy.take(1024), modest.takeLasting(1024)]).toEqual([true, true]);
+});
+
+test('memory: calls that were reset count until their work has ended, and further ones are refused', async () => {
+  const memory = new Memory(MiB);
+  const listener = new Listener([], { memory });
+  undo.push(() => listener.stop(0));
+  const unanswered: ((error: object) => void)[] = [];
+  listener.addService(KVService, { put: (_: unknown, done: () => void) => unanswered.push(done) });
+  const client = await rawClient(await listener.listen('127.0.0.1:0'));
+  const fields = requestFields(KVService.put.path);
+  const request = message(Buffer.alloc(0));
+  for (let id = 1; id < 2000; id += 2) {
+    client.send(headers(id, fields, Flag.EndHeaders), data(id, request, Flag.EndStream), reset(id));
+  }
+  client.send(headers(2001, fields, Flag.EndHeaders));
+  const refusal = await client.find(({ stream }) => stream === 2001);
+  expect(refusal!.payload.toString()).toContain('OVERLOADED');
+  expect(unanswered.length).toBeLessThanOrEqual(MiB / CALL_BYTES + 1);
+  for (const done of unanswered) done({ code: status.ABORTED });
+  await until(() => memory.used === 0);
 });
 
 test('audit log: only the user whose lines are behind is refused', async () => {

@@ -112,17 +112,17 @@ export class GatewayCall implements StoreConnection {
     this.last = operation;
     const refusal = isFirst ? null : await this.turn(this.deadlineFor(timeoutMs));
     const window = windowFor(call.memory, operation);
-    const place =
+    const admission =
       refusal === null
         ? (window.tryToEnter(operation) ?? (await window.enter(operation, this.patience())))
         : null;
     let result = refusal ?? NO_ROOM;
-    if (place !== null) {
+    if (admission !== null) {
       // The wait for room is no part of the operation's timeout, so a slow reader is served (R3).
       const deadlineMs = this.deadlineFor(timeoutMs);
       result = await this.attempt(operation, deadlineMs);
       if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
-      window.leave(place, result.code === Code.Ok ? answerBytes(result) : null);
+      window.leave(admission, result.code === Code.Ok ? answerBytes(result) : null);
     }
     if (this.router === gateway) gateway.numbering.resolve(clientSequence);
     gateway.inbound.counts.add(operation, result.code, clock.now() - beganMs);
@@ -239,14 +239,16 @@ export class GatewayCall implements StoreConnection {
   }
 }
 
+function listBytes(list: Parameters<typeof sizeOf>[0]): number {
+  return sizeOf(list) + list.length * RECORD_BYTES;
+}
+
 /** Returns the memory of an answer. */
 function answerBytes({ value, records, ordered }: Result): number {
-  const of = (list: Parameters<typeof sizeOf>[0]): number =>
-    list.length === 0 ? 0 : sizeOf(list) + list.length * RECORD_BYTES;
-  let bytes = (value?.length ?? 0) + of(records);
-  for (const { versions } of ordered?.results ?? []) bytes += of(versions);
+  let bytes = (value?.length ?? 0) + listBytes(records);
+  for (const { versions } of ordered?.results ?? []) bytes += listBytes(versions);
   for (const { versions, previous = [] } of ordered?.changes ?? []) {
-    bytes += of(versions) + of(previous);
+    bytes += listBytes(versions) + listBytes(previous);
   }
   return bytes;
 }

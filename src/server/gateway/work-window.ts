@@ -1,4 +1,10 @@
-import { isLongPoll, isOfBucket, isWrite, type Operation, sizeOf } from '../../core/common/operation.js';
+import {
+  isLongPoll,
+  isOfBucket,
+  isWrite,
+  type Operation,
+  sizeOf,
+} from '../../core/common/operation.js';
 import { onlyKeyOf, putsOf } from '../../core/common/ordered.js';
 import { clock, type Timer } from '../../runtime/clock.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
@@ -19,18 +25,18 @@ const LOOK_MS = 20;
 export const STALL_MS = 500;
 
 /** What an operation under way takes of its window. */
-export interface Place {
+export interface Admission {
   readonly bytes: number;
   readonly round: number;
 }
 
 /** That of a long poll, which is no work while it waits. */
-const NO_PLACE: Place = { bytes: 0, round: -1 };
+const FREE: Admission = { bytes: 0, round: -1 };
 
 interface Waiting {
   readonly operation: Operation;
   readonly isWanted: () => boolean;
-  readonly resolve: (place: Place | null) => void;
+  readonly resolve: (admission: Admission | null) => void;
 }
 
 type Connection = Pick<MemoryShare, 'ownerName' | 'unsentBytes'>;
@@ -62,7 +68,7 @@ export class WorkWindow {
   private expectedBytes = FIRST_BYTES;
   /** True if the last answer was large. Only then do operations wait for a client that reads. */
   private isLarge = false;
-  /** Places of earlier rounds do not count any more. */
+  /** Admissions of earlier rounds do not count any more. */
   private round = 0;
   /** When an operation last began or ended. */
   private movedMs = 0;
@@ -72,20 +78,20 @@ export class WorkWindow {
   constructor(private readonly connection: Connection) {}
 
   /** Returns null if the operation must wait with `enter`. */
-  tryToEnter(operation: Operation): Place | null {
-    if (isLongPoll(operation)) return NO_PLACE;
-    return this.waiting.size === 0 && this.hasRoom ? this.place(operation) : null;
+  tryToEnter(operation: Operation): Admission | null {
+    if (isLongPoll(operation)) return FREE;
+    return this.waiting.size === 0 && this.hasRoom ? this.admit(operation) : null;
   }
 
   /** Resolves when there is room, or to null if the operation is not wanted any more. */
-  enter(operation: Operation, isWanted: () => boolean): Promise<Place | null> {
+  enter(operation: Operation, isWanted: () => boolean): Promise<Admission | null> {
     this.timer ??= clock.setInterval(() => this.look(), LOOK_MS);
     return new Promise((resolve) => this.waiting.add({ operation, isWanted, resolve }));
   }
 
   /** `answerBytes`: null for a refusal, which shows nothing about answers. */
-  leave({ bytes, round }: Place, answerBytes: number | null): void {
-    if (round === NO_PLACE.round) return;
+  leave({ bytes, round }: Admission, answerBytes: number | null): void {
+    if (round === FREE.round) return;
     if (round === this.round) this.usedBytes -= bytes;
     if (answerBytes !== null) {
       this.isLarge = answerBytes > WRITE_BYTES;
@@ -100,7 +106,7 @@ export class WorkWindow {
     return this.usedBytes < WINDOW_BYTES && !isUnread;
   }
 
-  private place(operation: Operation): Place {
+  private admit(operation: Operation): Admission {
     const { value, writes, ordered, kind } = operation;
     const values = writes ?? (ordered === null ? [] : putsOf(ordered));
     const least = isWrite(operation) && !isOfBucket(kind) ? WRITE_BYTES : READ_BYTES;
@@ -116,7 +122,7 @@ export class WorkWindow {
     const isWanted = first.isWanted();
     if (isWanted && !this.hasRoom) return;
     this.waiting.delete(first);
-    first.resolve(isWanted ? this.place(first.operation) : null);
+    first.resolve(isWanted ? this.admit(first.operation) : null);
     if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
   };
 

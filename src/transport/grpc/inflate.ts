@@ -1,13 +1,13 @@
 import type { Buffer } from 'node:buffer';
 import { unzip } from 'node:zlib';
 
-import { type Share, Slots } from '../fair-queue.js';
+import { type Share, Semaphore } from '../fair-queue.js';
 import { MESSAGE_BYTES } from '../limits.js';
 
 /** Encodings that a request may name; `unzip` detects which one it is. */
 export const ENCODINGS: ReadonlySet<string> = new Set(['gzip', 'deflate']);
 
-const slots = new Slots(1);
+const semaphore = new Semaphore(1);
 
 /**
  * Decompresses a message outside of the event loop. The result is null if the message is damaged or
@@ -15,7 +15,7 @@ const slots = new Slots(1);
  * storage needs the same threads.
  */
 export function inflate(bytes: Buffer, share: Share, done: (plain: Buffer | null) => void): void {
-  const leave = slots.enter(share, () =>
+  const leave = semaphore.enter(share, () =>
     unzip(bytes, { maxOutputLength: MESSAGE_BYTES }, (error, plain) => {
       leave();
       done(error === null ? plain : null);

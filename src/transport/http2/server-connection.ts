@@ -70,7 +70,7 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
 /** A client that does not close a connection after the server has ended it is cut off, ms. */
 const LINGER_MS = 1000;
-/** A larger chunk shows a backlog, and is bulk work. Before the first request, a smaller one does. */
+/** A larger chunk is bulk work. The second limit applies before the first request. */
 const SMALL_BYTES = 16 * 1024;
 const FIRST_BYTES = 1024;
 const EMPTY = Buffer.alloc(0);
@@ -125,7 +125,8 @@ export class ServerConnection extends Http2Connection {
   }
 
   protected override readArrived(chunk: Buffer): void {
-    this.isPrompt = this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_BYTES);
+    this.isPrompt =
+      this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_BYTES);
     if (this.memory.isOfServer) super.readArrived(chunk);
     else if (scheduler.isUsedUp) this.readLater(chunk);
     else {

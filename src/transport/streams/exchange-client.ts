@@ -86,13 +86,16 @@ export class ExchangeClient {
     private readonly clusterId = '',
   ) {}
 
-  /** Number of operations that wait to be sent or answered. */
-  get size(): number {
-    return this.queue.length + this.waiting.size;
+  /** True if no operation waits to be sent or answered. */
+  get isIdle(): boolean {
+    return this.queue.length + this.waiting.size === 0;
   }
 
-  get isIdle(): boolean {
-    return this.size === 0;
+  /** Part of the stream's limits that its operations take. From 1 on, further ones wait. */
+  get load(): number {
+    const { outstanding, outstandingBytes } = STREAM_LIMITS;
+    const count = this.queue.length + this.waiting.size;
+    return Math.max(count / outstanding, this.waitingBytes / outstandingBytes);
   }
 
   submit(asker: Asker): void {

@@ -103,6 +103,17 @@ describe('Watch', () => {
     }
   });
 
+  test('open and finished streams of a connection do not stop its other calls (R3)', async () => {
+    const etcd = etcdAt(0);
+    const watches = Array.from({ length: 1200 }, () => watchAt(etcd, { key: bytes('wide') }));
+    await Promise.all(watches.map(({ take }) => take()));
+    const cancel = { requestUnion: { $case: 'cancelRequest', value: { watchId: '0' } } } as const;
+    for (const { stream } of watches.slice(1)) stream.end(cancel);
+    await Promise.all(watches.slice(1).map(({ take }) => take()));
+    await etcd.put('wide', 'v');
+    expect(valuesOf(await watches[0]!.take())).toEqual(['>v']);
+  });
+
   test('a large delete is one revision, whose fragments have nothing between them', async () => {
     const etcd = etcdAt(1);
     const config = root.namespace('etcd');

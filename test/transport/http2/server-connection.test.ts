@@ -5,10 +5,10 @@ import { type AddressInfo, createServer } from 'node:net';
 
 import { describe, expect, test } from '@jest/globals';
 
-import { frameOf, FrameType, HEAD_BYTES, Reason } from '../../../src/transport/http2/frame.js';
+import { frameOf, FrameType, HEAD_BYTES } from '../../../src/transport/http2/frame.js';
 import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
 import { type Serve, ServerConnection } from '../../../src/transport/http2/server-connection.js';
-import { undo, until } from '../support.js';
+import { undo } from '../support.js';
 import { headers, played } from './played.js';
 import { sweep } from '../../support/suite.js';
 import {
@@ -124,20 +124,5 @@ describe('a connection', () => {
     expect(isOpen()).toBe(true);
     connection.drain();
     expect(isOpen()).toBe(false);
-  });
-
-  test('refuses more streams than it said, and answers the others', async () => {
-    const { push, written } = played(ANSWERS);
-    for (let at = 0; at < 1001; at += 1) push(headers(1 + 2 * at));
-    await until(() => written.length > 0);
-    const refused = Buffer.alloc(4);
-    refused.writeUInt32BE(Reason.Refused);
-    expect(Buffer.concat(written).includes(frameOf(FrameType.ResetStream, 0, 2001, refused))).toBe(
-      true,
-    );
-    const before = written.length;
-    push(frameOf(FrameType.Data, 1, 3, Buffer.alloc(0)));
-    await until(() => written.length > before);
-    expect(written.at(-1)?.readUInt32BE(5)).toBe(3);
   });
 });

@@ -3,7 +3,7 @@ import { Buffer } from 'node:buffer';
 import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { Code } from '../../../core/common/codes.js';
-import type { Slots } from '../../../transport/fair-queue.js';
+import type { Semaphore } from '../../../transport/fair-queue.js';
 import { CODE_FIELD } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { PREFIX_BYTES } from '../../../transport/grpc/message-reader.js';
@@ -50,8 +50,8 @@ interface JsonCallOptions {
   /** From `Grpc-Timeout`. A gRPC client would cancel its call then. */
   readonly deadline: Date | number;
   readonly codec: Promise<JsonCodec>;
-  /** Returns the slots for the calls of a user. */
-  readonly slotsOf: (user: string) => Slots;
+  /** Returns the semaphore for the calls of a user. */
+  readonly semaphoreOf: (user: string) => Semaphore;
   /** Begins the gRPC call on this stream. */
   readonly begin: (stream: CallStream) => StreamOwner;
 }
@@ -64,7 +64,7 @@ interface JsonCallOptions {
 export class JsonCall implements StreamOwner, CallStream {
   private readonly call: StreamOwner;
   private readonly deadlineMs: number;
-  /** False while the call waits for a slot. It gets no request until then. */
+  /** False while the call waits for the semaphore. It gets no request until then. */
   private isAdmitted = false;
   private leave: (() => void) | null;
   /** Null while it is loaded. */
@@ -91,12 +91,12 @@ export class JsonCall implements StreamOwner, CallStream {
 
   constructor(
     private readonly stream: CallStream,
-    { deadline, codec, slotsOf, begin }: JsonCallOptions,
+    { deadline, codec, semaphoreOf, begin }: JsonCallOptions,
   ) {
     this.deadlineMs = Number(deadline);
     this.call = begin(this);
     // After `begin`, which assigns the connection to the user of a token.
-    this.leave = slotsOf(this.memory.ownerName).enter(this.memory, () => {
+    this.leave = semaphoreOf(this.memory.ownerName).enter(this.memory, () => {
       this.isAdmitted = true;
       this.schedule();
     });

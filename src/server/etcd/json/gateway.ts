@@ -2,7 +2,7 @@ import { isIP } from 'node:net';
 
 import { status } from '@grpc/grpc-js';
 
-import { Slots } from '../../../transport/fair-queue.js';
+import { Semaphore } from '../../../transport/fair-queue.js';
 import { deadlineOf } from '../../../transport/grpc/method.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { RequestHead } from '../../../transport/http2/request-head.js';
@@ -36,10 +36,10 @@ export interface JsonGatewayOptions {
 export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
   let codecs: Promise<{ codecOf(path: string): JsonCodec }> | null = null;
   // Only users of the view and of certificates have a name here.
-  const slots = new Map<string, Slots>();
-  const slotsOf = (user: string): Slots => {
-    if (!slots.has(user)) slots.set(user, new Slots(options.mostCalls || Infinity));
-    return slots.get(user)!;
+  const semaphores = new Map<string, Semaphore>();
+  const semaphoreOf = (user: string): Semaphore => {
+    if (!semaphores.has(user)) semaphores.set(user, new Semaphore(options.mostCalls || Infinity));
+    return semaphores.get(user)!;
   };
   return (stream, head, call) => {
     const objection = objectionTo(head.fields, options);
@@ -63,7 +63,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     return new JsonCall(stream, {
       deadline: deadlineOf(inner.fields),
       codec: codecs.then((loaded) => loaded.codecOf(method)),
-      slotsOf,
+      semaphoreOf,
       begin: (own) => call(own, inner),
     });
   };
