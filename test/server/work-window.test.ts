@@ -9,7 +9,7 @@ import { only } from '../../src/core/common/ordered.js';
 import { clock } from '../../src/runtime/clock.js';
 import { GatewayCall } from '../../src/server/gateway/gateway-call.js';
 import { Gateway } from '../../src/server/gateway/gateway.js';
-import { STALL_MS, WINDOW_BYTES } from '../../src/server/gateway/work-window.js';
+import { STALL_MS, USER_BYTES, WINDOW_BYTES } from '../../src/server/gateway/work-window.js';
 import type { Inbound } from '../../src/server/inbound.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { Memory } from '../../src/transport/http2/memory.js';
@@ -24,13 +24,14 @@ const GET = { kind: OperationKind.Get };
 afterEach(() => void jest.restoreAllMocks());
 
 /** Returns a connection to a server that answers, and whose time passes, only on request. */
-function open() {
+function open(user = expect.getState().currentTestName!) {
   const time = jest.spyOn(clock, 'now').mockReturnValue(0);
   const underWay: Answers[] = [];
   const submit = (_: unknown, _ids: unknown, answers: Answers): number => underWay.push(answers);
   const counts = new RequestCounts(() => null);
   const gateway = new Gateway({ submit, counts } as unknown as Inbound, null);
   const memory = new Memory().share(() => undefined);
+  memory.assign(user);
   const call = { sender: TRUSTED, memory, quota: null, cancelled: false };
   const outcomes: string[] = [];
   const send = (count: number, fields: Partial<Operation> & Pick<Operation, 'kind'>): void => {
@@ -83,6 +84,25 @@ test('the waiting operations of a client that is gone are not carried out', asyn
   call.cancelled = true;
   await until(() => outcomes.length === 96);
   expect([underWay.length, new Set(outcomes)]).toEqual([4, new Set(['OVERLOADED'])]);
+});
+
+test('in a flood, a new connection gets one operation, and a known one its small requests', async () => {
+  const known = open();
+  known.send(30, GET);
+  while (known.underWay.length > 0) await known.answerAll(SMALL);
+  const flood = Array.from({ length: 10 }, () => open());
+  for (const { send } of flood) send(4, GET);
+  const last = flood.at(-1)!;
+  last.send(1, { kind: OperationKind.Delete });
+  expect(flood.filter(({ underWay }) => underWay.length > 1)).toHaveLength(
+    USER_BYTES / WINDOW_BYTES,
+  );
+  expect(last.underWay).toHaveLength(1);
+  const other = open('other');
+  for (const { send } of [known, other]) send(4, GET);
+  expect([known.underWay.length, other.underWay.length]).toEqual([4, 4]);
+  for (const { call } of flood) call.cancelled = true;
+  await until(() => last.outcomes.length === 4);
 });
 
 test('long polls take no room, and operations that are stuck give theirs up', async () => {

@@ -12,6 +12,9 @@ import { scheduler } from '../../transport/scheduler.js';
 
 /** Bytes of requests and expected answers in one window, and of unread answers of a connection. */
 export const WINDOW_BYTES = 4 * 1024 * 1024;
+/** While all windows of a user hold this much, each shrinks to `LEAST_BYTES`. */
+export const USER_BYTES = 4 * WINDOW_BYTES;
+const LEAST_BYTES = WINDOW_BYTES / 8;
 /** Least cost of an operation, because the estimate may be wrong: 64 reads or 512 writes fit. */
 const READ_BYTES = WINDOW_BYTES / 64;
 const WRITE_BYTES = WINDOW_BYTES / 512;
@@ -25,7 +28,7 @@ const LOOK_MS = 20;
 export const STALL_MS = 500;
 
 /** What an operation under way takes of its window. */
-export interface Admission {
+interface Admission {
   readonly bytes: number;
   readonly round: number;
 }
@@ -41,7 +44,11 @@ interface Waiting {
 
 type Connection = Pick<MemoryShare, 'ownerName' | 'unsentBytes'>;
 
-const windows = new WeakMap<Connection, Map<number | string, WorkWindow>>();
+type Windows = Map<number | string, WorkWindow>;
+
+const windows = new WeakMap<Connection, Windows>();
+/** Bytes in the windows of each user that has some. */
+const userBytes = new Map<string, number>();
 
 /**
  * Returns the window of a connection for operations of this kind, so that its small requests do not
@@ -53,7 +60,7 @@ export function windowFor(connection: Connection, { kind, ordered }: Operation):
   let own = windows.get(connection);
   if (own === undefined) windows.set(connection, (own = new Map()));
   let window = own.get(name);
-  if (window === undefined) own.set(name, (window = new WorkWindow(connection)));
+  if (window === undefined) own.set(name, (window = new WorkWindow(connection, own)));
   return window;
 }
 
@@ -66,6 +73,7 @@ export function windowFor(connection: Connection, { kind, ordered }: Operation):
 export class WorkWindow {
   private usedBytes = 0;
   private expectedBytes = FIRST_BYTES;
+  private hasAnswer = false;
   /** True if the last answer was large. Only then do operations wait for a client that reads. */
   private isLarge = false;
   /** Admissions of earlier rounds do not count any more. */
@@ -75,7 +83,14 @@ export class WorkWindow {
   private readonly waiting = new Set<Waiting>();
   private timer: Timer | null = null;
 
-  constructor(private readonly connection: Connection) {}
+  private readonly user: string;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly siblings: Windows,
+  ) {
+    this.user = connection.ownerName;
+  }
 
   /** Returns null if the operation must wait with `enter`. */
   tryToEnter(operation: Operation): Admission | null {
@@ -92,8 +107,9 @@ export class WorkWindow {
   /** `answerBytes`: null for a refusal, which shows nothing about answers. */
   leave({ bytes, round }: Admission, answerBytes: number | null): void {
     if (round === FREE.round) return;
-    if (round === this.round) this.usedBytes -= bytes;
+    if (round === this.round) this.count(-bytes);
     if (answerBytes !== null) {
+      this.hasAnswer = true;
       this.isLarge = answerBytes > WRITE_BYTES;
       this.expectedBytes = Math.max(answerBytes, Math.floor(this.expectedBytes * DECAY));
     }
@@ -103,7 +119,18 @@ export class WorkWindow {
 
   private get hasRoom(): boolean {
     const isUnread = this.isLarge && this.connection.unsentBytes >= WINDOW_BYTES;
-    return this.usedBytes < WINDOW_BYTES && !isUnread;
+    if (this.usedBytes >= WINDOW_BYTES || isUnread) return false;
+    if ((userBytes.get(this.user) ?? 0) < USER_BYTES) return true;
+    // A flood of new connections gets one operation each, and the rest goes when they close.
+    if (this.hasAnswer) return this.usedBytes < LEAST_BYTES;
+    return Array.from(this.siblings.values()).every((one) => one.hasAnswer || one.usedBytes === 0);
+  }
+
+  private count(bytes: number): void {
+    this.usedBytes += bytes;
+    const all = (userBytes.get(this.user) ?? 0) + bytes;
+    if (all > 0) userBytes.set(this.user, all);
+    else userBytes.delete(this.user);
   }
 
   private admit(operation: Operation): Admission {
@@ -111,7 +138,7 @@ export class WorkWindow {
     const values = writes ?? (ordered === null ? [] : putsOf(ordered));
     const least = isWrite(operation) && !isOfBucket(kind) ? WRITE_BYTES : READ_BYTES;
     const bytes = Math.max(least, (value?.length ?? 0) + sizeOf(values) + this.expectedBytes);
-    this.usedBytes += bytes;
+    this.count(bytes);
     this.movedMs = clock.now();
     return { bytes, round: this.round };
   }
@@ -134,7 +161,7 @@ export class WorkWindow {
     }
     if (clock.now() - this.movedMs >= STALL_MS) {
       this.round += 1;
-      this.usedBytes = 0;
+      this.count(-this.usedBytes);
       if (!this.isLarge) this.expectedBytes >>= 1;
     }
     scheduler.run(this.connection, this.beginNext);
