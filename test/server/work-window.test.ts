@@ -93,11 +93,13 @@ test('in a flood, a new connection gets one operation, and a known one its small
   const flood = Array.from({ length: 10 }, () => open());
   for (const { send } of flood) send(4, GET);
   const last = flood.at(-1)!;
-  last.send(1, { kind: OperationKind.Delete });
+  last.send(1, { kind: OperationKind.Add });
   expect(flood.filter(({ underWay }) => underWay.length > 1)).toHaveLength(
     USER_BYTES / WINDOW_BYTES,
   );
   expect(last.underWay).toHaveLength(1);
+  last.send(10, { kind: OperationKind.Delete });
+  expect(last.underWay).toHaveLength(11);
   const other = open('other');
   for (const { send } of [known, other]) send(4, GET);
   expect([known.underWay.length, other.underWay.length]).toEqual([4, 4]);

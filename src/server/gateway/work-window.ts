@@ -3,6 +3,7 @@ import {
   isOfBucket,
   isWrite,
   type Operation,
+  OperationKind,
   sizeOf,
 } from '../../core/common/operation.js';
 import { onlyKeyOf, putsOf } from '../../core/common/ordered.js';
@@ -60,7 +61,10 @@ export function windowFor(connection: Connection, { kind, ordered }: Operation):
   let own = windows.get(connection);
   if (own === undefined) windows.set(connection, (own = new Map()));
   let window = own.get(name);
-  if (window === undefined) own.set(name, (window = new WorkWindow(connection, own)));
+  if (window === undefined) {
+    const isSmall = kind === OperationKind.Set || kind === OperationKind.Delete;
+    own.set(name, (window = new WorkWindow(connection, own, isSmall)));
+  }
   return window;
 }
 
@@ -72,8 +76,7 @@ export function windowFor(connection: Connection, { kind, ordered }: Operation):
  */
 export class WorkWindow {
   private usedBytes = 0;
-  private expectedBytes = FIRST_BYTES;
-  private hasAnswer = false;
+  private expectedBytes: number;
   /** True if the last answer was large. Only then do operations wait for a client that reads. */
   private isLarge = false;
   /** Admissions of earlier rounds do not count any more. */
@@ -88,7 +91,10 @@ export class WorkWindow {
   constructor(
     private readonly connection: Connection,
     private readonly siblings: Windows,
+    /** False while the size of answers is a guess. */
+    private isKnown: boolean,
   ) {
+    this.expectedBytes = isKnown ? 0 : FIRST_BYTES;
     this.user = connection.ownerName;
   }
 
@@ -109,9 +115,10 @@ export class WorkWindow {
     if (round === FREE.round) return;
     if (round === this.round) this.count(-bytes);
     if (answerBytes !== null) {
-      this.hasAnswer = true;
+      const formerBytes = this.isKnown ? Math.floor(this.expectedBytes * DECAY) : 0;
+      this.isKnown = true;
       this.isLarge = answerBytes > WRITE_BYTES;
-      this.expectedBytes = Math.max(answerBytes, Math.floor(this.expectedBytes * DECAY));
+      this.expectedBytes = Math.max(answerBytes, formerBytes);
     }
     this.movedMs = clock.now();
     if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
@@ -122,8 +129,8 @@ export class WorkWindow {
     if (this.usedBytes >= WINDOW_BYTES || isUnread) return false;
     if ((userBytes.get(this.user) ?? 0) < USER_BYTES) return true;
     // A flood of new connections gets one operation each, and the rest goes when they close.
-    if (this.hasAnswer) return this.usedBytes < LEAST_BYTES;
-    return Array.from(this.siblings.values()).every((one) => one.hasAnswer || one.usedBytes === 0);
+    if (this.isKnown) return this.usedBytes < LEAST_BYTES;
+    return Array.from(this.siblings.values()).every((one) => one.isKnown || one.usedBytes === 0);
   }
 
   private count(bytes: number): void {
