@@ -301,9 +301,11 @@ export class Lock implements PublicLock, Fence {
           this.#store.changes(range, after, quietMs, signal),
           signal,
         );
+        // Only a read shows which keys had a large lease.
+        if (answer.changes.some(({ deleted }) => deleted?.[0]?.lease !== undefined)) return null;
         const versions = answer.changes.flatMap((change) => {
           if (change.deleted === undefined) return change.versions;
-          return sorted.flatMap((key) => changeOf(change, key) ?? []);
+          return sorted.flatMap((key) => changeOf(change, key, 0) ?? []);
         });
         for (const version of versions) if (version.key === own) this.#verify(version);
         after = answer.revision;

@@ -2,7 +2,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Change, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
+import { BLOCK_BYTES, Effect, recordsIn, summaryOf, TransactionPacker } from '../records/history-block.js';
 import { packed, Packer } from '../records/packing.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import {
@@ -24,7 +24,10 @@ import {
   Row,
   type SpaceState,
   storedKey,
+  unpackFormer,
+  unpackVersion,
   valueRow,
+  withoutValue,
 } from './rows.js';
 import { bytesOfRanges, covers, deletionOf, NO_RANGES } from '../records/range-lists.js';
 
@@ -33,6 +36,8 @@ export interface Before {
   /** Beginning of the namespace's stored keys. */
   readonly prefix: Key;
   readonly state: SpaceState;
+  /** Size that the history may have. */
+  readonly historyBytes?: number | undefined;
   /** Returns what the newest row of a key has, or null. */
   readonly formerOf: (name: string) => Former | null;
   /** Returns undefined if the row is lost. It then stays lost. */
@@ -46,6 +51,8 @@ interface MovedKey {
   readonly to: LeaseId;
 }
 
+/** A value of this part of the history begins a block. A block has a few hundred values. */
+const LARGE_PART = 1 / 8192;
 const packer = new TransactionPacker();
 const NO_ROW = new Uint8Array(0);
 /** Stands for a replaced version that a backup lacks. It only shows that the key existed. */
@@ -68,7 +75,8 @@ export function rowsOf(
   const { prefix, state } = before;
   const revision: Revision = state.revision + 1;
   // A block with large values may be all that the history is allowed to have.
-  const isLarge = versions.some(({ value }) => (value?.length ?? 0) > COPIED_BYTES);
+  const largeBytes = Math.max(COPIED_BYTES, (before.historyBytes ?? 0) * LARGE_PART);
+  const isLarge = versions.some(({ value }) => (value?.length ?? 0) > largeBytes);
   const isFirst = isLarge || state.block === 0 || state.blockBytes >= BLOCK_BYTES;
   const block = isFirst ? revision : state.block;
   /** Rows beside those of the keys. */
@@ -104,11 +112,30 @@ export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): 
   const isRead = revision > state.trimmed;
   const formerOf = (name: string): Former | null => {
     const former = before.formerOf(name);
-    // Without the history, a former row is needed only to find its large value.
-    return isRead || former === null || former.apartBytes > 0 ? former : { ...former, row: NO_ROW };
+    // Without the history, a former row is needed only for its key, and to find its large value.
+    if (isRead || former === null || former.apartBytes > 0) return former;
+    return { ...former, row: withoutValue(former) };
   };
   packKeys(versions, { revision, block: -parts }, { ...before, formerOf }, rows);
   return [{ key: prefix + newestRow(keys[0]!), value: packer.end() }, ...rows];
+}
+
+/**
+ * Returns a stored part without the values of its keys, or null if it has none. `part`: without its
+ * stamp.
+ */
+export function namesOf(part: Uint8Array, number: number): Uint8Array | null {
+  const [changes = []] = recordsIn(part);
+  const formers = changes.map(({ former }) => unpackFormer(former));
+  const hasValue = ({ row, apartBytes }: Former): boolean =>
+    apartBytes > 0 || unpackVersion('', row).value!.length > 0;
+  if (!formers.some(hasValue)) return null;
+  packer.begin(-number, summaryOf(part).lastMs, changes.length);
+  for (const [at, { name, row }] of changes.entries()) {
+    packer.beginRow(Effect.Deletes, name, withoutValue(formers[at]!)).add(row);
+    packer.endRow();
+  }
+  return packer.end();
 }
 
 /**
@@ -195,11 +222,11 @@ export function keptRowsOf({ versions, previous = [] }: Change, state: SpaceStat
 }
 
 function effectsOf({ value }: KeyVersion, former: Former | null): number {
-  if (former === null) return value === null ? Effect.Deletes : 0;
+  if (former === null) return value === null ? Effect.Deletes : Effect.Creates;
   const isRecreated = value !== null && former.created === 0;
   return (
     (value === null ? Effect.Deletes : 0) |
-    (isRecreated ? Effect.Recreates : 0) |
+    (isRecreated ? Effect.Creates | Effect.Recreates : 0) |
     (former.apartBytes > 0 ? Effect.ReplacesLarge : 0)
   );
 }
