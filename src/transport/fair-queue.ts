@@ -4,6 +4,8 @@ import { Turns } from '../core/common/turns.js';
 export interface Share {
   /** Its user: see `ownerOf`. */
   readonly ownerName: string;
+  /** The new connections of a user share one turn, so that a flood of them delays no others. */
+  readonly isNew?: boolean;
 }
 
 /** The entries of one connection. `user`: its owner when it began to wait. */
@@ -27,7 +29,8 @@ export class FairQueue<T> {
   add(share: Share, entry: T): void {
     let line = this.lines.get(share);
     if (line === undefined) {
-      line = { share, user: share.ownerName, entries: new Set() };
+      const user = share.isNew === true ? `${share.ownerName}\0new` : share.ownerName;
+      line = { share, user, entries: new Set() };
       this.lines.set(share, line);
       this.turns.add(line);
     }

@@ -3,6 +3,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 
+import { clock } from '../runtime/clock.js';
 import type { AcceptedConnection } from './new-connection.js';
 import { HEAD_BYTES } from './http2/frame.js';
 import { decodeFields, type HeaderField } from './http2/hpack.js';
@@ -129,6 +130,7 @@ export class Http1Connection implements AcceptedConnection {
     if (this.isIdle) {
       this.readDueMs = Math.min(this.readDueMs, performance.now() + HTTP1_TIMES.headMs);
     }
+    this.memory.onChunk(chunk.length, clock.now());
     this.isParsing = true;
     this.socket.pause();
     scheduler.run(this.memory, () => this.parse(chunk));

@@ -63,6 +63,15 @@ test('a small request passes any number of connections with a backlog', async ()
   expect(done[0]).toBe('small');
 });
 
+test('new connections share one turn', async () => {
+  const { scheduler, done, work } = open();
+  for (let left = 100; left > 0; left -= 1) {
+    scheduler.run({ ownerName: 'a', isNew: true }, () => done.push('new'));
+  }
+  await work('a', 1, 1);
+  expect(done.indexOf('a')).toBe(1);
+});
+
 test('steps wait while connections are accepted, but not for ever', async () => {
   const { scheduler, done, work } = open();
   void work('a', 1, 1);

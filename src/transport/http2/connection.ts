@@ -90,7 +90,7 @@ export abstract class Http2Connection implements FrameSink {
   /** True if the peer has opened the window of the connection. */
   private hasWindow = false;
   /** Data that was not read in this turn of the event loop, and when reading began. */
-  private rest: Buffer | null = null;
+  protected rest: Buffer | null = null;
   private sinceMs = 0;
   private steps = 0;
   /** True while we do not read, so the peer may seem to be silent. */

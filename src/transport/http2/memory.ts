@@ -22,6 +22,9 @@ const PEER_FACTOR = 1.5;
 const STUCK_MS = 65_000;
 /** Shortest interval between two searches for stuck connections, ms. */
 const LOOK_MS = 1000;
+const NEW_MS = 250;
+/** A larger chunk from a socket shows a backlog. */
+export const SMALL_CHUNK_BYTES = 16 * 1024;
 
 /** Returns the limit for this machine, or for the memory that the system grants this process. */
 function bytesHere(): number {
@@ -94,6 +97,10 @@ export class MemoryShare {
   /** Bytes of answers that wait for the peer's windows, and whose senders do not wait for that. */
   unsentBytes = 0;
 
+  /** See `Share`. */
+  isNew = true;
+  private readonly openedMs = clock.now();
+
   private account: Account;
   private isOpen = true;
 
@@ -103,6 +110,11 @@ export class MemoryShare {
   ) {
     this.account = memory.accountOf(UNLIMITED);
     this.account.connections += 1;
+  }
+
+  /** A connection is new until it sends a small chunk after `NEW_MS`: a backlog has none. */
+  onChunk(bytes: number, now: number): void {
+    if (bytes <= SMALL_CHUNK_BYTES && now - this.openedMs >= NEW_MS) this.isNew = false;
   }
 
   /** Counts the connection for this owner (see `ownerOf`) from now on. */

@@ -20,7 +20,7 @@ import {
   windowUpdate,
 } from './frame.js';
 import { type HeaderFields, LIST_BYTES } from './hpack.js';
-import { Memory } from './memory.js';
+import { Memory, SMALL_CHUNK_BYTES } from './memory.js';
 import { type RequestHead, requestHead } from './request-head.js';
 import { Stream, type StreamOwner } from './stream.js';
 
@@ -70,8 +70,7 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
 /** A client that does not close a connection after the server has ended it is cut off, ms. */
 const LINGER_MS = 1000;
-/** A larger chunk is bulk work. The second limit applies before the first request. */
-const SMALL_BYTES = 16 * 1024;
+/** Before the first request, a larger chunk is bulk work. */
 const FIRST_BYTES = 1024;
 const EMPTY = Buffer.alloc(0);
 
@@ -125,8 +124,9 @@ export class ServerConnection extends Http2Connection {
   }
 
   protected override readArrived(chunk: Buffer): void {
+    this.memory.onChunk(chunk.length, this.heardMs);
     this.isPrompt =
-      this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_BYTES);
+      this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_CHUNK_BYTES);
     if (this.memory.isOfServer) super.readArrived(chunk);
     else if (scheduler.isUsedUp) this.readLater(chunk);
     else {
@@ -237,7 +237,7 @@ export class ServerConnection extends Http2Connection {
     let isAsked = false;
     socket.setTimeout(PATIENCE.askMs);
     socket.on('timeout', () => {
-      if (this.isHeld) {
+      if (this.isHeld || this.rest !== null) {
         socket.setTimeout(PATIENCE.askMs);
         return;
       }
