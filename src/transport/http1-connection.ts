@@ -3,12 +3,14 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { Socket } from 'node:net';
 import { Duplex } from 'node:stream';
 
+import { clock } from '../runtime/clock.js';
 import type { AcceptedConnection } from './new-connection.js';
 import { HEAD_BYTES } from './http2/frame.js';
 import { decodeFields, type HeaderField } from './http2/hpack.js';
 import type { Memory, MemoryShare } from './http2/memory.js';
 import type { RequestHead } from './http2/request-head.js';
 import type { CallStream, OnWritten, ServeCall, StreamOwner } from './http2/stream.js';
+import { scheduler } from './scheduler.js';
 
 /** A connection is closed when it exceeds one of these times, ms. */
 export const HTTP1_TIMES = {
@@ -112,17 +114,15 @@ export class Http1Connection implements AcceptedConnection {
     setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
   }
 
-  /** Runs `work` at the cost of the client's user. An exception ends this connection only. */
+  /** Runs `work`. An exception ends this connection only. */
   private guard(work: () => void): void {
     if (this.isOver) return;
-    const sinceMs = performance.now();
     try {
       work();
     } catch (error) {
       this.socket.destroy(error instanceof Error ? error : new Error(String(error)));
       this.end();
     }
-    this.memory.turns?.spend(performance.now() - sinceMs);
   }
 
   private receive(chunk: Buffer): void {
@@ -130,17 +130,13 @@ export class Http1Connection implements AcceptedConnection {
     if (this.isIdle) {
       this.readDueMs = Math.min(this.readDueMs, performance.now() + HTTP1_TIMES.headMs);
     }
+    this.memory.onChunk(chunk.length, clock.now());
     this.isParsing = true;
     this.socket.pause();
-    this.parse(chunk);
+    scheduler.run(this.memory, () => this.parse(chunk));
   }
 
   private parse(chunk: Buffer): void {
-    const { turns } = this.memory;
-    if (turns?.isUsedUp === true) {
-      turns.wait(() => this.parse(chunk));
-      return;
-    }
     this.guard(() => this.pipe.push(chunk));
     setImmediate(() => {
       this.isParsing = false;

@@ -22,6 +22,7 @@ import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
 import { NO_MEMORY } from '../../transport/limits.js';
+import { scheduler } from '../../transport/scheduler.js';
 import type { Quota } from '../../transport/security/client-limits.js';
 import { IS_OVER } from '../../transport/security/guard.js';
 import { type Identity, timeLeftOf, userOf } from '../../transport/security/identity.js';
@@ -29,13 +30,20 @@ import { ScanQueue } from '../../transport/streams/scan-queue.js';
 import { clientIdOf } from '../../wire/client-id.js';
 import { AuditedOperations } from '../audited-operations.js';
 import type { Gateway } from './gateway.js';
+import { windowFor } from './work-window.js';
 
 /** Time for each operation of a call without a deadline, ms. */
 const DEFAULT_TIMEOUT_MS = 5000;
 const RETRY_MS = 50;
+/** Operations of a call that are this far apart, such as renewals, are no bulk work, ms. */
+const RARE_MS = 100;
 /** Memory of a record in an answer, in addition to its key and value. */
 const RECORD_BYTES = 128;
 const IDS = [0];
+const NO_ROOM = refused(
+  Code.Overloaded,
+  'earlier calls on this connection did not end in time, or their answers are not read',
+);
 
 /** The server's end of a gRPC call, unary or streaming. */
 export interface IncomingCall {
@@ -57,6 +65,8 @@ export class GatewayCall implements StoreConnection {
   /** The operation that was sent last. */
   last: Operation | null = null;
   private readonly deadlineMs: number;
+  /** When the call began, or its last further operation. */
+  private turnMs = clock.now();
   private isCausal = false;
   private isClosed = false;
   private scans: ScanQueue | null = null;
@@ -97,14 +107,23 @@ export class GatewayCall implements StoreConnection {
     const draft: Draft<Operation> = operation;
     draft.identity = userOf(call.sender) ?? '';
     draft.client = clientSequence === 0 ? '' : clientIdOf(draft.identity, client);
-    const ownMs = Math.min(timeoutMs, timeLeftOf(call.sender));
     const beganMs = clock.now();
-    const deadlineMs = Math.min(this.deadlineMs, beganMs + ownMs);
     const isFirst = this.last === null;
     this.last = operation;
-    const refusal = isFirst ? null : await this.turn(deadlineMs);
-    let result = refusal ?? (await this.attempt(operation, deadlineMs));
-    if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
+    const refusal = isFirst ? null : await this.turn(this.deadlineFor(timeoutMs));
+    const window = windowFor(call.memory, operation);
+    const admission =
+      refusal === null
+        ? (window.tryToEnter(operation) ?? (await window.enter(operation, this.patience())))
+        : null;
+    let result = refusal ?? NO_ROOM;
+    if (admission !== null) {
+      // The wait for room is no part of the operation's timeout, so a slow reader is served (R3).
+      const deadlineMs = this.deadlineFor(timeoutMs);
+      result = await this.attempt(operation, deadlineMs);
+      if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
+      window.leave(admission, result.code === Code.Ok ? answerBytes(result) : null);
+    }
     if (this.router === gateway) gateway.numbering.resolve(clientSequence);
     gateway.inbound.counts.add(operation, result.code, clock.now() - beganMs);
     if (gateway.audit !== null) {
@@ -129,6 +148,17 @@ export class GatewayCall implements StoreConnection {
 
   private get isOver(): boolean {
     return this.isClosed || this.call.cancelled;
+  }
+
+  private deadlineFor(timeoutMs: number): number {
+    const ownMs = Math.min(timeoutMs, timeLeftOf(this.call.sender));
+    return Math.min(this.deadlineMs, clock.now() + ownMs);
+  }
+
+  /** Returns a function that is true as long as an operation should wait for its window. */
+  private patience(): () => boolean {
+    const endMs = this.deadlineFor(LIMITS.timeoutMs);
+    return () => !this.isOver && clock.now() < endMs && !this.call.sender.isOver();
   }
 
   private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
@@ -163,7 +193,8 @@ export class GatewayCall implements StoreConnection {
   private async turn(deadlineMs: number): Promise<Result | null> {
     const { quota, sender } = this.call;
     // This server may answer at once, so a loop of requests would block the event loop.
-    await new Promise((resolve) => setImmediate(resolve));
+    if (clock.now() - this.turnMs < RARE_MS) await scheduler.turn(this.call.memory);
+    this.turnMs = clock.now();
     for (let late = refused(Code.Unavailable, 'the call did not end in time'); ;) {
       if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
       const leftMs = deadlineMs - clock.now();
@@ -181,7 +212,8 @@ export class GatewayCall implements StoreConnection {
     const { attempts } = this.views;
     const sent = readdressed(operation, 0, Math.max(1, Math.round(deadlineMs - clock.now())), 0);
     return new Promise((resolve) => {
-      const answers = { answer: (_: number, result: Result) => resolve(this.kept(sent, result)) };
+      const answer = (_: number, result: Result): void => resolve(this.kept(sent, result));
+      const answers = { from: this.call.memory, answer };
       if (!isOfBucket(sent.kind)) attempts.submit([sent], IDS, answers);
       else {
         this.scans ??= new ScanQueue(this.call.memory, attempts, () => 0);
@@ -198,17 +230,25 @@ export class GatewayCall implements StoreConnection {
     if (!isPage || this.isClosed) return result;
     const { memory } = this.call;
     const source = isOfBucket(kind) ? (this.views.view?.rows[bucket]?.log ?? 0) : request!.type;
-    const { changes = [], results = [] } = result.ordered ?? {};
-    const lists = [
-      result.records,
-      ...results.map(({ versions }) => versions),
-      ...changes.flatMap(({ versions, previous = [] }) => [versions, previous]),
-    ];
-    const bytes = lists.reduce((sum, list) => sum + sizeOf(list) + list.length * RECORD_BYTES, 0);
+    const bytes = answerBytes(result);
     this.pages ??= new Map();
     memory.add(-(this.pages.get(source) ?? 0));
     const hasRoom = bytes === 0 || memory.take(bytes);
     this.pages.set(source, hasRoom ? bytes : 0);
     return hasRoom ? result : refused(Code.Overloaded, NO_MEMORY);
   }
+}
+
+function listBytes(list: Parameters<typeof sizeOf>[0]): number {
+  return sizeOf(list) + list.length * RECORD_BYTES;
+}
+
+/** Returns the memory of an answer. */
+function answerBytes({ value, records, ordered }: Result): number {
+  let bytes = (value?.length ?? 0) + listBytes(records);
+  for (const { versions } of ordered?.results ?? []) bytes += listBytes(versions);
+  for (const { versions, previous = [] } of ordered?.changes ?? []) {
+    bytes += listBytes(versions) + listBytes(previous);
+  }
+  return bytes;
 }

@@ -37,6 +37,8 @@ const LINGER_MS = 1000;
 /** One connection is read for at most 5 ms at once; the clock is read every 4 frames. */
 const SLICE_MS = 5;
 const STEPS = 4;
+/** Number of streams of a closed connection that end in one step. */
+const LOST_AT_ONCE = 64;
 /** Number of ended streams that are remembered, to distinguish a late frame from a wrong one. */
 const ENDED = 64;
 /** Sets the size of the header table to 0 (RFC 7541, §6.3), because our blocks do not use it. */
@@ -90,7 +92,7 @@ export abstract class Http2Connection implements FrameSink {
   /** True if the peer has opened the window of the connection. */
   private hasWindow = false;
   /** Data that was not read in this turn of the event loop, and when reading began. */
-  private rest: Buffer | null = null;
+  protected rest: Buffer | null = null;
   private sinceMs = 0;
   private steps = 0;
   /** True while we do not read, so the peer may seem to be silent. */
@@ -116,36 +118,33 @@ export abstract class Http2Connection implements FrameSink {
 
   protected receive(chunk: Buffer): void {
     this.heardMs = clock.now();
-    if (this.rest === null) this.read(chunk);
+    if (this.rest === null) this.readArrived(chunk);
     else this.rest = Buffer.concat([this.rest, chunk]);
+  }
+
+  protected readArrived(chunk: Buffer): void {
+    this.read(chunk);
   }
 
   /** Reads for at most `SLICE_MS`. The rest is read after other connections had their turn. */
   private read(chunk: Buffer): void {
-    const { turns } = this.memory;
-    if (turns?.isUsedUp === true) {
-      this.rest = chunk;
-      this.socket.pause();
-      turns.wait(() => this.guard(() => this.readRest()));
-      return;
-    }
     this.sinceMs = clock.now();
-    try {
-      this.readSlice(chunk);
-    } finally {
-      turns?.spend(clock.now() - this.sinceMs);
-    }
-  }
-
-  private readSlice(chunk: Buffer): void {
     const at = this.reader.read(chunk);
     // Done once for all window updates that arrived together.
     if (this.hasWindow) this.flushBlocked();
     this.hasWindow = false;
-    if (at === chunk.length || this.isOver) return;
-    this.rest = chunk.subarray(at);
+    if (at < chunk.length && !this.isOver) this.readLater(chunk.subarray(at));
+  }
+
+  protected readLater(rest: Buffer): void {
+    this.rest = rest;
     this.socket.pause();
-    clock.setImmediate(() => this.guard(() => this.readRest()));
+    this.later(() => this.guard(() => this.readRest()));
+  }
+
+  /** Runs a step after other connections had their turn. */
+  protected later(step: () => void): void {
+    clock.setImmediate(step);
   }
 
   private readRest(): void {
@@ -212,8 +211,18 @@ export abstract class Http2Connection implements FrameSink {
     this.isOver = true;
     this.allMemory.leave(this.memory);
     this.reader.stop();
-    for (const stream of this.streams.values()) stream.lose(why);
+    this.lose(this.streams.values(), why);
     this.onClosed(why);
+  }
+
+  /** Informs the owners of streams in steps, because there may be tens of thousands. */
+  private lose(streams: Iterator<Stream>, why: string): void {
+    for (let left = LOST_AT_ONCE; left > 0; left -= 1) {
+      const { done, value } = streams.next();
+      if (done === true) return;
+      value.lose(why);
+    }
+    this.later(() => this.lose(streams, why));
   }
 
   protected sayGoodbye(reason: number, message: string): void {

@@ -3,7 +3,6 @@ import { totalmem } from 'node:os';
 
 import { clock } from '../../runtime/clock.js';
 import { STRANGERS, UNLIMITED } from '../security/identity.js';
-import { TurnBudget } from './turn-budget.js';
 
 const MiB = 1024 * 1024;
 /** Part of the machine's memory for requests and answers. The worst case is twice that. */
@@ -23,6 +22,9 @@ const PEER_FACTOR = 1.5;
 const STUCK_MS = 65_000;
 /** Shortest interval between two searches for stuck connections, ms. */
 const LOOK_MS = 1000;
+const NEW_MS = 250;
+/** A larger chunk from a socket shows a backlog. */
+export const SMALL_CHUNK_BYTES = 16 * 1024;
 
 /** Returns the limit for this machine, or for the memory that the system grants this process. */
 function bytesHere(): number {
@@ -35,15 +37,11 @@ function bytesHere(): number {
 class Account {
   used = 0;
   connections = 0;
-  /** Null: the connections are not limited together. */
-  readonly turns: TurnBudget | null;
 
   constructor(
     readonly owner: string,
     readonly mostBytes: number,
-  ) {
-    this.turns = owner === UNLIMITED ? null : new TurnBudget();
-  }
+  ) {}
 }
 
 /**
@@ -92,8 +90,16 @@ export class MemoryShare {
   private used = 0;
   /** When it began to use memory, or last gave some back. */
   private movedMs = 0;
-  /** True if the other end is a server. */
+  /** True if the other end is a server that sends its own messages. */
   isPeer = false;
+  /** True if it is a server, also one that forwards. It does not wait for the turns of clients. */
+  isOfServer = false;
+  /** Bytes of answers that wait for the peer's windows, and whose senders do not wait for that. */
+  unsentBytes = 0;
+
+  /** See `Share`. */
+  isNew = true;
+  private readonly openedMs = clock.now();
 
   private account: Account;
   private isOpen = true;
@@ -104,6 +110,11 @@ export class MemoryShare {
   ) {
     this.account = memory.accountOf(UNLIMITED);
     this.account.connections += 1;
+  }
+
+  /** A connection is new until it sends a small chunk after `NEW_MS`: a backlog has none. */
+  onChunk(bytes: number, now: number): void {
+    if (bytes <= SMALL_CHUNK_BYTES && now - this.openedMs >= NEW_MS) this.isNew = false;
   }
 
   /** Counts the connection for this owner (see `ownerOf`) from now on. */
@@ -130,11 +141,6 @@ export class MemoryShare {
     if (memory.accounts.get(account.owner) === account) memory.accounts.delete(account.owner);
   }
 
-  /** Identifies whose turn it is in a queue: the user, or the connection if it has none. */
-  get owner(): object {
-    return this.account.owner === UNLIMITED ? this : this.account;
-  }
-
   /** See `ownerOf`. */
   get ownerName(): string {
     return this.account.owner;
@@ -142,10 +148,6 @@ export class MemoryShare {
 
   get isOfStranger(): boolean {
     return this.account.owner === STRANGERS;
-  }
-
-  get turns(): TurnBudget | null {
-    return this.account.turns;
   }
 
   /** Bytes that the owner may use, regardless of other owners. */
@@ -180,9 +182,15 @@ export class MemoryShare {
     return hasRoom;
   }
 
-  /** Takes `bytes` for state that stays: spare memory, or up to half of the owner's equal part. */
+  /**
+   * Takes `bytes` for state that stays: spare memory, or up to half of the equal part of the owner
+   * or of the connection. The rest is left to requests.
+   */
   takeLasting(bytes: number): boolean {
-    if (this.account.used + bytes > this.ownersPart / 2) return this.takeSpare(bytes);
+    const owners = this.account.used + bytes;
+    const half = this.ownersPart / 2;
+    const isSmall = this.used + bytes <= this.part / 2 && owners <= half * SMALL_FACTOR;
+    if (owners > half && !isSmall) return this.takeSpare(bytes);
     this.add(bytes);
     return true;
   }

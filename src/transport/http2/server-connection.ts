@@ -1,6 +1,8 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
+import { clock } from '../../runtime/clock.js';
+import { scheduler } from '../scheduler.js';
 import { Http2Connection } from './connection.js';
 import {
   ConnectionError,
@@ -18,7 +20,7 @@ import {
   windowUpdate,
 } from './frame.js';
 import { type HeaderFields, LIST_BYTES } from './hpack.js';
-import { Memory } from './memory.js';
+import { Memory, SMALL_CHUNK_BYTES } from './memory.js';
 import { type RequestHead, requestHead } from './request-head.js';
 import { Stream, type StreamOwner } from './stream.js';
 
@@ -32,7 +34,9 @@ interface Allowance {
 }
 
 const SHARED: Allowance = {
-  streams: 1000,
+  // Each call counts its memory until its work has ended, also after a reset, and is refused if
+  // there is none. At a limit of their number, clients would wait without an error.
+  streams: 2 ** 31 - 1,
   windowBytes: 256 * 1024,
   frameBytes: DEFAULT_FRAME_BYTES,
 };
@@ -66,6 +70,8 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
 /** A client that does not close a connection after the server has ended it is cut off, ms. */
 const LINGER_MS = 1000;
+/** Before the first request, a larger chunk is bulk work. */
+const FIRST_BYTES = 1024;
 const EMPTY = Buffer.alloc(0);
 
 /** Returns the owner that serves a request. */
@@ -76,6 +82,8 @@ export class ServerConnection extends Http2Connection {
   private prefaceAt = 0;
   private allowance = SHARED;
   private isDraining = false;
+  /** True if the last chunk was small, or is from one of our own clients, which pings. */
+  private isPrompt = false;
   /** When the last request began, monotonic ms; 0 if there was none. */
   usedMs = 0;
   private lastHead: RequestHead | null = null;
@@ -100,7 +108,7 @@ export class ServerConnection extends Http2Connection {
 
   /** Ends requests that did not arrive completely in time. */
   endOverdue(now: number): void {
-    for (const { owner } of Array.from(this.streams.values())) owner?.onTime?.(now);
+    for (const { owner } of this.streams.values()) owner?.onTime?.(now);
   }
 
   protected override receive(chunk: Buffer): void {
@@ -113,6 +121,26 @@ export class ServerConnection extends Http2Connection {
       this.prefaceAt += 1;
     }
     super.receive(at === 0 ? chunk : chunk.subarray(at));
+  }
+
+  protected override readArrived(chunk: Buffer): void {
+    this.memory.onChunk(chunk.length, this.heardMs);
+    this.isPrompt =
+      this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_CHUNK_BYTES);
+    if (this.memory.isOfServer) super.readArrived(chunk);
+    else if (scheduler.isUsedUp) this.readLater(chunk);
+    else {
+      try {
+        super.readArrived(chunk);
+      } finally {
+        scheduler.spend(clock.now() - this.heardMs);
+      }
+    }
+  }
+
+  protected override later(step: () => void): void {
+    if (this.memory.isOfServer) super.later(step);
+    else scheduler.run(this.memory, step, this.isPrompt && !this.isOver);
   }
 
   protected override sayHello(direct: boolean): void {
@@ -209,7 +237,7 @@ export class ServerConnection extends Http2Connection {
     let isAsked = false;
     socket.setTimeout(PATIENCE.askMs);
     socket.on('timeout', () => {
-      if (this.isHeld) {
+      if (this.isHeld || this.rest !== null) {
         socket.setTimeout(PATIENCE.askMs);
         return;
       }

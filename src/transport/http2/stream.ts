@@ -128,7 +128,7 @@ export class Stream {
       return connection.writeFrame(frame, written);
     }
     this.waiting.push({ frame, at: HEAD_BYTES, written, isHeld: true });
-    connection.hold(size + OBJECT_BYTES);
+    this.hold(size + OBJECT_BYTES, written);
     this.flush();
     return false;
   }
@@ -209,7 +209,7 @@ export class Stream {
       const part = next.frame.subarray(next.at, next.at + size);
       next.at += size;
       const isWhole = next.at === next.frame.length;
-      if (next.isHeld) connection.hold(isWhole ? -size - OBJECT_BYTES : -size);
+      if (next.isHeld) this.hold(isWhole ? -size - OBJECT_BYTES : -size, next.written);
       if (isWhole) this.forgetNext();
       connection.writeData(this.id, part, isWhole ? next.written : undefined);
     }
@@ -242,6 +242,11 @@ export class Stream {
     this.connection.forget(this);
   }
 
+  private hold(bytes: number, written: OnWritten | undefined): void {
+    if (written === undefined) this.memory.unsentBytes += bytes;
+    this.connection.hold(bytes);
+  }
+
   /** Advances an index, because `shift` copies a long list each time. */
   private forgetNext(): void {
     this.next += 1;
@@ -255,7 +260,7 @@ export class Stream {
     this.waiting = [];
     this.next = 0;
     for (const { frame, at, written, isHeld } of waiting) {
-      if (isHeld) this.connection.hold(at - frame.length - OBJECT_BYTES);
+      if (isHeld) this.hold(at - frame.length - OBJECT_BYTES, written);
       written?.(new Error('the stream is closed'));
     }
   }

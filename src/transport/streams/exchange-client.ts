@@ -91,6 +91,13 @@ export class ExchangeClient {
     return this.queue.length + this.waiting.size === 0;
   }
 
+  /** Part of the stream's limits that its operations take. From 1 on, further ones wait. */
+  get load(): number {
+    const { outstanding, outstandingBytes } = STREAM_LIMITS;
+    const count = this.queue.length + this.waiting.size;
+    return Math.max(count / outstanding, this.waitingBytes / outstandingBytes);
+  }
+
   submit(asker: Asker): void {
     const { client } = asker.operation;
     if (this.isIdle) {

@@ -1,6 +1,5 @@
 // Requests of etcd's API that are large, or many (promise R1).
 import { Buffer } from 'node:buffer';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { expect, test } from '@jest/globals';
 
@@ -9,7 +8,6 @@ import { isInRange } from '../../../src/core/common/ordered.js';
 import { rangeOf } from '../../../src/server/etcd/convert.js';
 import { ERRORS } from '../../../src/server/etcd/errors.js';
 import type { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
-import { TURN_REQUESTS, turnOf } from '../../../src/server/etcd/streams/request-turns.js';
 import { transact } from '../../../src/server/etcd/transactions.js';
 import { TxnRequest } from '../../../src/wire/gen/etcd/rpc.js';
 
@@ -40,16 +38,4 @@ test('a transaction with too many writes is refused before each is compared with
   });
   const answer = transact(NO_CALL, TxnRequest.create({ success }));
   await expect(answer).rejects.toBe(ERRORS.tooManyOperations);
-});
-
-test('a flood of requests on the streams of one user delays no other user (R2)', async () => {
-  const [greedy, modest] = [{}, {}];
-  let done = 0;
-  const streams = Array.from({ length: 4 * TURN_REQUESTS }, async () => {
-    for (let left = 3; left > 0; left -= 1, done += 1) await turnOf(greedy);
-  });
-  expect(turnOf(modest)).toBeUndefined();
-  await nextTurn();
-  expect(done).toBe(2 * TURN_REQUESTS);
-  await Promise.all(streams);
 });

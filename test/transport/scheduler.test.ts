@@ -1,0 +1,95 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+
+import { expect, test } from '@jest/globals';
+
+import { Semaphore } from '../../src/transport/fair-queue.js';
+import { ACCEPTING_TURNS, PART_MS, Scheduler } from '../../src/transport/scheduler.js';
+
+/** Returns a scheduler whose time passes only by work. */
+function open() {
+  let nowMs = 0;
+  const scheduler = new Scheduler(() => nowMs);
+  const done: string[] = [];
+  /** Works on a new connection. The time of a slice passes at the end of a chain of promises. */
+  const work = async (name: string, slices: number, sliceMs: number): Promise<void> => {
+    const share = { ownerName: name[0]! };
+    for (let left = slices; left > 0; left -= 1) {
+      await scheduler.turn(share);
+      for (let link = 0; link < 20; link += 1) await Promise.resolve();
+      nowMs += sliceMs;
+      done.push(name);
+    }
+  };
+  return { scheduler, done, work };
+}
+
+test('users take turns, and so do the connections of each (R2)', async () => {
+  const { done, work } = open();
+  await Promise.all(['a1', 'a2', 'a3', 'b1'].map((name) => work(name, 3, 2)));
+  expect(done.join(' ')).toBe('a1 b1 a2 b1 a3 b1 a1 a2 a3 a1 a2 a3');
+});
+
+test('a connection with short steps gets several in its turn', async () => {
+  const { done, work } = open();
+  await Promise.all([work('a', 2, 1), work('b', 8, 0.25)]);
+  expect(done.join('')).toBe('abbbbabbbb');
+});
+
+test('the work of any number of connections has one budget for a turn (R1)', async () => {
+  const { done, work } = open();
+  const all = Array.from({ length: 100 }, (_, at) => work(String(at), 1, 1));
+  await nextTurn();
+  expect(done).toHaveLength(PART_MS);
+  await nextTurn();
+  expect(done).toHaveLength(2 * PART_MS);
+  await Promise.all(all);
+});
+
+test('arriving requests have their part of the budget again in the next turn', async () => {
+  const { scheduler } = open();
+  scheduler.spend(PART_MS - 1);
+  expect(scheduler.isUsedUp).toBe(false);
+  scheduler.spend(1);
+  expect(scheduler.isUsedUp).toBe(true);
+  await nextTurn();
+  expect(scheduler.isUsedUp).toBe(false);
+});
+
+test('a small request passes any number of connections with a backlog', async () => {
+  const { scheduler, done, work } = open();
+  const all = Array.from({ length: 100 }, () => work('a', 1, 1));
+  scheduler.run({ ownerName: 'a' }, () => done.push('small'), true);
+  await Promise.all(all);
+  expect(done[0]).toBe('small');
+});
+
+test('new connections share one turn', async () => {
+  const { scheduler, done, work } = open();
+  for (let left = 100; left > 0; left -= 1) {
+    scheduler.run({ ownerName: 'a', isNew: true }, () => done.push('new'));
+  }
+  await work('a', 1, 1);
+  expect(done.indexOf('a')).toBe(1);
+});
+
+test('steps wait while connections are accepted, but not for ever', async () => {
+  const { scheduler, done, work } = open();
+  void work('a', 1, 1);
+  let turns = 0;
+  for (; done.length === 0; turns += 1) {
+    scheduler.onAccepted();
+    await nextTurn();
+  }
+  expect(turns).toBe(ACCEPTING_TURNS + 1);
+});
+
+test('a semaphore passes to the next connection, and not to a job that has left', () => {
+  const semaphore = new Semaphore(1);
+  const [greedy, modest] = [{ ownerName: '' }, { ownerName: '' }];
+  const started: number[] = [];
+  const leave = [greedy, greedy, greedy, greedy, modest].map((share, at) =>
+    semaphore.enter(share, () => started.push(at)),
+  );
+  for (const at of [1, 0, 2, 4]) leave[at]!();
+  expect(started).toEqual([0, 2, 4, 3]);
+});
