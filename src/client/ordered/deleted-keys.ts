@@ -31,7 +31,9 @@ export async function* deletedKeysOf(
       const { ordered, more } = await ask({ type: 'read', range, options });
       const page = ordered?.results[0]?.versions ?? [];
       after = more ? page.at(-1)?.key : undefined;
-      const former = page.filter((one) => !listed.has(one.key) && one.lease === (lease ?? one.lease));
+      const former = page.filter(
+        (one) => !listed.has(one.key) && one.lease === (lease ?? one.lease),
+      );
       if (former.length === 0) continue;
       const deletions = former.map(({ key }) => deletionOf(key, revision));
       yield { revision, versions: deletions, previous: wantsPrevious ? former : [] };

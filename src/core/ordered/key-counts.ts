@@ -1,7 +1,7 @@
 import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { KeySegments, Segment } from './key-segments.js';
+import type { KeySegments, KeySegment } from './key-segments.js';
 import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
 import type { SpaceRows } from './space-rows.js';
@@ -96,7 +96,7 @@ export class KeyCounts {
     const segments = this.segmentsOf(space);
     let { sum, rest: start } = from;
     const endsRange = (end: Key): boolean => end === '' || (range.end !== '' && end >= range.end);
-    const walkTo = (until: Key, whole?: Segment): void => {
+    const walkTo = (until: Key, whole?: KeySegment): void => {
       const end = endsRange(until) ? range.end : until;
       this.walk(space, { ...counting, range: { start, end } }, (count, rest) => {
         if (count !== null && rest === null && whole !== undefined) keep(whole, revision, count);
@@ -145,7 +145,7 @@ function nameOf({ prefix }: Space, revision: Revision, { start, end }: KeyRange)
   return `${prefix}${revision} ${start.length} ${start}${end}`;
 }
 
-function keep(segment: Segment, revision: Revision, count: number): void {
+function keep(segment: KeySegment, revision: Revision, count: number): void {
   const former = (segment.former ??= new Map<Revision, number>());
   if (former.size === FORMER_COUNTS) former.delete(former.keys().next().value!);
   former.set(revision, count);

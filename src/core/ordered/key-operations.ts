@@ -14,7 +14,7 @@ import {
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
-import type { Leases } from './leases.js';
+import type { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { isLostVersion } from './page.js';
 import { RESERVED } from './read-sets.js';

@@ -33,7 +33,7 @@ const PAGE_BYTES = 1024 * 1024;
 const COUNTED = Effect.Creates | Effect.Deletes;
 
 /** A range with the number of its keys in the newest committed state. */
-export interface Segment extends KeyRange {
+export interface KeySegment extends KeyRange {
   count: number;
   /** No later transaction has created or deleted one of its keys. */
   changedAt: Revision;
@@ -71,7 +71,7 @@ type Host = Pick<
 export class KeySegments implements Cache, DerivedState {
   bytes = 0;
   /** In key order. They do not overlap. */
-  all: Segment[] = [];
+  all: KeySegment[] = [];
   /** False if `fill` has nothing to do, or would exceed the budget again. */
   hasNewGaps = true;
   /** By first key. One page is read at a time, in this order. */
@@ -85,7 +85,8 @@ export class KeySegments implements Cache, DerivedState {
 
   static of(state: ReplicaState, { bucket, prefix }: Space, host: Host): KeySegments {
     const known = state.derived.get(prefix);
-    const segments = known instanceof KeySegments ? known : new KeySegments({ bucket, prefix }, host);
+    const segments =
+      known instanceof KeySegments ? known : new KeySegments({ bucket, prefix }, host);
     state.derived.set(prefix, segments);
     return segments;
   }
@@ -116,7 +117,8 @@ export class KeySegments implements Cache, DerivedState {
     const { modified: revision } = unpackVersion('', changed[0]!.row, STAMP_BYTES);
     for (const { start, end, lease } of deleted) {
       this.dropIn({ start, end });
-      if (lease === undefined) this.add({ start, end, count: 0, changedAt: revision, former: null });
+      if (lease === undefined)
+        this.add({ start, end, count: 0, changedAt: revision, former: null });
     }
     for (const { effects: own, name } of changed) {
       const key = keyOfNewest(name);
@@ -207,7 +209,7 @@ export class KeySegments implements Cache, DerivedState {
   /** Returns `lostUntil`: see `OnLoaded`. Throws DamagedBucket. */
   private addPage(range: KeyRange, records: readonly StoredRecord[], load: Load): Key | null {
     const { sweep, doubted } = load.state;
-    const parts: (Segment & { isLost?: boolean })[] = [];
+    const parts: (KeySegment & { isLost?: boolean })[] = [];
     for (let at = 0; at === 0 || at < records.length; at += SEGMENT_KEYS) {
       const next = records[at + SEGMENT_KEYS];
       const start = parts.at(-1)?.end ?? range.start;
@@ -236,7 +238,7 @@ export class KeySegments implements Cache, DerivedState {
   }
 
   /** Adds a segment in a gap. */
-  private add(segment: Segment): void {
+  private add(segment: KeySegment): void {
     const at = this.indexOf(segment.start);
     this.all.splice(at, 0, segment);
     this.host.caches.charge(this, bytesOf(segment));
@@ -294,7 +296,13 @@ export class KeySegments implements Cache, DerivedState {
   private stored(): SpaceRows {
     const { host } = this;
     const isLost = (key: Key): boolean => host.isLost(key);
-    return new SpaceRows(() => host.store, bare, () => 0, undefined, isLost);
+    return new SpaceRows(
+      () => host.store,
+      bare,
+      () => 0,
+      undefined,
+      isLost,
+    );
   }
 
   private keyOf({ key }: StoredRecord): Key {

@@ -32,7 +32,7 @@ import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyCounts } from './key-counts.js';
 import { KeyOperations } from './key-operations.js';
-import { Leases } from './leases.js';
+import { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { Leftovers } from './leftovers.js';
 import { NewestReader } from './newest-reader.js';

@@ -51,8 +51,8 @@ export class ReadSets {
   }
 
   /**
-   * Returns false if the request must wait. `reservedMs`: 0 for no reservation. One that the request
-   * has already keeps its end.
+   * Returns false if the request must wait. `reservedMs`: 0 for no reservation. One that the
+   * request has already keeps its end.
    */
   begin(space: Space, request: number, ranges: RangeList, reservedMs: number): boolean {
     const { host } = this;

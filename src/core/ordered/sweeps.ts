@@ -1,5 +1,11 @@
 import type { Key, Sequence } from '../common/ids.js';
-import { answerAt, type DeletedRange, isInRange, type Revision, type Space } from '../common/ordered.js';
+import {
+  answerAt,
+  type DeletedRange,
+  isInRange,
+  type Revision,
+  type Space,
+} from '../common/ordered.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';

@@ -2,7 +2,13 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Change, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { BLOCK_BYTES, Effect, recordsIn, summaryOf, TransactionPacker } from '../records/history-block.js';
+import {
+  BLOCK_BYTES,
+  Effect,
+  recordsIn,
+  summaryOf,
+  TransactionPacker,
+} from '../records/history-block.js';
 import { packed, Packer } from '../records/packing.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import {

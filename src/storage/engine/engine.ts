@@ -1,4 +1,4 @@
-import { Buffer } from 'node:buffer';
+import type { Buffer } from 'node:buffer';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';

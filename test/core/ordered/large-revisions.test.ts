@@ -172,7 +172,9 @@ test.each([1, 2, 3, 4, 5, 6].slice(0, sweep(6)))(
     if (seed % 2 === 1) model.release = holdSweeps();
     for (let step = 0; step < 120; step += 1) {
       const writes = ['put', 'put', 'put', 'delete', 'revoke', 'revoke', 'compact'] as const;
-      await model[random.pick([...writes, 'read', 'read', 'watch', 'watch', 'failOver'] as const)]();
+      await model[
+        random.pick([...writes, 'read', 'read', 'watch', 'watch', 'failOver'] as const)
+      ]();
     }
     model.release?.();
     model.put();

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { Prng } from '../../../src/tools/checkers/prng.js';
-import { LeaseTimers } from '../../../src/core/ordered/lease-timers.js';
+import { LeaseTimers } from '../../../src/core/ordered/leases/lease-timers.js';
 import type { LeaseId } from '../../../src/core/common/ordered.js';
 import { asked } from './namespace.js';
 

@@ -43,8 +43,7 @@ function* cut(bytes: Buffer): Generator<Buffer> {
 /** Range answers with the message. A watch gets it between two others. */
 async function open(message: () => PartedMessage) {
   const memory = new Memory();
-  const problem = (): Promise<string> => Promise.resolve('');
-  const gateway = jsonGateway({ problem, acceptsHost: () => true, mostCalls: 0 });
+  const gateway = jsonGateway({ checks: {} as never, acceptsHost: () => true, mostCalls: 0 });
   const listener = new Listener([], { gateway, memory });
   listener.addService(rpc.KVService, {
     range: (call: UnaryCall) => call.answerInParts(message(), () => undefined),

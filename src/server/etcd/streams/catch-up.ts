@@ -1,10 +1,15 @@
 import type { Epoch } from '../../../core/common/ids.js';
 import { LIMITS } from '../../../core/common/limits.js';
 import type { Revision } from '../../../core/common/ordered.js';
-import { clock } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import { Backlog, type BacklogPart } from './backlog.js';
-import { type Follower, type FollowingStream, TURN_WORK, USER_WORK } from './follower.js';
+import {
+  type Follower,
+  type FollowingStream,
+  sharedTurn,
+  TURN_WORK,
+  USER_WORK,
+} from './follower.js';
 import { type Ask, isRefusal } from './requests.js';
 
 /** Bytes of the ranges in one request. Watchers of further ranges wait for a later pass. */
@@ -127,7 +132,7 @@ export class CatchUp {
       if (turnWork > TURN_WORK) {
         flush();
         turnWork = 0;
-        await new Promise<void>((resolve) => clock.setImmediate(resolve));
+        await sharedTurn();
       }
       if (!this.waiting.has(follower)) continue;
       const work = backlog.workFor(follower.range);

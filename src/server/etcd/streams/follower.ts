@@ -1,4 +1,5 @@
 import type { Revision } from '../../../core/common/ordered.js';
+import { scheduler } from '../../../transport/scheduler.js';
 import type { BacklogPart } from './backlog.js';
 import type { Delivery, Selection } from './events.js';
 
@@ -6,6 +7,13 @@ import type { Delivery, Selection } from './events.js';
 export const TURN_WORK = 10_000;
 /** Work for one user and one answer of the primary. Its further watchers are left behind (R2). */
 export const USER_WORK = 250_000;
+
+/** The work for all watchers takes turns like a further user. No user has this name. */
+const ALL_WATCHERS = { ownerName: '\0watchers' };
+
+export function sharedTurn(): Promise<void> {
+  return scheduler.turn(ALL_WATCHERS);
+}
 
 /** A watcher as the shared feed and the shared reads of the history see it. */
 export interface Follower extends Selection {

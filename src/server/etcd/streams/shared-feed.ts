@@ -3,7 +3,6 @@ import type { Epoch } from '../../../core/common/ids.js';
 import { sizeOf } from '../../../core/common/operation.js';
 import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
 import { RangeIndex } from '../../../core/watches/range-index.js';
-import { clock } from '../../../runtime/clock.js';
 import { KvsError } from '../../../runtime/kvs-error.js';
 import { ownError } from '../errors.js';
 import { CatchUp } from './catch-up.js';
@@ -16,7 +15,13 @@ import {
   selected,
   type Selection,
 } from './events.js';
-import { type Follower, type FollowingStream, TURN_WORK, USER_WORK } from './follower.js';
+import {
+  type Follower,
+  type FollowingStream,
+  sharedTurn,
+  TURN_WORK,
+  USER_WORK,
+} from './follower.js';
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 
 const ALL_KEYS: KeyRange = { start: '', end: '' };
@@ -151,7 +156,7 @@ export class SharedFeed {
     for (let at = 0; at < changes.length;) {
       if (this.turnWork > TURN_WORK) {
         this.flush();
-        await new Promise<void>((resolve) => clock.setImmediate(resolve));
+        await sharedTurn();
       }
       const { due, end } = this.runFrom(changes, at);
       this.deliver(due, changes[at]!.revision, round);

@@ -4,8 +4,8 @@ import { ChangeFeed } from '../../../core/ordered/change-feed.js';
 import { Cohort } from '../../../core/watches/cohort.js';
 import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
-import { LeaseTimers } from '../../../core/ordered/lease-timers.js';
-import { Leases } from '../../../core/ordered/leases.js';
+import { LeaseTimers } from '../../../core/ordered/leases/lease-timers.js';
+import { Leases } from '../../../core/ordered/leases/leases.js';
 import { OrderedSpaces } from '../../../core/ordered/ordered-spaces.js';
 import {
   ENDED_LEASE,

@@ -1,6 +1,6 @@
 import type { Operation } from '../../../core/common/operation.js';
-import { LeaseAccess } from '../../../core/ordered/lease-access.js';
-import { Leases } from '../../../core/ordered/leases.js';
+import { LeaseAccess } from '../../../core/ordered/leases/lease-access.js';
+import { Leases } from '../../../core/ordered/leases/leases.js';
 import { OperationRouter } from '../../../core/server/operation-router.js';
 import { Revocations } from '../../../core/server/revocations.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';

@@ -1,9 +1,14 @@
 // A row of which every copy is damaged stops nothing but its own key or lease (D7).
 import { expect, test } from '@jest/globals';
 
-import { stepOf } from '../../../src/client/ordered/ordered-store.js';
-import { Code } from '../../../src/core/common/codes.js';
-import { only, type OrderedRequest, RAISE, type Step } from '../../../src/core/common/ordered.js';
+import { stepOf } from '../../../../src/client/ordered/ordered-store.js';
+import { Code } from '../../../../src/core/common/codes.js';
+import {
+  only,
+  type OrderedRequest,
+  RAISE,
+  type Step,
+} from '../../../../src/core/common/ordered.js';
 import {
   backupRow,
   blockRow,
@@ -12,10 +17,10 @@ import {
   Row,
   spareRow,
   valueRow,
-} from '../../../src/core/ordered/rows.js';
-import { DamagedBucket, damageMark } from '../../../src/core/protocol/outbox.js';
-import type { Cluster } from '../cluster.js';
-import { rowOf, viewOf } from '../views.js';
+} from '../../../../src/core/ordered/rows.js';
+import { DamagedBucket, damageMark } from '../../../../src/core/protocol/outbox.js';
+import type { Cluster } from '../../cluster.js';
+import { rowOf, viewOf } from '../../views.js';
 import {
   ALL,
   asked,
@@ -28,7 +33,7 @@ import {
   read,
   transaction,
   withSmallPages,
-} from './namespace.js';
+} from '../namespace.js';
 
 const LARGE = 'x'.repeat(2000);
 

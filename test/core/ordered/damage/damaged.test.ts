@@ -1,11 +1,11 @@
 // Damaged records that only the server itself reads (D7).
 import { expect, test } from '@jest/globals';
 
-import { Code } from '../../../src/core/common/codes.js';
-import { only, type OrderedRequest } from '../../../src/core/common/ordered.js';
-import { blockRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
-import type { Cluster } from '../cluster.js';
-import { ALL, answerOf, asked, ordered, PREFIX, put, read, transaction } from './namespace.js';
+import { Code } from '../../../../src/core/common/codes.js';
+import { only, type OrderedRequest } from '../../../../src/core/common/ordered.js';
+import { blockRow, leaseRow, valueRow } from '../../../../src/core/ordered/rows.js';
+import type { Cluster } from '../../cluster.js';
+import { ALL, answerOf, asked, ordered, PREFIX, put, read, transaction } from '../namespace.js';
 
 function damage(cluster: Cluster, row: string): void {
   cluster.node(1).store.damaged.add(PREFIX + row);

@@ -1,18 +1,18 @@
 // A write heals a lost key, but what the key was before stays unknown (O1, D7).
 import { expect, test } from '@jest/globals';
 
-import { deletedKeysOf } from '../../../src/client/ordered/deleted-keys.js';
-import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { deletedKeysOf } from '../../../../src/client/ordered/deleted-keys.js';
+import { Code } from '../../../../src/core/common/codes.js';
+import { Operation, OperationKind } from '../../../../src/core/common/operation.js';
 import {
   only,
   type OrderedRequest,
   PLAIN_READ,
   type Step,
-} from '../../../src/core/common/ordered.js';
-import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
-import { deletedRow } from '../../../src/core/ordered/rows.js';
-import type { Cluster } from '../cluster.js';
+} from '../../../../src/core/common/ordered.js';
+import { HOLD_MS } from '../../../../src/core/ordered/history-trimmer.js';
+import { deletedRow } from '../../../../src/core/ordered/rows.js';
+import type { Cluster } from '../../cluster.js';
 import {
   ALL,
   asked,
@@ -24,7 +24,7 @@ import {
   read,
   transaction,
   withSmallPages,
-} from './namespace.js';
+} from '../namespace.js';
 
 const FIVE = transaction(Array.from('abcde', (key) => put(key, '')));
 const OTHER = transaction([put('z', 'x'.repeat(2000))]);

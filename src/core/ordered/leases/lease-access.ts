@@ -1,13 +1,13 @@
-import { Code } from '../common/codes.js';
-import type { Key } from '../common/ids.js';
-import type { Operation } from '../common/operation.js';
-import type { LeaseId, Space } from '../common/ordered.js';
-import type { ServerContext } from '../protocol/server-context.js';
-import { mayChange, type Users } from '../view/access.js';
-import type { OrderedLog } from './ordered-log.js';
-import type { LeaseRow } from './rows.js';
-import type { SpaceWriter } from './space-writer.js';
-import { keysShownBy } from './transaction-writes.js';
+import { Code } from '../../common/codes.js';
+import type { Key } from '../../common/ids.js';
+import type { Operation } from '../../common/operation.js';
+import type { LeaseId, Space } from '../../common/ordered.js';
+import type { ServerContext } from '../../protocol/server-context.js';
+import { mayChange, type Users } from '../../view/access.js';
+import type { OrderedLog } from '../ordered-log.js';
+import type { LeaseRow } from '../rows.js';
+import type { SpaceWriter } from '../space-writer.js';
+import { keysShownBy } from '../transaction-writes.js';
 
 /** See `Leases.walkHeld`. */
 type WalkKeys = (

@@ -2,14 +2,14 @@
 // without the loss, unless it needs that row (D7).
 import { expect, test } from '@jest/globals';
 
-import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import { Code } from '../../../../src/core/common/codes.js';
+import { Operation, OperationKind, type Result } from '../../../../src/core/common/operation.js';
 import {
   only,
   type OrderedRequest,
   PLAIN_READ,
   type Step,
-} from '../../../src/core/common/ordered.js';
+} from '../../../../src/core/common/ordered.js';
 import {
   blockRow,
   deletedRow,
@@ -17,8 +17,8 @@ import {
   Row,
   spareRow,
   valueRow,
-} from '../../../src/core/ordered/rows.js';
-import type { Cluster } from '../cluster.js';
+} from '../../../../src/core/ordered/rows.js';
+import type { Cluster } from '../../cluster.js';
 import {
   ALL,
   asked,
@@ -29,7 +29,7 @@ import {
   read,
   transaction,
   withSmallPages,
-} from './namespace.js';
+} from '../namespace.js';
 
 const LARGE = 'x'.repeat(2000);
 const EXPIRY_MS = 20_000;

@@ -1,17 +1,17 @@
 // An unfinished large delete or restore loses the rows that describe it (D7).
 import { expect, test } from '@jest/globals';
 
-import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Code } from '../../../../src/core/common/codes.js';
+import { Operation, OperationKind } from '../../../../src/core/common/operation.js';
 import {
   only,
   type OrderedRequest,
   PLAIN_READ,
   type Step,
-} from '../../../src/core/common/ordered.js';
-import { blockRow, Row, spareRow } from '../../../src/core/ordered/rows.js';
-import type { Cluster } from '../cluster.js';
-import { rowOf, viewOf } from '../views.js';
+} from '../../../../src/core/common/ordered.js';
+import { blockRow, Row, spareRow } from '../../../../src/core/ordered/rows.js';
+import type { Cluster } from '../../cluster.js';
+import { rowOf, viewOf } from '../../views.js';
 import {
   ALL,
   asked,
@@ -23,7 +23,7 @@ import {
   read,
   transaction,
   withSmallPages,
-} from './namespace.js';
+} from '../namespace.js';
 
 const LARGE = 'x'.repeat(2000);
 const TOMBSTONE = [Row.sweep, Row.openSweep];

@@ -1,7 +1,7 @@
-import { Code } from '../common/codes.js';
-import type { Key, Sequence } from '../common/ids.js';
-import { LIMITS } from '../common/limits.js';
-import type { Operation } from '../common/operation.js';
+import { Code } from '../../common/codes.js';
+import type { Key, Sequence } from '../../common/ids.js';
+import { LIMITS } from '../../common/limits.js';
+import type { Operation } from '../../common/operation.js';
 import {
   answerAt,
   hasEnded,
@@ -13,15 +13,15 @@ import {
   only,
   type OrderedRequest,
   type Space,
-} from '../common/ordered.js';
-import { Shares } from '../common/shares.js';
-import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
-import { mayRead, type Users } from '../view/access.js';
+} from '../../common/ordered.js';
+import { Shares } from '../../common/shares.js';
+import type { Entry, EntryWrite } from '../../protocol/entry.js';
+import type { ReplicationContext } from '../../replication/replication-context.js';
+import { mayRead, type Users } from '../../view/access.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
-import type { OrderedLog } from './ordered-log.js';
-import type { NamedRow, RangeReader } from './range-reader.js';
+import type { OrderedLog } from '../ordered-log.js';
+import type { NamedRow, RangeReader } from '../range-reader.js';
 import {
   ENDED_LEASE,
   heldKeyIn,
@@ -33,11 +33,11 @@ import {
   packLease,
   Row,
   unpackLease,
-} from './rows.js';
-import type { SpaceWriter } from './space-writer.js';
-import { keysShownBy, loggedBytes } from './transaction-writes.js';
-import { deletionOf, meets } from '../records/range-lists.js';
-import { justAfter } from '../records/scan-pages.js';
+} from '../rows.js';
+import type { SpaceWriter } from '../space-writer.js';
+import { keysShownBy, loggedBytes } from '../transaction-writes.js';
+import { deletionOf, meets } from '../../records/range-lists.js';
+import { justAfter } from '../../records/scan-pages.js';
 
 /** Leases that end in one step, and leases whose keys are read for their end at one time. */
 const ENDED_AT_ONCE = 64;
@@ -61,8 +61,9 @@ interface FoundKeys {
   /** All keys of the lease, or else the first ones. */
   readonly keys: Key[];
   isAll: boolean;
-  /** False if `user` may not delete one of the keys. Undefined for `user`: the lease has expired. */
+  /** False if `user` may not delete one of the keys. */
   isAllowed: boolean;
+  /** Undefined if the lease has expired. */
   readonly user: string | undefined;
   readonly users: Users;
 }
@@ -648,7 +649,8 @@ export class Leases {
     const { start = '' } = this.spaces.rows.intactLeaseOf(space, lease) ?? {};
     const ranges = () => (isAll ? keys.map(only) : [rangeWith(start)]);
     if (this.spaces.readSets.isReserved(space, 0, ranges)) return;
-    const isChecked = timers.get(lease)!.revoker?.identity === user && this.host.view.users === users;
+    const isChecked =
+      timers.get(lease)!.revoker?.identity === user && this.host.view.users === users;
     // Also if the end meets damage.
     this.endLater(table, lease);
     if (isAll) this.finish(space, timers, lease, keys);

@@ -1,6 +1,6 @@
-import type { Operation } from '../common/operation.js';
-import type { LeaseId } from '../common/ordered.js';
-import { Shares } from '../common/shares.js';
+import type { Operation } from '../../common/operation.js';
+import type { LeaseId } from '../../common/ordered.js';
+import { Shares } from '../../common/shares.js';
 
 /** Leases whose times end within the same period are found together. */
 const PERIOD_MS = 32;
