@@ -89,7 +89,7 @@ export class HistoryTrimmer {
   }
 
   /** Returns the lowest revision that a read holds. Holds give way when space is short. */
-  private heldIn({ prefix }: Space): Revision {
+  heldIn({ prefix }: Space): Revision {
     const { now, quotas } = this.host;
     const hold = this.holds.get(prefix);
     if (hold !== undefined && now - hold.sinceMs >= HOLD_MS) {
@@ -288,11 +288,12 @@ export class HistoryTrimmer {
       if ((effects & wanted & Deletes) !== 0) {
         const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
         const { deleted, compacted } = rows.stateOf(space, false);
+        const oldest = Math.min(compacted, this.heldIn(space));
         const isLost = rows.isLost(space, deletedRow(name));
         const newest = isLost ? standInRow(deleted, false) : rows.newest(space, deletedRow(name));
         const last = newest && unpackFormer(newest);
         // A lost row may be that of a later deletion, before which the key is not absent (O1).
-        if (last?.revision === modified || (isStandIn(last) && last!.revision <= compacted)) {
+        if (last?.revision === modified || (isStandIn(last) && last!.revision <= oldest)) {
           removed.push({ key: deletedRow(name), value: null });
         } else if (isLost) removed.push({ key: deletedRow(name), value: packed([], newest!) });
       }

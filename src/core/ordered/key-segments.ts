@@ -280,8 +280,8 @@ export class KeySegments implements Cache, DerivedState {
 
   private dropIn({ start, end }: KeyRange): void {
     const first = this.indexOf(start);
-    let last = first;
-    while (last < this.all.length && (end === '' || this.all[last]!.start < end)) last += 1;
+    let last = end === '' ? this.all.length : first;
+    while (last < this.all.length && this.all[last]!.start < end) last += 1;
     this.remove(first, last - first);
     if (this.reading !== null) this.reading.isVoid = true;
   }

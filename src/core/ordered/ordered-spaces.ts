@@ -517,7 +517,7 @@ export class OrderedSpaces implements SpaceWriter {
     const { rows, host } = this;
     const { sweep, revision } = rows.stateOf(space, false);
     if (sweep === null) return null;
-    const keys = named.filter((key) => {
+    const keys = Array.from(new Set(named)).filter((key) => {
       const former = covers(sweep.ranges, key) ? rows.formerOf(space, newestRow(key)) : null;
       if (former === null || former.created === 0 || former.revision >= sweep.revision)
         return false;

@@ -18,7 +18,7 @@ import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, Room } from './page.js';
 import type { Outcome, Readings, Sources } from './readings.js';
-import { forNames, readableFrom, seenBy } from './rows.js';
+import { readableFrom, type ReadReach, seenBy, type SpaceState } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -29,13 +29,6 @@ const MOST_LOADS = 8;
 /** A sorted read waits for loads only if its range has fewer keys than one turn may pass. */
 const MOST_SORTED_KEYS = 4096;
 
-/** Counts of former revisions need the history from the compacted revision on. */
-function holdsHistory({ ordered }: Operation): boolean {
-  if (ordered?.type !== 'read') return false;
-  const { options } = ordered;
-  return options.holdsHistory === true && options.withTotal !== true && !options.countOnly;
-}
-
 /** Reads of ranges, as the newest committed transaction or a former one left them (O1). */
 export class RangeReads {
   constructor(
@@ -43,7 +36,9 @@ export class RangeReads {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     readonly readings: Readings,
-    private readonly sources: Sources & { readonly history: Pick<HistoryTrimmer, 'hold'> },
+    private readonly sources: Sources & {
+      readonly history: Pick<HistoryTrimmer, 'hold' | 'heldIn'>;
+    },
   ) {}
 
   /** `loads`: times that this read has taken keys into memory. */
@@ -53,7 +48,7 @@ export class RangeReads {
     const state = this.spaces.rows.stateOf(space, true);
     const revision = options.revision === 0 ? state.revision : options.revision;
     if (!this.isReadable(request, operation, space, revision)) return;
-    if (holdsHistory(operation)) this.sources.history.hold(space, revision);
+    if (options.holdsHistory === true) this.hold(space, Math.max(revision, state.trimmed));
     const key = onlyKeyOf(range);
     const isPlain = isUnsorted(options) && !options.countOnly;
     const isInMemory = revision === state.revision && loads < MOST_LOADS && newest.mayLoad(space);
@@ -156,12 +151,7 @@ export class RangeReads {
     onRead: (value: T) => void,
   ): void {
     const untilMs = this.host.now + operation.timeoutMs;
-    const run = {
-      ...at,
-      untilMs,
-      isForNames: isForNames(operation),
-      holdsHistory: holdsHistory(operation),
-    };
+    const run = { ...at, untilMs, ...reachOf(operation) };
     this.readings.inPages(run, begin, (outcome) => {
       if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
       else if (this.log.mayAnswer(request)) onRead(outcome.value);
@@ -187,6 +177,11 @@ export class RangeReads {
     this.spaces.answer(request, space, newest > revision ? { ...answer, newest } : answer, hasMore);
   }
 
+  /** See `HistoryTrimmer.hold`. */
+  hold(space: Space, revision: Revision): void {
+    this.sources.history.hold(space, revision);
+  }
+
   /** Refuses a request whose reading has not ended, or routes it again. */
   onFailed(request: number, operation: Operation, space: Space, outcome: Outcome<unknown>): void {
     const { host, log } = this;
@@ -204,27 +199,40 @@ export class RangeReads {
   isReadable(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
     if (this.log.unleased(request, operation)) return false;
     const state = this.spaces.rows.stateOf(space, true);
-    const isNamed = isForNames(operation) && readableFrom(forNames(state), wanted) === wanted;
-    const oldest = isNamed ? wanted : readableFrom(seenBy(state, holdsHistory(operation)), wanted);
+    // Only a hold from before the compaction reaches behind it.
+    const { isForNames = false, holdsHistory: holds } = reachOf(operation);
+    const holdsHistory = holds === true && wanted >= this.sources.history.heldIn(space);
+    const oldest = readableFrom(seenBy(state, { isForNames, holdsHistory }), wanted);
     if (wanted <= state.revision && wanted === oldest) return true;
-    this.refuse(request, wanted, oldest, state.revision);
+    const { code, detail, version } = refusalAt(wanted, state);
+    this.host.refuse(request, this.log.id, code, detail, version);
     return false;
-  }
-
-  refuse(request: number, revision: Revision, compacted: Revision, newest: Revision): void {
-    const { host, log } = this;
-    if (revision > newest) {
-      host.refuse(request, log.id, Code.FutureRevision, isInFuture(revision, newest), newest);
-    } else {
-      const why = `revision ${revision} was removed; the oldest one that is left is ${compacted}`;
-      host.refuse(request, log.id, Code.Compacted, why, compacted);
-    }
   }
 }
 
-/** True for a plain read of names. Other options would show what is left of a removed revision. */
-function isForNames({ ordered }: Operation): boolean {
-  if (ordered?.type !== 'read') return false;
-  const { namesOnly = false, keysOnly, countOnly, withTotal = false } = ordered.options;
-  return namesOnly && keysOnly && !countOnly && !withTotal;
+/** Counts need the history from the compacted revision on. */
+function reachOf({ ordered }: Operation): ReadReach {
+  if (ordered?.type !== 'read') return {};
+  const {
+    namesOnly = false,
+    holdsHistory = false,
+    keysOnly,
+    countOnly,
+    withTotal,
+  } = ordered.options;
+  return countOnly || withTotal === true ? {} : { isForNames: namesOnly && keysOnly, holdsHistory };
+}
+
+/** Returns the refusal of a read at a revision that is compacted, or later than the state. */
+export function refusalAt(
+  wanted: Revision,
+  state: SpaceState,
+): { readonly code: Code; readonly detail: string; readonly version: Revision } {
+  const { revision: newest } = state;
+  if (wanted > newest) {
+    return { code: Code.FutureRevision, detail: isInFuture(wanted, newest), version: newest };
+  }
+  const version = readableFrom(state, wanted);
+  const detail = `revision ${wanted} was removed; the oldest one that is left is ${version}`;
+  return { code: Code.Compacted, detail, version };
 }

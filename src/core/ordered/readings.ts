@@ -7,7 +7,7 @@ import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
-import { APART, forNames, readableFrom, seenBy, valueRow } from './rows.js';
+import { APART, readableFrom, type ReadReach, seenBy, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -28,18 +28,14 @@ export type Outcome<T> =
   | { readonly type: 'compacted' | 'damaged' | 'late' };
 
 /** Where and for how long a reading from the store runs. */
-export interface Run extends Vantage {
+export interface Run extends Vantage, ReadReach {
   readonly space: Space;
   /** A committed one. */
   readonly revision: Revision;
   /** When the client stops waiting, monotonic ms. */
   readonly untilMs: number;
-  /** See `ReadOptions.namesOnly`. */
-  readonly isForNames?: boolean;
   /** True if the next transaction is evaluated again. It may have replaced lost keys (D4). */
   readonly isRetry?: boolean;
-  /** See `ReadOptions`. */
-  readonly holdsHistory?: boolean;
 }
 
 /** What readings use beside the rows. */
@@ -168,9 +164,7 @@ export class Readings {
     const reading = begin(base);
     let oldest = newest;
     const resume = (count: number | null): void => {
-      const committed = rows.stateOf(space, true);
-      const state =
-        run.isForNames === true ? forNames(committed) : seenBy(committed, run.holdsHistory);
+      const state = seenBy(rows.stateOf(space, true), run);
       const stop = count === null ? 'damaged' : this.isLate(run) ? 'late' : null;
       if (stop !== null || state.compacted > oldest) {
         done({ type: stop ?? 'compacted' });

@@ -238,9 +238,18 @@ export function readableFrom({ compacted, gaps }: SpaceState, wanted: Revision):
   return gaps.find(({ after, end }) => kept > after && kept < end)?.end ?? kept;
 }
 
+/** What lets a read see revisions before the compacted one: see `ReadOptions`. */
+export interface ReadReach {
+  /** For the keys of a `DeletedRange`: see `HistoryTrimmer.trimPart`. */
+  readonly isForNames?: boolean;
+  readonly holdsHistory?: boolean;
+}
+
 /** Returns the state as a read sees it. With `holdsHistory`, only removed history is compacted. */
-export function seenBy(state: SpaceState, holdsHistory = false): SpaceState {
-  return holdsHistory ? { ...state, compacted: Math.min(state.compacted, state.trimmed) } : state;
+export function seenBy(state: SpaceState, { isForNames, holdsHistory }: ReadReach): SpaceState {
+  const named = isForNames === true ? watchableAfter(state) : state.compacted;
+  const compacted = holdsHistory === true ? Math.min(named, state.trimmed) : named;
+  return compacted === state.compacted ? state : { ...state, compacted };
 }
 
 /** Returns the lowest revision after which all transactions can be watched. */
@@ -248,11 +257,6 @@ export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revisi
   if (compacted <= FIRST_REVISION) return 0;
   // A restore may have lacked that transaction.
   return compacted > trimmed || kept > 0 ? compacted - 1 : compacted;
-}
-
-/** Returns the state for a read of the keys of a `DeletedRange`: see `HistoryTrimmer.trimPart`. */
-export function forNames(state: SpaceState): SpaceState {
-  return { ...state, compacted: watchableAfter(state) };
 }
 
 export interface LeaseRow {

@@ -133,9 +133,9 @@ export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): 
 export function namesOf(part: Uint8Array, number: number): Uint8Array | null {
   const [changes = []] = recordsIn(part);
   const formers = changes.map(({ former }) => unpackFormer(former));
-  const hasValue = ({ row, apartBytes }: Former): boolean =>
-    apartBytes > 0 || unpackVersion('', row).value!.length > 0;
-  if (!formers.some(hasValue)) return null;
+  if (formers.every((one) => one.apartBytes + unpackVersion('', one.row).value!.length === 0)) {
+    return null;
+  }
   packer.begin(-number, summaryOf(part).lastMs, changes.length);
   for (const [at, { name, row }] of changes.entries()) {
     packer.beginRow(Effect.Deletes, name, withoutValue(formers[at]!)).add(row);

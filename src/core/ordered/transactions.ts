@@ -13,7 +13,7 @@ import {
   type Step,
   stepsIn,
 } from '../common/ordered.js';
-import { newestRow, Row, unpackSweep } from './rows.js';
+import { newestRow, readableFrom, Row, unpackSweep } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, OperationKind, Result } from '../common/operation.js';
@@ -26,7 +26,7 @@ import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluatio
 import { attachObjection } from './leases/lease-access.js';
 import type { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import type { RangeReads } from './range-reads.js';
+import { type RangeReads, refusalAt } from './range-reads.js';
 import { rangeQueueOf, RESERVED, RESERVED_MS } from './read-sets.js';
 import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -112,6 +112,8 @@ export class OrderedTransactions {
   ): void {
     const { log, spaces } = this;
     const { revision, succeeded, steps, results, changed, deleted: ranges, counts } = evaluation;
+    // A compaction may come before the client reads the rest.
+    for (const { restAt } of results) if (restAt !== undefined) this.reads.hold(space, restAt);
     if (!isWrite) {
       spaces.answer(request, space, answerAt(revision, { succeeded, results }));
       return;
@@ -221,15 +223,17 @@ export class OrderedTransactions {
     if (refusal !== null) {
       // As in etcd, the first step that fails decides.
       const ended = steps.map(leaseNeededBy).find((one) => one && !this.leases.isThere(space, one));
+      const state = this.spaces.rows.stateOf(space, operation.kind !== OperationKind.OrderedWrite);
       if (ended !== undefined) this.leases.refuse(request, operation, space, ended);
       else if (unreadable === 0) this.refuse(request, operation, space, refusal);
-      else {
-        // If the revision exists by now, the transaction is evaluated again.
+      else if (unreadable > state.revision || readableFrom(state, unreadable) > unreadable) {
+        this.refuse(request, operation, space, refusalAt(unreadable, state));
+      } else {
+        // The revision exists by now, so the transaction is evaluated again.
         this.fetched = null;
-        this.reads.onFailed(request, operation, space, {
-          type: 'unreadable',
-          revision: unreadable,
-        });
+        const pending = this.spaces.rows.pendingIn(space);
+        if (pending > 0) this.log.awaits(pending, request, operation, 'again');
+        else this.host.route(request, operation);
       }
       return true;
     }
@@ -278,11 +282,12 @@ export class OrderedTransactions {
     request: number,
     operation: Operation,
     space: Space,
-    { code, detail }: NonNullable<Evaluation['refusal']>,
+    { code, detail, version = 0 }: NonNullable<Evaluation['refusal']> & { version?: Revision },
   ): void {
     const { host, log } = this;
     const result = Result.from(host, space.bucket, code);
     result.detail = detail;
+    result.version = version;
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) log.awaits(pending, request, operation, result);
     else if (!log.unleased(request, operation)) host.answer(request, result);

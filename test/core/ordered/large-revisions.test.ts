@@ -10,6 +10,7 @@ import {
   only,
   type OrderedRequest,
   PLAIN_READ,
+  type Step,
 } from '../../../src/core/common/ordered.js';
 import { Row } from '../../../src/core/ordered/rows.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
@@ -110,7 +111,9 @@ class Model {
   /** Lists a range in pages, each with the number of keys that are left. */
   read(): void {
     const [revision, whole] = [this.past(), this.range()];
-    const left = [...this.states[revision]!.keys()].filter((key) => isInRange(key, whole)).sort();
+    const left = [...this.states[revision]!.keys()]
+      .filter((key) => isInRange(key, whole))
+      .toSorted();
     const options = { ...PLAIN_READ, revision, limit: 20, withTotal: true };
     for (let range = whole; left.length > 0 || range === whole;) {
       const result = this.ask({ type: 'read', range, options });
@@ -126,7 +129,7 @@ class Model {
     const wanted = [...this.states[revision - 1]!.keys()].filter((key) => {
       return !this.states[revision]!.has(key);
     });
-    expect(await deletedBy(this.cluster, this.primary, revision)).toEqual(wanted.sort());
+    expect(await deletedBy(this.cluster, this.primary, revision)).toEqual(wanted.toSorted());
   }
 
   private past(): number {
@@ -136,7 +139,7 @@ class Model {
   }
 
   private range(): KeyRange {
-    const [start = '', end = ''] = [this.random.pick(KEYS), this.random.pick(KEYS)].sort();
+    const [start = '', end = ''] = [this.random.pick(KEYS), this.random.pick(KEYS)].toSorted();
     return this.random.chance(0.3) ? ALL : { start, end };
   }
 
@@ -225,4 +228,52 @@ test('the end of a large lease deletes its lost keys, and no other lost key (D7)
   expect(['k20', 'k21'].map(codeOf)).toEqual([Code.Ok, Code.Damaged]);
   answerOf(cluster, 2, asked({ ...transaction([put('k21', '')]), isBare: true } as OrderedRequest));
   expect(keysOf(answerOf(cluster, 2, asked(read())))).toEqual(OTHERS);
+});
+
+test('a read with a hold passes a compaction only if it has begun before', () => {
+  const cluster = withLargeLease();
+  cluster.pass(8000);
+  for (const value of ['1', '2', '3']) settled(cluster, asked(transaction([put('k10', value)])));
+  const codeAt = (revision: number) => {
+    const options = {
+      ...PLAIN_READ,
+      revision,
+      keysOnly: true,
+      namesOnly: true,
+      holdsHistory: true,
+    };
+    return settled(cluster, asked({ type: 'read', range: ALL, options }))?.code;
+  };
+  expect(codeAt(3)).toBe(Code.Ok);
+  settled(cluster, asked({ type: 'compact', revision: 5 }));
+  cluster.pass(1200);
+  expect([codeAt(3), codeAt(2)]).toEqual([Code.Ok, Code.Compacted]);
+});
+
+test('a hidden key that one transaction writes twice is swept once', () => {
+  const cluster = withLargeLease();
+  cluster.pass(8000);
+  const release = holdSweeps();
+  const { revision } = settled(cluster, asked({ type: 'revoke', lease: 7 }))!.ordered!;
+  settled(cluster, asked({ type: 'compact', revision }));
+  cluster.pass(100);
+  const steps = [put('k12', ''), { type: 'delete', range: only('k12') } as const];
+  settled(cluster, asked({ ...transaction(steps), isStepwise: true } as OrderedRequest));
+  release();
+  cluster.pass(3000);
+  expect(keysOf(settled(cluster, asked(read())))).toEqual(OTHERS);
+});
+
+test('a refusal that depends on a logged write waits for its commit (O1)', () => {
+  const cluster = withLargeLease();
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  cluster.submit(1, asked(transaction([put('a', '')])));
+  const steps = [read(only('a'), 99) as Step, put('b', '', 9)];
+  const requests = steps.map((step) => cluster.submit(1, asked(transaction([put('c', ''), step]))));
+  const codes = () => requests.map((request) => cluster.results.get(request)?.code);
+  cluster.pass(100);
+  expect(codes()).toEqual([undefined, undefined]);
+  cluster.lost = () => false;
+  cluster.pass(1000);
+  expect(codes()).toEqual([Code.FutureRevision, Code.LeaseEnded]);
 });

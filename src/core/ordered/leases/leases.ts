@@ -1,7 +1,7 @@
 import { Code } from '../../common/codes.js';
 import type { Key, Sequence } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
-import type { Operation } from '../../common/operation.js';
+import { type Operation, Result } from '../../common/operation.js';
 import {
   answerAt,
   hasEnded,
@@ -484,9 +484,12 @@ export class Leases {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
-    // Another primary may have granted it.
-    if (this.log.unleased(request, operation)) return;
-    this.host.refuse(request, this.log.id, Code.LeaseEnded, hasEnded(lease));
+    const result = Result.from(this.host, space.bucket, Code.LeaseEnded);
+    result.detail = hasEnded(lease);
+    // Logged entries may have decided the branch. Another primary may have granted the lease.
+    const pending = this.spaces.rows.pendingIn(space);
+    if (pending > 0) this.log.awaits(pending, request, operation, result);
+    else if (!this.log.unleased(request, operation)) this.host.answer(request, result);
   }
 
   get any(): boolean {
