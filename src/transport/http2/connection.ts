@@ -420,7 +420,11 @@ export abstract class Http2Connection implements FrameSink {
   }
 
   private onSettings(flags: number, payload: Buffer): void {
-    if ((flags & Flag.Ack) !== 0) return;
+    if ((flags & Flag.Ack) !== 0) {
+      // The peer reads what we send, unlike a flood that writes and closes.
+      this.memory.isNew = false;
+      return;
+    }
     let isDirect = false;
     let window = this.peerWindow;
     readSettings(payload, (id, value) => {
