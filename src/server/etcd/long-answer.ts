@@ -2,12 +2,12 @@
 // does not fit into memory is read twice: first for its size, and then while it is sent.
 import { Buffer } from 'node:buffer';
 
-import { sleep } from '../../runtime/clock.js';
 import { STATUS } from '../../transport/grpc/call-error.js';
 import { PartedMessage } from '../../transport/grpc/parted-message.js';
 import { EtcdError, etcdErrorOf } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
 import { fieldHead } from './key-values.js';
+import { untilTaken } from './memory-wait.js';
 
 const MiB = 1024 * 1024;
 export const ANSWER_BYTES = {
@@ -22,7 +22,6 @@ export const ANSWER_BYTES = {
 } as const;
 /** Without spare memory, a page is read only if this number fits, so small calls have room. */
 const FREE_PAGES = 3;
-const LOOK_MS = 20;
 
 /** Encoded elements of a list, and those that follow them. */
 export interface ListPage {
@@ -176,15 +175,15 @@ export class LongAnswer {
   private async awaitRoom(): Promise<void> {
     const { memory, signal } = this.call;
     const { page } = ANSWER_BYTES;
-    while (!this.takeSpare(page)) {
-      if (memory.take(FREE_PAGES * page)) {
-        memory.add(-FREE_PAGES * page);
-        this.count(page);
-        return;
-      }
-      signal.throwIfAborted();
-      await sleep(LOOK_MS);
-    }
+    if (this.takeSpare(page)) return;
+    await untilTaken(memory, signal, () => {
+      if (this.takeSpare(page)) return true;
+      if (!memory.take(FREE_PAGES * page)) return false;
+      memory.add(-FREE_PAGES * page);
+      this.count(page);
+      return true;
+    });
+    signal.throwIfAborted();
   }
 
   private takeSpare(bytes: number): boolean {

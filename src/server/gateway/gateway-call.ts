@@ -30,7 +30,7 @@ import { ScanQueue } from '../../transport/streams/scan-queue.js';
 import { clientIdOf } from '../../wire/client-id.js';
 import { AuditedOperations } from '../audited-operations.js';
 import type { Gateway } from './gateway.js';
-import { windowFor } from './work-window.js';
+import { type Admission, windowFor, type WorkWindow } from './work-window.js';
 
 /** Time for each operation of a call without a deadline, ms. */
 const DEFAULT_TIMEOUT_MS = 5000;
@@ -110,12 +110,10 @@ export class GatewayCall implements StoreConnection {
     const beganMs = clock.now();
     const isFirst = this.last === null;
     this.last = operation;
-    const refusal = isFirst ? null : await this.turn(this.deadlineFor(timeoutMs));
+    const refusal = isFirst ? null : await this.turn(timeoutMs);
     const window = windowFor(call.memory, operation);
     const admission =
-      refusal === null
-        ? (window.tryToEnter(operation) ?? (await window.enter(operation, this.patience())))
-        : null;
+      refusal === null ? (window.tryToEnter(operation) ?? (await this.enter(window, draft))) : null;
     let result = refusal ?? NO_ROOM;
     if (admission !== null) {
       // The wait for room is no part of the operation's timeout, so a slow reader is served (R3).
@@ -124,7 +122,7 @@ export class GatewayCall implements StoreConnection {
       if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
       window.leave(admission, result.code === Code.Ok ? answerBytes(result) : null);
     }
-    if (this.router === gateway) gateway.numbering.resolve(clientSequence);
+    if (this.router === gateway) gateway.numbering.resolve(operation.clientSequence);
     gateway.inbound.counts.add(operation, result.code, clock.now() - beganMs);
     if (gateway.audit !== null) {
       new AuditedOperations(gateway.inbound, gateway.audit, call.sender).record(operation, result);
@@ -155,10 +153,22 @@ export class GatewayCall implements StoreConnection {
     return Math.min(this.deadlineMs, clock.now() + ownMs);
   }
 
-  /** Returns a function that is true as long as an operation should wait for its window. */
-  private patience(): () => boolean {
+  /**
+   * Waits for room in the window. A write has no number meanwhile, because servers keep the results
+   * of all later ones until it ends, and would refuse it after too many of them.
+   */
+  private async enter(window: WorkWindow, draft: Draft<Operation>): Promise<Admission | null> {
+    const { numbering } = this.views;
+    const isOwn = this.router === this.views && draft.clientSequence > 0;
+    if (isOwn) numbering.resolve(draft.clientSequence);
     const endMs = this.deadlineFor(LIMITS.timeoutMs);
-    return () => !this.isOver && clock.now() < endMs && !this.call.sender.isOver();
+    const isWanted = () => !this.isOver && clock.now() < endMs && !this.call.sender.isOver();
+    const admission = await window.enter(draft, isWanted);
+    if (isOwn) {
+      draft.clientSequence = numbering.next();
+      draft.resolvedBelow = numbering.resolvedBelow;
+    }
+    return admission;
   }
 
   private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
@@ -190,11 +200,12 @@ export class GatewayCall implements StoreConnection {
    * Waits until a further operation of the call may begin, and counts it for the quota. Returns its
    * refusal if it may not.
    */
-  private async turn(deadlineMs: number): Promise<Result | null> {
+  private async turn(timeoutMs: number): Promise<Result | null> {
     const { quota, sender } = this.call;
     // This server may answer at once, so a loop of requests would block the event loop.
     if (clock.now() - this.turnMs < RARE_MS) await scheduler.turn(this.call.memory);
     this.turnMs = clock.now();
+    const deadlineMs = this.deadlineFor(timeoutMs);
     for (let late = refused(Code.Unavailable, 'the call did not end in time'); ;) {
       if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
       const leftMs = deadlineMs - clock.now();

@@ -29,7 +29,7 @@ const LOOK_MS = 20;
 export const STALL_MS = 500;
 
 /** What an operation under way takes of its window. */
-interface Admission {
+export interface Admission {
   readonly bytes: number;
   readonly round: number;
 }

@@ -129,6 +129,10 @@ function equals(key: Key, field: Field, number: Revision): Comparison {
   return { range: only(key), field, relation: Relation.Equal, number, value: NO_BYTES };
 }
 
+function isDeletion({ value }: KeyVersion): boolean {
+  return value === null;
+}
+
 function removal(key: Key): Step {
   return { type: 'delete', range: only(key), countOnly: true };
 }
@@ -166,7 +170,7 @@ async function contend(
       // Only the next contender wakes when a key goes.
       const waitMs = further === undefined ? WAIT_MS : QUIET_MS;
       for await (const change of changesOf(ask, only(before.key), revision, waitMs)) {
-        if (change.deleted !== undefined || change.versions[0]!.value === null) break;
+        if (change.deleted !== undefined || change.versions.some(isDeletion)) break;
       }
     }
   } catch (error) {
@@ -214,7 +218,8 @@ async function* leadersOf(ask: Ask, range: KeyRange): AsyncGenerator<[KeyVersion
     let { revision } = ordered;
     if (leader === undefined) {
       for await (const change of changesOf(ask, range, revision)) {
-        leader = change.versions.find(({ value }) => value !== null);
+        const latest = new Map(change.versions.map((version) => [version.key, version]));
+        leader = Array.from(latest.values()).find((version) => !isDeletion(version));
         ({ revision } = change);
         break;
       }

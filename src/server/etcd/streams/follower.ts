@@ -9,7 +9,7 @@ export const TURN_WORK = 10_000;
 export const USER_WORK = 250_000;
 
 /** The work for all watchers takes turns like a further user. No user has this name. */
-const ALL_WATCHERS = { ownerName: '\0watchers' };
+export const ALL_WATCHERS = { ownerName: '\0watchers' };
 
 export function sharedTurn(): Promise<void> {
   return scheduler.turn(ALL_WATCHERS);

@@ -149,7 +149,6 @@ export class Responses {
       if (!host.mayRead(to.range)) throw BROKEN_OFF;
       this.send([{ ...response, events, fragment }], bytesOf(events));
     };
-    host.memory.add(host.settings.requestBytes);
     try {
       // After the first fragment, the response to a cancel request waits for the last one.
       for await (const page of large.pages()) {
@@ -160,8 +159,6 @@ export class Responses {
       await send(fragments.rest, false);
     } catch (error) {
       throw this.isHeld ? brokenOff(error) : error;
-    } finally {
-      host.memory.add(-host.settings.requestBytes);
     }
     this.isHeld = false;
     this.flush();

@@ -68,6 +68,8 @@ interface Round {
 export class SharedFeed {
   /** Every follower has been offered its events up to this revision, and none after it. */
   position: Revision = 0;
+  /** Number of streams that are sending a large transaction. */
+  largeWorks = 0;
   /** Streams that wait for the position to advance. */
   readonly waiting = new Set<FollowingStream>();
   readonly catchUp: CatchUp;

@@ -12,6 +12,7 @@ import {
 } from '../../../wire/gen/etcd/rpc.js';
 import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
+import { untilTaken } from '../memory-wait.js';
 import { Backlog, BACKLOG_BYTES, memoryOf, type BacklogPart } from './backlog.js';
 import {
   bytesOf,
@@ -37,6 +38,8 @@ const AHEAD_BYTES = 32 * 1024;
 const REQUEST_BYTES = 128;
 /** Selections whose events of a large transaction are read at the same time. */
 const READS_AT_ONCE = 16;
+/** Memory that these reads, and a fragment, hold at most. As much must stay free for a page. */
+const LARGE_BYTES = 6 * 1024 * 1024;
 /** Unanswered progress requests. A further one replaces the last, and they share an answer. */
 const MOST_AWAITED = 16;
 /** The id of a refused watcher, and of a response to all watchers. */
@@ -97,6 +100,7 @@ export class WatchStream implements FollowingStream {
   private readonly early = new Set<Watcher>();
   private large: LargeWork | null = null;
   private isReadingAlone = false;
+  private lacksMemory = false;
   /** Number of requests that have arrived. */
   private arrived = 0;
   /** An answer of the primary that was requested after the first `covers` requests had arrived. */
@@ -116,7 +120,8 @@ export class WatchStream implements FollowingStream {
   }
 
   get isReady(): boolean {
-    return this.large === null && !this.isReadingAlone && !this.responses.isFull;
+    const isBusy = this.large !== null || this.isReadingAlone || this.lacksMemory;
+    return !isBusy && !this.responses.isFull;
   }
 
   /** Carries out requests in their order, because clients match the responses by that. */
@@ -380,7 +385,10 @@ export class WatchStream implements FollowingStream {
     watcher.after = upTo;
     this.feed.catchUp.delete(watcher);
     // A stream holds one large transaction at a time. The watcher gets another one again later.
-    if (change === undefined || (this.large !== null && this.large.change !== change)) {
+    if (
+      change === undefined ||
+      (this.large ? this.large.change !== change : !this.admits(change))
+    ) {
       this.resume(watcher);
       return;
     }
@@ -394,6 +402,28 @@ export class WatchStream implements FollowingStream {
     groups.set(watcher.selection, group);
   }
 
+  /**
+   * Counts the memory for a large transaction, or waits for it without holding the transaction.
+   * Otherwise many streams could together leave no room for the reads that they all wait for.
+   */
+  private admits(change: Change): boolean {
+    const { memory, signal } = this.host;
+    const bytes = memoryOf(change) + LARGE_BYTES;
+    const fits = (): boolean => this.feed.largeWorks === 0 || memory.hasRoom(bytes + LARGE_BYTES);
+    if (this.lacksMemory) return false;
+    if (fits()) {
+      this.feed.largeWorks += 1;
+      memory.add(bytes);
+      return true;
+    }
+    this.lacksMemory = true;
+    void untilTaken(memory, signal, fits).finally(() => {
+      this.lacksMemory = false;
+      this.onReady();
+    });
+    return false;
+  }
+
   private resume(watcher: Watcher): void {
     if (this.feed.join(watcher)) this.behind.delete(watcher);
     else this.feed.catchUp.add(watcher);
@@ -402,22 +432,15 @@ export class WatchStream implements FollowingStream {
   /** Sends the events of a large transaction. Never rejects. */
   private async sendLarge({ change, groups }: LargeWork): Promise<void> {
     const { host } = this;
-    host.memory.add(memoryOf(change));
     while (groups.size > 0) {
       // Most watchers have a narrow range, and would otherwise wait for each other's round trips.
       const reads = [];
-      let bytes = 0;
       for (const [selection, group] of groups) {
         groups.delete(selection);
         const watchers = new Set(group.filter((watcher) => !watcher.isEnded));
         if (watchers.size === 0) continue;
         const large = new LargeRevision(host, change, group[0]!);
-        const few = large.few().then((events) => {
-          bytes += bytesOf(events ?? []);
-          host.memory.add(bytesOf(events ?? []));
-          return events;
-        });
-        if (reads.push({ large, watchers, few }) === READS_AT_ONCE) break;
+        if (reads.push({ large, watchers, few: large.few() }) === READS_AT_ONCE) break;
       }
       await Promise.allSettled(reads.map(({ few }) => few));
       for (const { large, watchers, few } of reads) {
@@ -428,9 +451,9 @@ export class WatchStream implements FollowingStream {
         }
       }
       this.flush();
-      host.memory.add(-bytes);
     }
-    host.memory.add(-memoryOf(change));
+    host.memory.add(-memoryOf(change) - LARGE_BYTES);
+    this.feed.largeWorks -= 1;
     this.large = null;
     this.onReady();
   }

@@ -9,6 +9,7 @@ import { ERRORS, etcdErrorOf } from '../errors.js';
 import type { EtcdCall, Send } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
 import type { ServedStore } from '../served-store.js';
+import { ALL_WATCHERS } from './follower.js';
 import { askOnce, askPatiently, storeFor } from './requests.js';
 import { SharedFeed } from './shared-feed.js';
 import { type WatchHost, WatchStream } from './watch-stream.js';
@@ -62,6 +63,8 @@ function feedOf(call: EtcdCall): SharedFeed {
   const { gateway } = server;
   // The feed holds one answer of at most 3 MiB and one backlog, which count for no user.
   const memory = new Memory().share(() => undefined);
+  memory.assign(ALL_WATCHERS.ownerName);
+  memory.isNew = false;
   const caller = { sender: TRUSTED, memory, quota: null, cancelled: false };
   const feed = new SharedFeed({
     ask: askOnce(storeFor(call, caller)),
