@@ -649,7 +649,22 @@ describe('a large revision', () => {
     client.watch('k', { ...TO_END, prevKv: true, startRevision: 3 });
     await primary.settle();
     const sizes = client.responses[1]!.events.map(({ prevKv }) => prevKv!.value.length);
-    expect([sizes, client.peakBytes < 2 * MIB]).toEqual([named(40).map(() => MIB), true]);
+    // 6 MiB are counted in advance for each large transaction.
+    expect([sizes, client.peakBytes < 8 * MIB]).toEqual([named(40).map(() => MIB), true]);
+  });
+
+  test('reaches more streams than have room at once, one after another', async () => {
+    const { primary, feed } = server();
+    const memory = new Memory(32 * MIB);
+    const all = Array.from({ length: 20 }, () => new Client(primary, feed, { memory }));
+    primary.write(named(5000), Buffer.alloc(1000));
+    for (const client of all) client.watch('k', { ...TO_END, prevKv: true });
+    await primary.settle();
+    primary.deleteRange(ALL);
+    const counts = () => all.map(({ responses }) => responses[1]?.events.length);
+    while (counts().includes(undefined)) await primary.settle();
+    expect(counts()).toEqual(all.map(() => 5000));
+    expect(Math.max(...all.map(({ peakBytes }) => peakBytes))).toBeLessThan(32 * MIB);
   });
 
   test('comes in fragments on request, with no other response between them', async () => {
