@@ -67,6 +67,14 @@ export class KeyCounts {
     resume((isKept && this.known.get(name)) || { sum: 0, rest: isEmpty ? null : range.start });
   }
 
+  /** True if the range is known to have no keys, also while a sweep has left rows in it. */
+  isEmpty(space: Space, revision: Revision, { start, end }: KeyRange): boolean {
+    const segments = this.segmentsOf(space);
+    const segment = segments?.all[segments.indexOf(start)];
+    if (segment?.count !== 0 || segment.changedAt > revision) return false;
+    return segment.start <= start && (segment.end === '' || (end !== '' && end <= segment.end));
+  }
+
   /** Call with the first keys of a range, so that the count of the others is known, too. */
   onListed(space: Space, revision: Revision, range: KeyRange, page: readonly KeyVersion[]): void {
     const { sum = 0, rest } = this.known.get(nameOf(space, revision, range)) ?? {};

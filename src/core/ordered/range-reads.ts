@@ -50,6 +50,12 @@ export class RangeReads {
     if (!this.isReadable(request, operation, space, revision)) return;
     if (options.holdsHistory === true) this.hold(space, Math.max(revision, state.trimmed));
     const key = onlyKeyOf(range);
+    const isHidden = state.sweep !== null && key === null && options.after === undefined;
+    if (isHidden && this.sources.counts.isEmpty(space, revision, range)) {
+      const result = { versions: [], count: 0 };
+      this.answer(request, space, { asked, revision, result, hasMore: false });
+      return;
+    }
     const isPlain = isUnsorted(options) && !options.countOnly;
     const isInMemory = revision === state.revision && loads < MOST_LOADS && newest.mayLoad(space);
     if (!isPlain || (key === null && (!isInMemory || options.isReverse))) {

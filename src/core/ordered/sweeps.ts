@@ -12,6 +12,9 @@ import type { NamedRow, RangeReader } from './range-reader.js';
 import { beforeNewest, keyOfNewest, Row, sweepRowsOf, unpackFormer } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
+/** Keys of an entry. Each replica reads their rows in one step, which takes about 10 ms. */
+const PART_KEYS = 256;
+
 /** How far this primary has come with the sweep of a namespace. */
 interface Progress {
   readonly space: Space;
@@ -99,7 +102,7 @@ export class Sweeps {
     };
     progress.isReading = true;
     const after = progress.after ?? beforeNewest(range.start);
-    this.reader.names(space, after, onPage, host.settings.deletedAtOnce);
+    this.reader.names(space, after, onPage, Math.min(PART_KEYS, host.settings.deletedAtOnce));
   }
 
   /** False if the role has ended, the namespace was deleted, or the log takes no entries. */

@@ -28,6 +28,8 @@ import {
 const KEYS = 3000;
 const RANGE = { start: 'k', end: 'l' };
 const LARGE = 'v'.repeat(2000);
+/** This cluster commits one part of a sweep in each tick. */
+const SWEEP_MS = 400;
 
 afterEach(() => {
   jest.restoreAllMocks();
@@ -88,7 +90,7 @@ test('a large delete is one revision at once, and reads and writes continue duri
   ];
   expect([seen(), rowsIn(cluster, 'k')]).toEqual([wanted, KEYS]);
   release();
-  cluster.pass(100);
+  cluster.pass(SWEEP_MS);
   expect([seen(), rowsIn(cluster, 'k'), rowsIn(cluster, 'k', 2)]).toEqual([wanted, 2, 2]);
   expect(Math.max(...entriesIn(cluster.node(1).log).map(entryBytes))).toBeLessThan(100_000);
 });
@@ -103,7 +105,7 @@ test('a new primary continues the sweep, and answers a retry without counting ag
   cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
   cluster.pass(1000);
   release();
-  cluster.pass(100);
+  cluster.pass(SWEEP_MS);
   expect(rowsIn(cluster, 'k', 2)).toBe(1);
   const scans = jest.spyOn(cluster.node(2), 'scan');
   expect(answerOf(cluster, 2, operation)?.ordered).toEqual(first);
@@ -137,11 +139,23 @@ test('a watcher finds each deleted key of its range once, with its value (W1)', 
 test('a page of a deleted range does not scan the rest of it', () => {
   const cluster = filled();
   const { revision } = settled(cluster, asked(transaction([removal()])))!.ordered!;
-  cluster.pass(100);
+  cluster.pass(SWEEP_MS);
   const scans = jest.spyOn(cluster.node(1), 'scan');
   expect(keysOf(settled(cluster, asked(read(RANGE, revision - 1, 100))))).toHaveLength(100);
   const ends = scans.mock.calls.map(([, { end }]) => end);
   expect(ends.filter((end) => end === '' || end > PREFIX + nameOf(500))).toEqual([]);
+});
+
+test('a range that a large delete has emptied is read without its hidden rows', () => {
+  const cluster = filled();
+  holdSweeps();
+  settled(cluster, asked(transaction([removal()])));
+  const scans = jest.spyOn(cluster.node(1), 'scan');
+  expect(keysOf(settled(cluster, asked(read(RANGE))))).toEqual([]);
+  const starts = scans.mock.calls.map(([, { start }]) => start);
+  expect(starts.filter((start) => start.startsWith(`${PREFIX}k0`))).toEqual([]);
+  settled(cluster, asked(transaction([put(nameOf(7), 'new')])));
+  expect(keysOf(settled(cluster, asked(read(RANGE))))).toEqual([nameOf(7)]);
 });
 
 test('a second large delete waits for the sweep, while leases are renewed and end', () => {
@@ -158,7 +172,7 @@ test('a second large delete waits for the sweep, while leases are renewed and en
   expect(keysOf(settled(cluster, asked(read({ start: 'b', end: 'k' }))))).toEqual(['b']);
   expect([second, inspection].map((one) => cluster.results.has(one))).toEqual([false, false]);
   release();
-  cluster.pass(100);
+  cluster.pass(SWEEP_MS);
   expect(cluster.results.get(second)?.ordered?.results[0]?.count).toBe(1500);
   expect(cluster.results.get(inspection)?.ordered?.leases[0]?.held).toEqual(['b']);
   expect(rowsIn(cluster, Row.held)).toBe(1);
@@ -169,14 +183,14 @@ test('a compaction leaves only the deleted names, even before the sweep, and the
   const release = holdSweeps();
   const { revision } = settled(cluster, asked(transaction([removal()])))!.ordered!;
   settled(cluster, asked({ type: 'compact', revision }));
-  cluster.pass(100);
+  cluster.pass(SWEEP_MS);
   release();
   settled(cluster, asked(transaction([put(nameOf(2), 'later')])));
   cluster.pass(2000);
   const { records } = cluster.node(1).store.page(0, PREFIX, Infinity);
   const parts = records.filter(({ key }) => key.startsWith(PREFIX + Row.part));
   expect(parts.map(({ value }) => Buffer.from(value).includes('old'))).toEqual(
-    Array(4).fill(false),
+    Array(13).fill(false),
   );
   expect(rowsIn(cluster, Row.value)).toBe(0);
   settled(cluster, asked({ type: 'compact', revision: revision + 1 }));
@@ -241,7 +255,7 @@ test('deletes on a full disk keep the history while it grows little, and then di
   const remove = (from: number, to: number): number => {
     for (let at = from; at < to; at += 1) {
       settled(cluster, asked(transaction([removal(only(nameOf(at)))])));
-      cluster.pass(100);
+      cluster.pass(SWEEP_MS);
     }
     return stateOf(cluster).compacted;
   };
