@@ -336,32 +336,35 @@ describe('work that grows with the input of one user', () => {
   test('operations that have waited for a namespace continue in slices, by turns', () => {
     const cluster = clusterWith({});
     const steps = Array.from({ length: 256 }, (_, at) => put(`k${at}`, ''));
-    // It reserves the namespace until it has read its range.
+    // Because of the write before it, the delete reserves its range until it has read it.
+    cluster.submit(1, as('eve', asked(transaction([put('b', '')]))));
     cluster.submit(1, as('eve', asked(transaction([{ type: 'delete', range: ALL }]))));
     const ofEve = Array.from({ length: 60 }, () => {
       return cluster.submit(1, as('eve', asked(transaction(steps))));
     });
     const ofAnn = cluster.submit(1, as('ann', asked(transaction([put('a', 'x')]))));
     cluster.pass(100);
-    expect(cluster.results.get(ofAnn)?.version).toBeLessThan(20);
+    expect(cluster.results.get(ofAnn)?.version).toBeLessThan(2 + 20);
     expect(ofEve.filter((one) => cluster.results.get(one)?.code === Code.Ok)).toHaveLength(60);
   });
 
-  test('a transaction that writes may not compare a large range again and again', () => {
+  test('a transaction that writes and compares a large range many times lets others pass', () => {
     const cluster = clusterWith({});
     for (let round = 0; round < 5; round += 1) {
       const steps = Array.from({ length: 256 }, (_, at) => put(`${round}/${at}`, ''));
       cluster.run(1, asked(transaction(steps)));
     }
-    const codes = [4, 256].map((length) => {
-      const conditions = Array.from({ length }, () => ({
-        ...absent(''),
-        range: ALL,
-        relation: Relation.Greater,
-      }));
-      return settled(cluster, asked(transaction([put('a', '')], conditions)))?.code;
-    });
-    expect(codes).toEqual([Code.Ok, Code.TooLarge]);
+    const conditions = Array.from({ length: 256 }, () => ({
+      ...absent(''),
+      range: { start: '0', end: '9' },
+      relation: Relation.Greater,
+    }));
+    const heavy = cluster.submit(1, as('eve', asked(transaction([put('a', '')], conditions))));
+    const small = cluster.submit(1, as('ann', asked(transaction([put('b', '')]))));
+    while (!cluster.results.has(small)) cluster.step();
+    expect(cluster.results.has(heavy)).toBe(false);
+    while (!cluster.results.has(heavy)) cluster.step();
+    expect(cluster.results.get(heavy)?.ordered?.succeeded).toBe(true);
   });
 
   test('a lease ends in time while many leases of another user are due', () => {
