@@ -392,7 +392,8 @@ export class OrderedHistory {
       const own = within(state, { start: '', end: '' }).filter(
         ({ lease }) => lease === request.lease,
       );
-      const [got, wanted] = [held, own.map(({ key }) => key)].map((keys) => JSON.stringify(keys));
+      const page = own.slice(0, hasMore ? held.length : Infinity).map(({ key }) => key);
+      const [got, wanted] = [held, page].map((keys) => JSON.stringify(keys));
       if (got === wanted) return;
       this.violated('L1', `${client}: lease ${request.lease} holds ${wanted}, and not ${got}`);
     } else if (request.type === 'leases' || request.type === 'timeToLive') {

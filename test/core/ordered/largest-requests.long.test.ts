@@ -5,17 +5,20 @@ import { expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import type { OrderedRequest, Step } from '../../../src/core/common/ordered.js';
+import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
 import { COPIED_BYTES } from '../../../src/core/ordered/rows.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import type { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
 import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
 import { transact } from '../../../src/server/etcd/transactions.js';
+import { Memory } from '../../../src/transport/http2/memory.js';
 import { MESSAGE_BYTES, STREAM_LIMITS } from '../../../src/transport/limits.js';
 import { encodedRun } from '../../../src/wire/entry-codec.js';
 import {
   type DeepPartial,
   type PutRequest,
   type RequestOp,
+  ResponseHeader,
   TxnRequest,
 } from '../../../src/wire/gen/etcd/rpc.js';
 import * as fc from '../../support/properties.js';
@@ -129,13 +132,24 @@ async function askEtcd(cluster: Cluster, success: EtcdStep[]): Promise<Code | un
     if (result.code === Code.Ok) return Promise.resolve(result);
     return Promise.reject(KvsError.ofCode(result.code, result.detail));
   };
-  const call = { sender: {}, ask, header: () => ({}), keep: () => undefined };
+  const ended = new AbortController();
+  const call = {
+    sender: {},
+    ask,
+    header: () => ResponseHeader.create(),
+    keep: () => undefined,
+    memory: new Memory().share(() => undefined),
+    signal: ended.signal,
+    store: { connection: { release: () => undefined } },
+  };
   try {
     await transact(call as unknown as EtcdCall, request);
     return Code.Ok;
   } catch (error) {
     if (error instanceof KvsError && error.code === 'TOO_LARGE') return Code.TooLarge;
     throw error;
+  } finally {
+    ended.abort();
   }
 }
 
@@ -156,7 +170,8 @@ async function outcomeOf(stock: Stock, name: RequestName): Promise<Code | undefi
   const small = answerOf(cluster, 1, asked(transaction([put('small', '')])));
   expect(small?.code).toBe(Code.Ok);
   settled(cluster, asked({ type: 'compact', revision: small!.ordered!.revision }));
-  cluster.pass(1500);
+  // An answer in pages holds its history.
+  cluster.pass(1500 + (name in ETCD_REQUESTS ? 2 * HOLD_MS : 0));
   expect(stateOf(cluster)).toMatchObject({ sweep: null, trimmed: small!.ordered!.revision });
   const runs = cluster.node(1).log.flatMap((one) => (one.type === 'entries' ? [one.run] : []));
   const largest = Math.max(...runs.map((run) => encodedRun(run).length));

@@ -23,16 +23,7 @@ import { clientIdOf } from '../../../src/wire/client-id.js';
 import { Carts, Session } from '../causal/carts.js';
 import { Cluster } from '../cluster.js';
 import { LeaderHarness } from '../leader-harness.js';
-import {
-  ALL,
-  absent,
-  asked,
-  ordered,
-  put,
-  read,
-  settled,
-  transaction,
-} from '../ordered/namespace.js';
+import { ALL, absent, asked, ordered, put, read, transaction } from '../ordered/namespace.js';
 import { write } from '../transactions/two-logs.js';
 import { viewOfTwo } from '../views.js';
 
