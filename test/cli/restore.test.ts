@@ -14,6 +14,7 @@ import { FAKE_INTERNALS } from '../../src/client/internal.js';
 import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { only, type OrderedRequest, RAISE } from '../../src/core/common/ordered.js';
+import { HOLD_MS } from '../../src/core/ordered/history-trimmer.js';
 import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
 import { blockRow, doubtRowOf, Row, valueRow } from '../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../src/core/ordered/space-rows.js';
@@ -35,6 +36,7 @@ import {
   put,
   read,
   settled,
+  SMALL_BLOCKS,
   stateOf,
   transaction,
 } from '../core/ordered/namespace.js';
@@ -44,7 +46,9 @@ const FLOOR = 1_000_000;
 
 /** Has large values, deleted keys, a lease that has ended (8) and one that has not (7). */
 function source(oldest = 0): Cluster {
-  const cluster = ordered();
+  const cluster = ordered(SMALL_BLOCKS);
+  // A new primary removes no history while reads may renew their holds.
+  cluster.pass(HOLD_MS / 2);
   const ask = (request: OrderedRequest): unknown => cluster.run(1, asked(request));
   for (const lease of [7, 8]) ask({ type: 'grant', lease, ttlMs: 1000 });
   ask(transaction([put('\0', 'z'.repeat(2000)), put('held', '', 7), put('gone', '', 8)]));
@@ -146,7 +150,7 @@ test.each([0, 1, 2, 3])('large deletes are restored in the middle of a sweep (%i
   const remove = (start: string) =>
     ask(transaction([{ type: 'delete', range: { start, end: `${start}~` }, countOnly: true }]));
   const first = remove('a');
-  from.pass(100);
+  from.pass(400);
   const release = holdSweeps();
   remove('b');
   ask(transaction([put('b1', 'again')]));
@@ -155,7 +159,7 @@ test.each([0, 1, 2, 3])('large deletes are restored in the middle of a sweep (%i
   expect(present).toEqual(['b1 5']);
   for (const part of parts) {
     const request = to.submit(1, asked(part));
-    to.pass(100);
+    to.pass(400);
     expect(to.results.get(request)?.code).toBe(Code.Ok);
   }
   const [got, wanted] = [to, from].map((cluster) =>
@@ -168,7 +172,7 @@ test.each([0, 1, 2, 3])('large deletes are restored in the middle of a sweep (%i
 });
 
 test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', async (oldest) => {
-  const [from, to] = [source(oldest), ordered()];
+  const [from, to] = [source(oldest), ordered(SMALL_BLOCKS)];
   expect(keysOf(to.run(1, asked(read())))).toEqual([]);
   const { parts, present } = await partsOf(await save(from));
   expect(present).toEqual(['\0 2000', 'held 0', 'k0 3000', 'k1 2', 'k2 2', 'often 2']);

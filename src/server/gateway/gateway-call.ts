@@ -30,7 +30,7 @@ import { ScanQueue } from '../../transport/streams/scan-queue.js';
 import { clientIdOf } from '../../wire/client-id.js';
 import { AuditedOperations } from '../audited-operations.js';
 import type { Gateway } from './gateway.js';
-import { type Admission, windowFor, type WorkWindow } from './work-window.js';
+import { type WindowPlace, windowFor, type WorkWindow } from './work-window.js';
 
 /** Time for each operation of a call without a deadline, ms. */
 const DEFAULT_TIMEOUT_MS = 5000;
@@ -157,7 +157,7 @@ export class GatewayCall implements StoreConnection {
    * Waits for room in the window. A write has no number meanwhile, because servers keep the results
    * of all later ones until it ends, and would refuse it after too many of them.
    */
-  private async enter(window: WorkWindow, draft: Draft<Operation>): Promise<Admission | null> {
+  private async enter(window: WorkWindow, draft: Draft<Operation>): Promise<WindowPlace | null> {
     const { numbering } = this.views;
     const isOwn = this.router === this.views && draft.clientSequence > 0;
     if (isOwn) numbering.resolve(draft.clientSequence);

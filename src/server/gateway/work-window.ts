@@ -29,18 +29,18 @@ const LOOK_MS = 20;
 export const STALL_MS = 500;
 
 /** What an operation under way takes of its window. */
-export interface Admission {
+export interface WindowPlace {
   readonly bytes: number;
   readonly round: number;
 }
 
 /** That of a long poll, which is no work while it waits. */
-const FREE: Admission = { bytes: 0, round: -1 };
+const FREE: WindowPlace = { bytes: 0, round: -1 };
 
 interface Waiting {
   readonly operation: Operation;
   readonly isWanted: () => boolean;
-  readonly resolve: (admission: Admission | null) => void;
+  readonly resolve: (admission: WindowPlace | null) => void;
 }
 
 type Connection = Pick<MemoryShare, 'ownerName' | 'unsentBytes'>;
@@ -99,19 +99,19 @@ export class WorkWindow {
   }
 
   /** Returns null if the operation must wait with `enter`. */
-  tryToEnter(operation: Operation): Admission | null {
+  tryToEnter(operation: Operation): WindowPlace | null {
     if (isLongPoll(operation)) return FREE;
     return this.waiting.size === 0 && this.hasRoom ? this.admit(operation) : null;
   }
 
   /** Resolves when there is room, or to null if the operation is not wanted any more. */
-  enter(operation: Operation, isWanted: () => boolean): Promise<Admission | null> {
+  enter(operation: Operation, isWanted: () => boolean): Promise<WindowPlace | null> {
     this.timer ??= clock.setInterval(() => this.look(), LOOK_MS);
     return new Promise((resolve) => this.waiting.add({ operation, isWanted, resolve }));
   }
 
   /** `answerBytes`: null for a refusal, which shows nothing about answers. */
-  leave({ bytes, round }: Admission, answerBytes: number | null): void {
+  leave({ bytes, round }: WindowPlace, answerBytes: number | null): void {
     if (round === FREE.round) return;
     if (round === this.round) this.count(-bytes);
     if (answerBytes !== null) {
@@ -140,7 +140,7 @@ export class WorkWindow {
     else userBytes.delete(this.user);
   }
 
-  private admit(operation: Operation): Admission {
+  private admit(operation: Operation): WindowPlace {
     const { value, writes, ordered, kind } = operation;
     const values = writes ?? (ordered === null ? [] : putsOf(ordered));
     const least = isWrite(operation) && !isOfBucket(kind) ? WRITE_BYTES : READ_BYTES;

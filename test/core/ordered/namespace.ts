@@ -42,6 +42,8 @@ export function rowOf(version: KeyVersion): Uint8Array {
 export const PREFIX = keyIn(FIRST_ORDERED, '');
 export const ALL = { start: '', end: '' };
 const EVERYTHING = { ms: 1e12, bytes: 1e12 };
+/** With these limits, each value of more than 1 KiB begins a block. */
+export const SMALL_BLOCKS = { ...EVERYTHING, bytes: 2 ** 23 };
 
 /** Three servers with an ordered namespace; server 1 is its primary. */
 export function ordered(history: HistoryLimits = EVERYTHING): Cluster {
@@ -117,7 +119,7 @@ export function settled(cluster: Cluster, operation: Operation): Result | undefi
 
 /** Runs the requests in a namespace in which a delete of more than three keys is a large one. */
 export function withSmallPages(requests: readonly OrderedRequest[]): Cluster {
-  const cluster = ordered();
+  const cluster = ordered(SMALL_BLOCKS);
   for (const { machine } of cluster.nodes.values()) {
     Object.assign(machine.settings, { deletedAtOnce: 3 });
   }

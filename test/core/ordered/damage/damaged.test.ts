@@ -5,7 +5,17 @@ import { Code } from '../../../../src/core/common/codes.js';
 import { only, type OrderedRequest } from '../../../../src/core/common/ordered.js';
 import { blockRow, leaseRow, valueRow } from '../../../../src/core/ordered/rows.js';
 import type { Cluster } from '../../cluster.js';
-import { ALL, answerOf, asked, ordered, PREFIX, put, read, transaction } from '../namespace.js';
+import {
+  ALL,
+  answerOf,
+  asked,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  SMALL_BLOCKS,
+  transaction,
+} from '../namespace.js';
 
 function damage(cluster: Cluster, row: string): void {
   cluster.node(1).store.damaged.add(PREFIX + row);
@@ -46,7 +56,7 @@ test.each<[string, OrderedRequest]>([
   ['read', read(only('a'), 2)],
   ['watch', { type: 'changes', range: ALL, after: 2, waitMs: 1000, previous: false }],
 ])('a %s waits for a block that the store has lost, and gives the right answer', (_, request) => {
-  const cluster = ordered();
+  const cluster = ordered(SMALL_BLOCKS);
   // Each large value begins a block.
   for (const text of 'xyz') cluster.run(1, asked(transaction([put('a', text.repeat(2000))])));
   cluster.node(1).store.remove(0, PREFIX + blockRow(3));

@@ -31,6 +31,7 @@ import {
   PREFIX,
   put,
   read,
+  SMALL_BLOCKS,
   transaction,
   withSmallPages,
 } from '../namespace.js';
@@ -44,7 +45,7 @@ function ask(cluster: Cluster, request: OrderedRequest, at = 2) {
 }
 
 function afterLoss(requests: OrderedRequest[], rows: string[], historyMs = 1e12): Cluster {
-  const cluster = ordered({ ms: historyMs, bytes: 1e12 });
+  const cluster = ordered({ ...SMALL_BLOCKS, ms: historyMs });
   for (const request of requests) {
     cluster.run(1, asked(request));
     cluster.settle();
