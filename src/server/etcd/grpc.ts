@@ -76,6 +76,9 @@ function serveStream(
   call.run(method, input, send).then(() => answer(null), answer);
 }
 
+/** Requests of a stream in one turn. Watchers that are created together share their reads. */
+const REQUESTS_AT_ONCE = 64;
+
 /** Yields each request when the handler wants one. The stream counts those that wait. */
 function requestsOf(stream: StreamCall, call: EtcdCall): AsyncIterable<unknown> {
   let next: unknown;
@@ -92,14 +95,15 @@ function requestsOf(stream: StreamCall, call: EtcdCall): AsyncIterable<unknown> 
   });
   return (async function* () {
     call.signal.addEventListener('abort', () => wake?.());
-    while (!call.cancelled) {
+    for (let count = 0; !call.cancelled;) {
       if (next instanceof EtcdError) throw next;
       if (next !== undefined) {
         yield next;
         next = undefined;
         stream.resume();
         // A backlog would otherwise be carried out in one chain of promises (R1).
-        if (next !== undefined) await scheduler.turn(stream.memory);
+        count = next === undefined ? 0 : count + 1;
+        if (count % REQUESTS_AT_ONCE === 0 && count > 0) await scheduler.turn(stream.memory);
       } else if (isRead) return;
       else await new Promise<void>((resolve) => (wake = resolve));
     }
