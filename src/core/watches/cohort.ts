@@ -6,7 +6,7 @@ import { RangeIndex } from './range-index.js';
 import { bytesOfChange, changeIn } from './watchers.js';
 
 /** Bytes of the changes that are read, and of those that are passed on, for one cohort. */
-const COHORT_BYTES = 2 * LIMITS.getrBytes;
+const COHORT_BYTES = LIMITS.getrBytes;
 /** Most watchers that share a read. Further ones wait for a later read. */
 const MOST_MEMBERS = 4096;
 

@@ -1,7 +1,7 @@
 // The watch logic of etcd's API against a primary and clients that the test schedules.
 import { Buffer } from 'node:buffer';
 
-import { afterEach, describe, expect, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import type { Answered } from '../../../src/client/ordered/ordered-store.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -24,9 +24,10 @@ import { bytesOf, encodeWatch, type Response } from '../../../src/server/etcd/st
 import type { Ask } from '../../../src/server/etcd/streams/requests.js';
 import { UNSENT_BYTES } from '../../../src/server/etcd/streams/responses.js';
 import { SharedFeed } from '../../../src/server/etcd/streams/shared-feed.js';
-import { WatchStream } from '../../../src/server/etcd/streams/watch-stream.js';
+import { AT_ONCE, WatchStream } from '../../../src/server/etcd/streams/watch-stream.js';
 import { PartedMessage } from '../../../src/transport/grpc/parted-message.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
+import { scheduler } from '../../../src/transport/scheduler.js';
 import type { Event } from '../../../src/wire/gen/etcd/mvcc.js';
 import {
   WatchCreateRequest,
@@ -42,7 +43,13 @@ const SMALL = Buffer.from('x');
 const KEYS = ['a', 'b', 'c'];
 
 const header = (revision: number) => ({ clusterId: '1', memberId: '1', revision, raftTerm: 1 });
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+
+/** Resolves when the server has done all that it can do without an answer. */
+async function turn(): Promise<void> {
+  do await nextTurn();
+  while (scheduler['isScheduled']);
+}
 
 /** A namespace whose requests and answers are under way until the test moves them. */
 class Primary {
@@ -230,6 +237,7 @@ class Client {
           share.add(bytes);
           this.unread.push(() => share.add(-bytes), written!);
         },
+        turn: () => scheduler.turn(share),
         epoch: () => 1,
         header,
         permissions: () => this.permissions,
@@ -416,6 +424,7 @@ test('a watcher is refused for its range, its id, its key, or the memory of its 
   const reasons = [/range is empty/, /at most 4096 bytes/, /^7 created/, /duplicate/, /^0 created/];
   expect(client.lines).toEqual([...reasons, /memory/].map((one) => expect.stringMatching(one)));
   client.close();
+  await turn();
   expect(client.memory.used).toBe(0);
 });
 
@@ -611,6 +620,45 @@ test('the watchers that a stream creates at once share requests to the primary',
   expect(primary.requests.length).toBeLessThan(40);
 });
 
+test('watchers are created, notified and removed in turns, also if all answers arrive at once', async () => {
+  const { primary, feed } = server();
+  const memory = new Memory();
+  const all = Array.from(
+    { length: 50 },
+    () => new Client(primary, feed, { memory, progressMs: 1 }),
+  );
+  const sent = (): number => all.reduce((sum, { responses }) => sum + responses.length, 0);
+  /** Returns the largest change of a measure between two steps of the scheduler. */
+  async function largestStep(measure: () => number, act: () => Promise<unknown>): Promise<number> {
+    let [last, largest] = [measure(), 0];
+    const look = (): void => {
+      largest = Math.max(largest, Math.abs(measure() - last));
+      last = measure();
+    };
+    const run = scheduler.run.bind(scheduler);
+    const spy = jest.spyOn(scheduler, 'run').mockImplementation((share, step) => {
+      run(share, () => (look(), step()));
+    });
+    await act().finally(() => spy.mockRestore());
+    look();
+    return largest;
+  }
+  const answerAll = async (): Promise<void> => {
+    while (sent() < 2 * 50 * 200) {
+      primary.steps.push(...primary.steps.splice(0).filter((step) => !step()));
+      await nextTurn();
+    }
+  };
+  for (const client of all)
+    for (const key of named(200)) client.watch(key, { progressNotify: true });
+  expect(await largestStep(sent, answerAll)).toBeLessThanOrEqual(AT_ONCE);
+  const watcherBytes = memory.used / (50 * 200);
+  const closeAll = (): Promise<void> => (all.forEach((client) => client.close()), turn());
+  const freedBytes = await largestStep(() => memory.used, closeAll);
+  expect(freedBytes / watcherBytes).toBeLessThanOrEqual(AT_ONCE + 1);
+  expect(memory.used).toBe(0);
+});
+
 describe('a large revision', () => {
   async function deleted(count: number, valueBytes: number, more: Partial<WatchCreateRequest>) {
     const made = server();
@@ -638,6 +686,7 @@ describe('a large revision', () => {
     expect(primary.valuesRead).toBeLessThanOrEqual(count + 6 * 1024);
     expect([others.length, client.peakBytes < 13 * MIB]).toEqual([0, true]);
     client.close();
+    await turn();
     expect(client.memory.used).toBe(0);
   });
 
@@ -863,6 +912,7 @@ test('in every schedule, watchers get all their events once, and no progress ove
     for (const [at, client] of both.entries()) {
       check(primary, client, requested[at]!);
       client.close();
+      await turn();
       expect(client.memory.used).toBe(0);
     }
   });

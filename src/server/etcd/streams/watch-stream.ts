@@ -22,7 +22,7 @@ import {
   type Response,
   responseOf,
 } from './events.js';
-import type { Follower, FollowingStream } from './follower.js';
+import { type Follower, type FollowingStream, sharedTurn } from './follower.js';
 import { LargeRevision } from './large-revision.js';
 import { type Ask, askNewest, isRefusal } from './requests.js';
 import { type Recipient, type ResponseHost, Responses } from './responses.js';
@@ -34,6 +34,8 @@ export const MOST_WATCHERS = 65_536;
 const WATCHER_BYTES = 1024;
 /** Requests are read ahead up to this size, so that they can share a request to the primary. */
 const AHEAD_BYTES = 32 * 1024;
+/** Requests, or watchers, that a stream handles in one turn. */
+export const AT_ONCE = 64;
 /** Memory of a request beside its keys and filters. */
 const REQUEST_BYTES = 128;
 /** Selections whose events of a large transaction are read at the same time. */
@@ -67,6 +69,8 @@ export interface WatchHost extends ResponseHost {
   permissions(): object;
   /** Epoch of the view that has these permissions. */
   epoch(): Epoch;
+  /** Resolves in the connection's next turn. */
+  turn(): Promise<void>;
   /** Ends the call, which aborts `signal`. */
   end(error: unknown): void;
 }
@@ -116,7 +120,7 @@ export class WatchStream implements FollowingStream {
     this.user = host.user;
     this.responses = new Responses(host, () => this.onReady());
     this.checked = host.permissions();
-    host.signal.addEventListener('abort', () => this.close());
+    host.signal.addEventListener('abort', () => void this.close());
   }
 
   get isReady(): boolean {
@@ -158,6 +162,7 @@ export class WatchStream implements FollowingStream {
   }
 
   onBehind(watcher: Watcher): void {
+    if (watcher.isEnded) return;
     this.behind.add(watcher);
     this.feed.catchUp.add(watcher);
   }
@@ -211,6 +216,7 @@ export class WatchStream implements FollowingStream {
   }
 
   private async carryOut(request: WatchRequest['requestUnion'], number: number): Promise<void> {
+    if (number % AT_ONCE === 0) await this.host.turn();
     await this.responses.room();
     if (this.host.signal.aborted) return;
     if (request?.$case === 'createRequest') await this.create(request.value, number);
@@ -244,6 +250,8 @@ export class WatchStream implements FollowingStream {
     try {
       const { ordered, epoch } = await askNewest(host.ask, range);
       this.newest = { revision: ordered.revision, epoch, covers };
+      // The answers for many streams arrive together, each with requests waiting behind it.
+      await host.turn();
       return ordered.revision;
     } catch (error) {
       if (!isRefusal(error, 'NOT_ALLOWED')) throw error;
@@ -266,16 +274,16 @@ export class WatchStream implements FollowingStream {
     if (!host.memory.takeLasting(bytes)) return this.refuse(REASONS.noMemory);
     feed.open(this, newest);
     const revision = Math.max(newest, feed.position);
-    const { startRevision: start, filters } = request;
-    const selection = {
-      range,
-      wantsPuts: !filters.includes(Filter.NOPUT),
-      wantsDeletes: !filters.includes(Filter.NODELETE),
-      wantsPrevious: request.prevKv,
-    };
+    const { startRevision: start, filters, prevKv: wantsPrevious } = request;
+    const wantsPuts = !filters.includes(Filter.NOPUT);
+    const wantsDeletes = !filters.includes(Filter.NODELETE);
+    // No spread: V8 would give each watcher a shape of its own, which slows down every event.
     const watcher: Watcher = {
-      ...selection,
-      selection: nameOf(selection),
+      range,
+      wantsPuts,
+      wantsDeletes,
+      wantsPrevious,
+      selection: nameOf({ range, wantsPuts, wantsDeletes, wantsPrevious }),
       after: start === 0 ? revision : Math.max(0, start - 1),
       stream: this,
       id: request.watchId === '0' ? this.freeId() : request.watchId,
@@ -291,8 +299,7 @@ export class WatchStream implements FollowingStream {
     this.awaited = this.awaited.map((one) => Math.max(one, revision));
     this.responses.add({ ...responseOf(host.header(revision), watcher.id), created: true });
     if (!feed.join(watcher)) this.onBehind(watcher);
-    if (!watcher.wantsProgress) return;
-    this.timer ??= clock.setInterval(() => this.notifyIdle(), host.settings.progressMs).unref();
+    if (watcher.wantsProgress && this.timer === null) this.notifyLater();
   }
 
   private objectionTo(request: WatchCreateRequest, { start, end }: KeyRange): string | null {
@@ -363,16 +370,27 @@ export class WatchStream implements FollowingStream {
     else feed.waiting.delete(this);
   }
 
-  private notifyIdle(): void {
-    const { position } = this.feed;
-    const header = this.host.header(position);
-    for (const watcher of this.watchers.values()) {
+  private notifyLater(): void {
+    const { settings } = this.host;
+    this.timer = clock.setTimeout(() => void this.notifyIdle(), settings.progressMs).unref();
+  }
+
+  private async notifyIdle(): Promise<void> {
+    const { host, responses } = this;
+    let count = 0;
+    for (const watcher of Array.from(this.watchers.values())) {
+      if (count++ % AT_ONCE === 0) {
+        this.flush();
+        await host.turn();
+      }
+      const { position } = this.feed;
       const isDue = watcher.wantsProgress && !watcher.hadEvents && watcher.after <= position;
       watcher.hadEvents = false;
-      if (!isDue || this.behind.has(watcher) || this.responses.isFull) continue;
-      this.responses.add(responseOf(header, watcher.id));
+      if (!isDue || watcher.isEnded || this.behind.has(watcher) || responses.isFull) continue;
+      responses.add(responseOf(host.header(position), watcher.id));
     }
     this.flush();
+    if (!host.signal.aborted) this.notifyLater();
   }
 
   private onReady(): void {
@@ -493,12 +511,19 @@ export class WatchStream implements FollowingStream {
     this.responses.addEvents(watcher, delivery);
   }
 
-  private close(): void {
-    for (const watcher of this.watchers.values()) this.remove(watcher);
+  /** Ends the watchers at once, and removes them in turns that outlast the connection. */
+  private async close(): Promise<void> {
+    for (const watcher of this.watchers.values()) watcher.isEnded = true;
+    for (const watcher of this.behind) this.feed.catchUp.delete(watcher);
     this.awaited = [];
     this.responses.close();
     this.feed.close(this);
     clock.clear(this.timer);
+    let count = 0;
+    for (const watcher of this.watchers.values()) {
+      if (count++ % AT_ONCE === 0) await sharedTurn();
+      this.remove(watcher);
+    }
   }
 }
 

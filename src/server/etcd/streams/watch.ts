@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { commonStart, mayRead } from '../../../core/view/access.js';
 import { keyIn } from '../../../core/view/namespace.js';
 import { Memory } from '../../../transport/http2/memory.js';
+import { scheduler } from '../../../transport/scheduler.js';
 import { TRUSTED, userOf } from '../../../transport/security/identity.js';
 import type { WatchResponse, WatchService } from '../../../wire/gen/etcd/rpc.js';
 import { ERRORS, etcdErrorOf } from '../errors.js';
@@ -52,6 +53,7 @@ function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
     epoch: () => server.gateway.view!.epoch,
     mayRead: (range) =>
       mayRead(permissions(), user, keyIn(served.space.number, commonStart(range))),
+    turn: () => scheduler.turn(memory),
     end: (error) => call.end(etcdErrorOf(error)),
   };
 }
