@@ -15,6 +15,7 @@ import { ERRORS, EtcdError } from './errors.js';
 import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
 import { decodeRequest, ETCD_METHODS, type ServedMethod } from './methods.js';
+import { AT_ONCE } from './streams/watch-stream.js';
 
 /** Serves etcd's API over gRPC. */
 export function addEtcdServices(listener: Listener, server: EtcdServer): void {
@@ -76,9 +77,6 @@ function serveStream(
   call.run(method, input, send).then(() => answer(null), answer);
 }
 
-/** Requests of a stream in one turn. Watchers that are created together share their reads. */
-const REQUESTS_AT_ONCE = 64;
-
 /** Yields each request when the handler wants one. The stream counts those that wait. */
 function requestsOf(stream: StreamCall, call: EtcdCall): AsyncIterable<unknown> {
   let next: unknown;
@@ -98,12 +96,12 @@ function requestsOf(stream: StreamCall, call: EtcdCall): AsyncIterable<unknown> 
     for (let count = 0; !call.cancelled;) {
       if (next instanceof EtcdError) throw next;
       if (next !== undefined) {
+        // The backlogs of all streams would otherwise be one chain of promises (R1).
+        if (!stream.hasBacklog) count = 0;
+        else if (count++ % AT_ONCE === 0) await scheduler.turn(stream.memory);
         yield next;
         next = undefined;
         stream.resume();
-        // A backlog would otherwise be carried out in one chain of promises (R1).
-        count = next === undefined ? 0 : count + 1;
-        if (count % REQUESTS_AT_ONCE === 0 && count > 0) await scheduler.turn(stream.memory);
       } else if (isRead) return;
       else await new Promise<void>((resolve) => (wake = resolve));
     }

@@ -264,6 +264,11 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.deliver();
   }
 
+  /** True if further messages have arrived, and wait for `resume`. */
+  get hasBacklog(): boolean {
+    return this.next < this.received.length;
+  }
+
   isPaused(): boolean {
     return this.paused;
   }

@@ -34,7 +34,7 @@ export const MOST_WATCHERS = 65_536;
 const WATCHER_BYTES = 1024;
 /** Requests are read ahead up to this size, so that they can share a request to the primary. */
 const AHEAD_BYTES = 32 * 1024;
-/** Requests, or watchers, that a stream handles in one turn. */
+/** Requests, or watchers, of a stream in one turn. Watchers created together share reads. */
 export const AT_ONCE = 64;
 /** Memory of a request beside its keys and filters. */
 const REQUEST_BYTES = 128;
