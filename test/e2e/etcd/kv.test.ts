@@ -4,6 +4,7 @@ import { Buffer } from 'node:buffer';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { createWatcher } from '../../../src/tools/harness/etcd-requests.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import {
   AlarmRequest,
@@ -22,7 +23,10 @@ import {
   type RangeResponse,
   type RequestOp,
   type TxnRequest,
+  type WatchResponse,
+  WatchService,
 } from '../../../src/wire/gen/etcd/rpc.js';
+import { sumOf } from '../monitoring/support.js';
 import { clientOf, newCluster, startCluster, temporaryDirectory } from '../support.js';
 import { bytes, EtcdClient, failureOf, prefix, throughSecondary } from './support.js';
 import { sharedCluster } from '../../support/shared-cluster.js';
@@ -255,4 +259,24 @@ test('a reached quota is the alarm NOSPACE, which a compaction ends (Q1)', async
   await etcd.call(KVService.compact, { revision, physical: false });
   await waitFor('the end of the alarm', 20_000, async () => (await alarms()).length === 0);
   await etcd.put('b', '1');
+});
+
+test('200 watchers that resume together share their requests to the primary', async () => {
+  const cluster = await startCluster(1);
+  const etcd = new EtcdClient(cluster.servers[0]!.listen);
+  const keys = Array.from({ length: 200 }, (_, at) => `resumed/${at}`);
+  const { header } = await etcd.put('other', '');
+  const value = Buffer.alloc(16_384);
+  await Promise.all(keys.flatMap((key) => [etcd.put('other', value), etcd.put(key, 'v')]));
+  const stream = etcd.stream(WatchService.watch);
+  const startRevision = header!.revision;
+  for (const key of keys) stream.write(createWatcher({ key: bytes(key), startRevision }));
+  const seen: string[] = [];
+  stream.on('data', ({ events }: WatchResponse) => {
+    seen.push(...events.map(({ kv }) => String(kv!.key)));
+  });
+  await waitFor('all events', 60_000, () => seen.length >= keys.length);
+  expect(seen.toSorted()).toEqual(keys.toSorted());
+  const requests = await sumOf(cluster.servers, 'kvs_requests_total', { operation: 'watch' });
+  expect([requests > 0, requests < 60]).toEqual([true, true]);
 });
