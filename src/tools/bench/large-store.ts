@@ -55,8 +55,9 @@ export function measureLargeStore(options: LargeOptions, say: (line: string) => 
     say(`${count(keys)} random values of ${size(VALUE_BYTES)} on one server\n\n${HEAD}`);
     await store.served(`write, ${CALLERS} callers`, () => store.write(keys));
     await store.served(`list in pages of ${PAGE_KEYS}`, () => store.list(false));
+    const mostBytes = store.diskBytes + replaced * (1 - FREED) * VALUE_BYTES;
     await store.served(`overwrite ${count(replaced)} keys`, () => store.write(replaced));
-    await store.served('compact, until the space is free', () => store.compact(replaced));
+    await store.served('compact, until the space is free', () => store.compact(mostBytes));
     await store.step('restart after a kill, until the first read', () => store.restart());
     await store.served('list the keys without values', () => store.list(true));
     say(`\n${occasionOf([])}`);
@@ -159,8 +160,7 @@ class LargeStore {
     if (at !== this.keys) throw new Error(`the listing has ${at} of ${this.keys} keys`);
   }
 
-  async compact(replaced: number): Promise<void> {
-    const mostBytes = (this.keys * 1.01 + replaced * (1 - FREED)) * VALUE_BYTES;
+  async compact(mostBytes: number): Promise<void> {
     await this.client.call(KVService.compact, { revision: this.revision, physical: false });
     await waitFor('the space to be free', DEADLINE_MS, () => this.diskBytes <= mostBytes, POLL_MS);
   }
@@ -176,7 +176,7 @@ class LargeStore {
   }
 
   /** Without the write-ahead log. */
-  private get diskBytes(): number {
+  get diskBytes(): number {
     return bytesAt(join(this.server.directory, 'data'));
   }
 
