@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type CompletedPart, S3 } from '@aws-sdk/client-s3';
 
 import { CommandError, Exit } from '../exit-code.js';
+import { s3Settings } from './s3-settings.js';
 import {
   ABORT_MS,
   type BackupFolder,
@@ -54,26 +55,25 @@ export class S3Bucket {
     private readonly s3: S3,
     private readonly bucket: string,
     private readonly options: S3Options,
+    private readonly sizeOfPart: typeof partBytes,
   ) {}
 
   /** Takes the credentials, the region and the endpoint from where the tools of AWS take them. */
   static async open(bucket: string, options: S3Options): Promise<S3Bucket> {
     // The warning is about later versions of the library, which an operator does not choose.
     process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] ??= 'true';
-    const { config } = new S3({});
+    const { client, ca, partBytes: fixedBytes } = await s3Settings();
     const { stallMs = 30_000 } = options;
     const s3 = new S3({
-      region: await config.region().catch(() => 'us-east-1'),
+      ...client,
       followRegionRedirects: true,
-      // Other servers rarely have a DNS name for each bucket.
-      forcePathStyle: (await config.serviceConfiguredEndpoint?.()) !== undefined,
       // Not all servers accept the newer checksums. Parts have an MD5 sum, and blocks a CRC.
       requestChecksumCalculation: 'WHEN_REQUIRED',
       responseChecksumValidation: 'WHEN_REQUIRED',
       expectContinueHeader: false,
-      requestHandler: { connectionTimeout: stallMs, socketTimeout: stallMs },
+      requestHandler: { connectionTimeout: stallMs, socketTimeout: stallMs, httpsAgent: { ca } },
     });
-    return new S3Bucket(s3, bucket, options);
+    return new S3Bucket(s3, bucket, options, (before) => fixedBytes ?? partBytes(before));
   }
 
   /** Begins a multipart upload, whose object appears when it is complete. */
@@ -96,7 +96,7 @@ export class S3Bucket {
     const creation = { ...object, Metadata: { [UPLOAD]: id } };
     const { UploadId } = await ask((options) => s3.createMultipartUpload(creation, options));
     const upload = { ...object, UploadId };
-    const parts = new Parts(async (PartNumber, Body) => {
+    const parts = new Parts(this.sizeOfPart, async (PartNumber, Body) => {
       const ContentMD5 = createHash('md5').update(Body).digest('base64');
       const part = { ...upload, PartNumber, Body, ContentMD5 };
       return { PartNumber, ETag: (await ask((options) => s3.uploadPart(part, options))).ETag };
@@ -228,10 +228,15 @@ export class S3Bucket {
 /** Cuts bytes into parts, and sends several at a time. */
 class Parts {
   private sent: Promise<CompletedPart>[] = [];
-  private part = Buffer.allocUnsafe(partBytes(0));
+  private part: Buffer;
   private filled = 0;
 
-  constructor(private readonly send: (number: number, bytes: Buffer) => Promise<CompletedPart>) {}
+  constructor(
+    private readonly sizeOfPart: typeof partBytes,
+    private readonly send: (number: number, bytes: Buffer) => Promise<CompletedPart>,
+  ) {
+    this.part = Buffer.allocUnsafe(sizeOfPart(0));
+  }
 
   async add(bytes: Uint8Array): Promise<void> {
     for (let at = 0; at < bytes.length;) {
@@ -259,7 +264,7 @@ class Parts {
   }
 
   private begin(): void {
-    this.part = Buffer.allocUnsafe(partBytes(this.sent.length));
+    this.part = Buffer.allocUnsafe(this.sizeOfPart(this.sent.length));
     this.filled = 0;
   }
 
@@ -282,7 +287,9 @@ function translated(error: S3Failure, target: string): CommandError {
   const what = `${target}: ${error.message || (error.code ?? error.name)}`;
   if (status === 401 || status === 403 || error.name === 'CredentialsProviderError') {
     const hint = 'check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the profile or the role';
-    return new CommandError('S3_DENIED', what, `${hint}, and its permissions`, Exit.NotAllowed);
+    // Providers that need the bucket in the host name answer with 403.
+    const more = 'and its permissions; some servers need AWS_S3_ADDRESSING_STYLE=virtual';
+    return new CommandError('S3_DENIED', what, `${hint}, ${more}`, Exit.NotAllowed);
   }
   if (isPassing(error)) {
     const hint = 'check the network, AWS_ENDPOINT_URL and AWS_REGION';
@@ -296,6 +303,9 @@ function translated(error: S3Failure, target: string): CommandError {
     const hint = 'check the name; a folder ends with /';
     return new CommandError('FILE_NOT_FOUND', `there is no object ${target}`, hint, Exit.Refused);
   }
-  const hint = 'check the bucket, AWS_ENDPOINT_URL and AWS_REGION';
+  const hint =
+    error.name === 'InvalidPart'
+      ? 'some servers need parts of one size: set KVS_S3_PART_SIZE'
+      : 'check the bucket, AWS_ENDPOINT_URL, AWS_REGION and AWS_S3_ADDRESSING_STYLE';
   return new CommandError('S3_REFUSED', `${what} (${error.name})`, hint, Exit.Refused);
 }
