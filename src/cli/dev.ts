@@ -9,7 +9,13 @@ import type { Command } from 'commander';
 
 import type { StandaloneOptions } from '../embedded/standalone.js';
 import type { Logger } from '../runtime/logger.js';
-import { formatAddress, isLoopback, isSocketPath, parseAddress } from '../transport/address.js';
+import {
+  formatAddress,
+  isLoopback,
+  isSocketPath,
+  isWildcard,
+  parseAddress,
+} from '../transport/address.js';
 import type { Running } from './daemon.js';
 import { CommandError } from './exit-code.js';
 
@@ -36,7 +42,7 @@ export interface DevSettings extends Omit<StandaloneOptions, 'addresses' | 'data
 /** Checks the options, and returns those whose defaults differ. Also lowers the log level. */
 export function devSettings(
   program: Command,
-): Pick<DevSettings, 'dev' | 'listen' | 'http' | 'etcdListen' | 'dataDir'> {
+): Pick<DevSettings, 'dev' | 'listen' | 'http' | 'etcdListen' | 'dataDir' | 'insecure'> {
   const sourceOf = (name: string): string => program.getOptionValueSource(name) ?? 'default';
   for (const option of program.options.filter((one) => NOT_FOR_DEV.includes(one.name()))) {
     const source = sourceOf(option.attributeName());
@@ -45,7 +51,14 @@ export function devSettings(
     const name = source === 'env' ? option.envVar : option.long;
     throw CommandError.usage(`--dev does not take ${name}`, `leave it out, or ${USE_DAEMONS}`);
   }
-  const { listen = DEV_ADDRESS, http, etcdListen, dataDir, ifDamaged } = program.opts();
+  const {
+    listen = DEV_ADDRESS,
+    http,
+    etcdListen,
+    dataDir,
+    ifDamaged,
+    insecure = false,
+  } = program.opts();
   if (ifDamaged === 'replace') {
     const hint = 'restore a backup into a new directory, or give --if-damaged salvage';
     throw CommandError.usage('--dev has no other server to replace its data from', hint);
@@ -54,20 +67,31 @@ export function devSettings(
   const kept = sourceOf('dataDir') === 'default' ? null : dataDir;
   return {
     dev: true,
-    listen: loopback(listen, DEV_PORT),
+    listen: allowed(listen, DEV_PORT, insecure),
+    insecure,
     // Stores at other addresses get free ports, so that several can run.
     http: sourceOf('http') === 'default' && listen === DEV_ADDRESS ? DEV_HTTP : http,
-    etcdListen: etcdListen === undefined ? null : loopback(etcdListen, ETCD_PORT),
+    etcdListen: etcdListen === undefined ? null : allowed(etcdListen, ETCD_PORT, insecure),
     dataDir: kept,
   };
 }
 
-/** Returns the address with its port. Throws if other machines could reach it. */
-function loopback(address: string, usualPort: number): string {
+/** Returns the address with its port. Throws if other machines could reach it unintentionally. */
+function allowed(address: string, usualPort: number, isInsecure: boolean): string {
   const [host, port] = parseAddress(address, usualPort);
-  if (isLoopback(host) && !isSocketPath(host)) return formatAddress(host, port);
-  const hint = `give an address such as 127.0.0.1:${usualPort}, or ${USE_DAEMONS}`;
-  throw CommandError.usage(`--dev listens only on loopback, not on ${address}`, hint);
+  const hint = `give an address such as 127.0.0.1:${usualPort}`;
+  if (isSocketPath(host)) throw CommandError.usage('--dev listens only on TCP ports', hint);
+  if (isInsecure || isLoopback(host)) return formatAddress(host, port);
+  throw CommandError.usage(
+    `--dev has no certificates, so all data would be open at ${address}`,
+    `${hint}, or accept that with --insecure, as in a container`,
+  );
+}
+
+/** Returns the address at which this machine reaches a port. */
+function local(address: string): string {
+  const [host, port] = parseAddress(address, null);
+  return isWildcard(host) ? formatAddress('127.0.0.1', port) : address;
 }
 
 /** Tests take free ports, and must not occupy that of etcd. */
@@ -97,10 +121,10 @@ export async function startDev(settings: DevSettings, log: Logger): Promise<Runn
   // Shown at the default level of --dev, too.
   const shown = log.level === 'warn' ? log.child({}, { level: 'info' }) : log;
   shown.info(note);
-  shown.info(`clients of etcd and gRPC clients connect to ${running.server}`);
-  const page = `http://${running.http}/`;
+  shown.info(`clients of etcd and gRPC clients connect to ${local(running.server)}`);
+  const page = `http://${local(running.http)}/`;
   shown.info(`the console is at ${page}`);
-  return { ...running, url: `kvs://${running.listen}`, console: page };
+  return { ...running, url: `kvs://${local(running.listen)}`, console: page };
 }
 
 function temporaryDirectory(): string {

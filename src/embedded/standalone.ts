@@ -44,6 +44,8 @@ export interface StandaloneOptions extends Omit<
   ServerOptions,
   'leader' | 'listen' | 'advertise' | 'insecure' | 'certsDir' | 'audit' | 'console'
 > {
+  /** Allows addresses that other machines reach. */
+  readonly insecure?: boolean;
   /** Returns the addresses to listen on. It is called once the directory is locked. */
   readonly addresses: () => { readonly leader: string; readonly server: string };
 }
@@ -56,7 +58,7 @@ export async function startStandalone(
   options: StandaloneOptions,
 ): Promise<RunningServer & { readonly server: string }> {
   const { addresses, ...serverOptions } = options;
-  const { zone, machine, log } = options;
+  const { zone, machine, log, insecure = false } = options;
   const started: { stop(): Promise<void> }[] = [];
   const stop = async (): Promise<void> => {
     for (const part of started.splice(0).toReversed()) await part.stop();
@@ -75,6 +77,7 @@ export async function startStandalone(
       ...LEADER_OPTIONS,
       viewStore: join(directory, LEADER),
       listen: listen.leader,
+      insecure,
       standalone: { check: (view) => checkAlone(directory, view, identity) },
       zone,
       machine,
@@ -87,7 +90,7 @@ export async function startStandalone(
       leader: leader.listen,
       listen: listen.server,
       console: leader.openConsole,
-      insecure: false,
+      insecure,
     });
     started.push(server);
     const failed = Promise.race([leader.failed, server.failed]);

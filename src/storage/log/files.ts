@@ -87,7 +87,8 @@ export function checkPlatform(platform: NodeJS.Platform): void {
   throw new StorageError(
     'UNSUPPORTED',
     'A server cannot keep its promises on Windows, where directories cannot be flushed. ' +
-      'Nothing was changed. Run it on Linux or macOS, for example in a container.',
+      'Nothing was changed. Run it on Linux or macOS, in WSL 2, or in a container: ' +
+      '`kvs-server --dev --insecure --listen 0.0.0.0` behind `docker run -p 127.0.0.1:7400:7400`.',
   );
 }
 

@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { waitFor } from '../../../src/embedded/daemon.js';
 import { open } from '../../../src/embedded/index.js';
 import { programPath } from '../../../src/tools/harness/spawned.js';
 import { temporaryDirectory } from '../support.js';
@@ -34,6 +35,16 @@ test('--dev prints its URL, serves everything without warnings, and leaves nothi
     ),
   });
   expect(readdirSync(TMPDIR)).toEqual([]);
+});
+
+test('--dev listens on all addresses with --insecure, and prints a usable URL', async () => {
+  const dev = await startDev(['--insecure', '--listen', '0.0.0.0:0', '--http', '0.0.0.0:0']);
+  expect(dev.url).toMatch(/^kvs:\/\/127\.0\.0\.1:\d+$/);
+  await dev.kvs.set('key', 'value');
+  await waitFor('the console', 60_000, () => dev.said.stderr.includes('console is at'));
+  expect(dev.said.stderr.match(/0\.0\.0\.0:0 is open/g)).not.toBeNull();
+  const [page = ''] = /http:\/\/127\.0\.0\.1:\d+/.exec(dev.said.stderr) ?? [];
+  expect((await fetch(page)).status).toBe(200);
 });
 
 test('an open directory is private, and is refused to this process and to others', async () => {
