@@ -103,7 +103,9 @@ export const SET_OPTIONS = conditional(
 );
 export const DELETE_OPTIONS = conditional(fields<DeleteOptions>({ ...WRITE, ...CONDITIONS }));
 export const UPDATE_OPTIONS = fenced(fields<UpdateOptions>({ ...WRITE, ttlMs: TTL_MS }));
-export const ADD_OPTIONS = fenced(fields<AddOptions>({ ...WRITE, ttlIfNewMs: TTL_MS }));
+export const ADD_OPTIONS = fenced(
+  fields<AddOptions>({ ...WRITE, ttlIfNewMs: TTL_MS, ifNotNegative: IS_SET }),
+);
 
 const writeFields = { ...CONDITIONS, key: BYTES, value: ANY, delete: IS_SET, ttlMs: TTL_MS, lease };
 const write = either(conditional(fields<object>(writeFields)), 'delete', ['ttlMs', 'lease']);

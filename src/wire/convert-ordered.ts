@@ -150,9 +150,11 @@ function stepToWire(step: Step, nested: wire.NestedTransaction[]): wire.OrderedS
     return { step: { $case: 'put', value: put } };
   }
   if (step.type === 'add') {
-    const { key, amount } = step;
+    const { key, amount, ifNotNegative = false } = step;
     const ifNew = step.ifNew && leasedToWire(step.ifNew);
-    return { step: { $case: 'add', value: { key: fromBinary(key), amount, ifNew } } };
+    return {
+      step: { $case: 'add', value: { key: fromBinary(key), amount, ifNew, ifNotNegative } },
+    };
   }
   if (step.type === 'expire') {
     const grant = step.grant && leasedToWire(step.grant);
@@ -179,8 +181,9 @@ function stepFromWire(
     return { type, range: rangeFromWire(range), ...(countOnly && { countOnly }) };
   }
   if (type === 'add') {
-    const { key, amount, ifNew } = part;
-    return { type, key: toBinary(key), amount, ...(ifNew && { ifNew: leasedFromWire(ifNew) }) };
+    const { key, amount, ifNew, ifNotNegative } = part;
+    const lease = ifNew && { ifNew: leasedFromWire(ifNew) };
+    return { type, key: toBinary(key), amount, ...lease, ...(ifNotNegative && { ifNotNegative }) };
   }
   if (type === 'expire') {
     const { key, grant } = part;

@@ -31,6 +31,7 @@ interface SetCommandOptions extends Conditions, InSession {
 interface AddCommandOptions {
   /** In ms. */
   readonly ttlIfNew?: number;
+  readonly ifNotNegative?: boolean;
 }
 
 /** Adds `get`, `set`, `del`, `add`, `setr` and `getr`. */
@@ -116,6 +117,7 @@ export function addDataCommands(program: Command, session: Session): void {
         'if the key does not exist, let it expire after this time',
       ).argParser(parseDuration),
     )
+    .option('--if-not-negative', 'change nothing if the sum would be below 0')
     .addHelpText('after', '\nExample:\n  $ kvs-client add alice --ttl-if-new 1m')
     .action((key: string, amount: number, options: AddCommandOptions) =>
       addNumber(session, session.key(key), amount, options),
@@ -273,10 +275,10 @@ async function addNumber(
   session: Session,
   key: Bytes,
   amount: number,
-  { ttlIfNew }: AddCommandOptions,
+  { ttlIfNew, ifNotNegative }: AddCommandOptions,
 ): Promise<void> {
   await session.withKeys(async ({ keys: client }) => {
-    const options = ttlIfNew === undefined ? {} : { ttlIfNewMs: ttlIfNew };
+    const options = { ttlIfNewMs: ttlIfNew, ifNotNegative };
     const { value, version, ttlMs } = await client.add(key, amount, options);
     const { output } = session;
     await output.result(

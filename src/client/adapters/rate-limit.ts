@@ -1,4 +1,5 @@
 import { type AnyNamespace, checkAdapter, wholeMs } from '../adapter-parts.js';
+import type { KvsError } from '../index.js';
 
 export interface RateLimitStoreOptions {
   /** Prefix of the counters. Give each limiter its own. Default: `rate-limit/`. */
@@ -48,8 +49,10 @@ export function rateLimitStore(
       return hitsOf(value, ttlMs);
     },
     async decrement(key) {
-      // After the end of the window, `add` would create a negative counter.
-      await counters.update(key, (hits = 0) => (hits > 0 ? hits - 1 : undefined));
+      await counters.add(key, -1, { ifNotNegative: true }).catch((error: KvsError) => {
+        // The window has ended, or the counter was reset.
+        if (error.code !== 'CONDITION_NOT_MET') throw error;
+      });
     },
     resetKey: async (key) => void (await counters.delete(key)),
     resetAll: async () => void (await counters.clear({ all: true })),

@@ -63,6 +63,8 @@ export interface UpdateOptions extends WriteOptions {
 export interface AddOptions extends WriteOptions {
   /** Time to live in ms if the call creates the key. An existing key keeps its end. */
   readonly ttlIfNewMs?: number | undefined;
+  /** Fails with `CONDITION_NOT_MET`, and changes nothing, if the sum would be below 0. */
+  readonly ifNotNegative?: boolean | undefined;
 }
 
 /** One key of a `setr`: a value to write, or `delete`. `More`: further fields beside a value. */

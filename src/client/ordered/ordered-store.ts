@@ -39,6 +39,7 @@ import { checkedSum, hasCode } from '../store/retries.js';
 import { ScanPosition } from '../scan/position.js';
 import { untilAnswered } from '../signals.js';
 import {
+  type AddConditions,
   type ChangeBatch,
   type Committed,
   type Fenced,
@@ -158,11 +159,18 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     return { txid: String(ordered.revision), version: ordered.revision, participants: 1, epoch };
   }
 
-  async add(key: Key, amount: number, ttlMs: number, options: Fenced): Promise<Sum> {
-    const step = { type: 'add', key, amount, ...(ttlMs > 0 && { ifNew: expiry(ttlMs) }) } as const;
+  async add(
+    key: Key,
+    amount: number,
+    ttlMs: number,
+    options: Fenced & AddConditions,
+  ): Promise<Sum> {
+    const { ifNotNegative = false } = options;
+    const lease = ttlMs > 0 && { ifNew: expiry(ttlMs) };
+    const step = { type: 'add', key, amount, ifNotNegative, ...lease } as const;
     const { revision, results, leases } = (await this.transact({ success: [step] }, options))
       .ordered;
-    const value = checkedSum(results[0]?.versions[0]?.value ?? null, amount);
+    const value = checkedSum(results[0]?.versions[0]?.value ?? null, amount, ifNotNegative);
     return { value, version: revision, ttlMs: leases[0]?.remainingMs ?? 0 };
   }
 

@@ -26,6 +26,7 @@ import { backOff, checkedSum, hasCode, readAndWrite } from './retries.js';
 import { HashedPages } from '../scan/hashed-pages.js';
 import { ScanPosition } from '../scan/position.js';
 import type {
+  AddConditions,
   ChangeBatch,
   Committed,
   Fence,
@@ -106,14 +107,17 @@ export class HashedStore implements Store {
     });
   }
 
-  add(key: Key, amount: number, ttlMs: number, options: Fenced): Promise<Sum> {
+  add(key: Key, amount: number, ttlMs: number, options: Fenced & AddConditions): Promise<Sum> {
+    const { ifNotNegative } = options;
     if (options.under === undefined) {
-      const parts = { signal: options.signal, timeoutMs: options.timeoutMs, ttlMs };
+      const parts = { signal: options.signal, timeoutMs: options.timeoutMs, ttlMs, ifNotNegative };
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
     return alone(this, key, options, (store, left) => {
-      return readAndWrite(store, key, left, this.connection.timeoutMs, async (before, write) => {
-        const value = checkedSum(before.found ? before.value : null, amount);
+      // The write is a set, whose condition is the version.
+      const plain = { ...left, ifNotNegative: undefined };
+      return readAndWrite(store, key, plain, this.connection.timeoutMs, async (before, write) => {
+        const value = checkedSum(before.found ? before.value : null, amount, ifNotNegative);
         const version = await write(
           toDecimal(value),
           before.found ? undefined : ttlMs || undefined,

@@ -19,6 +19,7 @@ import type { StoreConnection } from './store-connection.js';
 export interface AllConditions extends Conditions {
   /** The `ifVersion` of a set with `ConditionKind.IfMissing`. */
   readonly ifMissing?: Version;
+  readonly ifNotNegative?: boolean | undefined;
 }
 
 /** Fields that only some kinds of operations have. */
@@ -94,6 +95,7 @@ export class OperationFactory {
 export function conditionOf(conditions: AllConditions): [ConditionKind, Version] {
   const { ifAbsent, ifVersion, ifMissing } = conditions;
   if (ifMissing !== undefined) return [ConditionKind.IfMissing, ifMissing];
+  if (conditions.ifNotNegative === true) return [ConditionKind.IfNotNegative, 0];
   if (ifAbsent === true) return [ConditionKind.IfAbsent, 0];
   return ifVersion === undefined ? [ConditionKind.None, 0] : [ConditionKind.IfVersion, ifVersion];
 }

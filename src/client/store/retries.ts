@@ -83,8 +83,12 @@ export async function readAndWrite<T>(
 }
 
 /** Returns the sum of a value and a number; null counts as 0. Throws `CANNOT_ADD`. */
-export function checkedSum(value: Uint8Array | null, amount: number): number {
-  const sum = sumOf(value, amount);
-  if (typeof sum === 'string') throw KvsError.ofCode(Code.CannotAdd, sum);
+export function checkedSum(
+  value: Uint8Array | null,
+  amount: number,
+  ifNotNegative = false,
+): number {
+  const sum = sumOf(value, amount, ifNotNegative);
+  if (typeof sum !== 'number') throw KvsError.ofCode(sum.code, sum.detail);
   return sum;
 }

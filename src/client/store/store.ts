@@ -10,12 +10,14 @@ import type {
 import type { Namespace } from '../../core/view/namespace.js';
 import type { CallOptions, NamespaceKind } from '../api/calls.js';
 import type { Origin, ScanOptions, WatchOptions } from '../api/entries.js';
-import type { Expiry, GetOptions, Sum } from '../api/namespace.js';
+import type { AddOptions, Expiry, GetOptions, Sum } from '../api/namespace.js';
 import type { AfterRevision, AtRevision } from '../api/ordered.js';
 import type { AllConditions } from './operation-factory.js';
 import type { StoreConnection } from './store-connection.js';
 import type { ScanPosition } from '../scan/position.js';
 import type { TokenScope } from '../token-scope.js';
+
+export type AddConditions = Pick<AddOptions, 'ifNotNegative'>;
 
 /**
  * The requests of one connection to one namespace. A handle checks the arguments, and converts keys
@@ -44,7 +46,7 @@ export interface Store {
   /** `writes`: at least one. */
   setr(writes: readonly KeyWrite[], options: Fenced): Promise<Committed>;
   /** `ttlMs`: that of a key that the call creates; 0: the default of the namespace. */
-  add(key: Key, amount: number, ttlMs: number, options: Fenced): Promise<Sum>;
+  add(key: Key, amount: number, ttlMs: number, options: Fenced & AddConditions): Promise<Sum>;
   /** `ttlMs`: 0 removes the time to live. */
   expire(key: Key, ttlMs: number, options: Fenced): Promise<boolean>;
   /** Calls `onDeleted` after each step with its number of keys. */

@@ -25,7 +25,8 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
     case ConditionKind.KeepsValue:
       return current.exists;
     case ConditionKind.IfHeld:
-      // A lock is no condition on a record.
+    case ConditionKind.IfNotNegative:
+      // These do not depend on the version of a record.
       return false;
   }
 }

@@ -1,3 +1,5 @@
+import { Code } from './codes.js';
+
 /**
  * Whole numbers as decimal text, as in Redis. Adds read and write values in this form, and
  * operations carry the number to add in it, so they need no field that other operations lack.
@@ -21,11 +23,18 @@ export function fromDecimal(text: Uint8Array | null): number | null {
   return DECIMAL.test(digits) && Number.isSafeInteger(number) ? number : null;
 }
 
-/** Returns the sum of a value and a number, or why there is none. Null counts as 0. */
-export function sumOf(value: Uint8Array | null, amount: number): number | string {
+/** Returns the sum of a value and a number, or why it is refused. Null counts as 0. */
+export function sumOf(
+  value: Uint8Array | null,
+  amount: number,
+  ifNotNegative = false,
+): number | { readonly code: Code; readonly detail: string } {
   const before = value === null ? 0 : fromDecimal(value);
   const sum = (before ?? 0) + amount;
-  if (before !== null && Number.isSafeInteger(sum)) return sum;
-  const why = before === null ? 'the value is not a whole number' : 'the sum is too large';
-  return `${why}; accepted: ${DECIMAL_RANGE}`;
+  if (before === null || !Number.isSafeInteger(sum)) {
+    const why = before === null ? 'the value is not a whole number' : 'the sum is too large';
+    return { code: Code.CannotAdd, detail: `${why}; accepted: ${DECIMAL_RANGE}` };
+  }
+  if (sum >= 0 || !ifNotNegative) return sum;
+  return { code: Code.ConditionNotMet, detail: `the sum would be ${sum}; nothing was added` };
 }

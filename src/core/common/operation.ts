@@ -47,6 +47,8 @@ export const ConditionKind = {
    * as written at the clock `ifVersion`, or just after the delete that it replaces.
    */
   IfMissing: 5,
+  /** Only for an add: the sum is at least 0. */
+  IfNotNegative: 6,
 } as const;
 export type ConditionKind = (typeof ConditionKind)[keyof typeof ConditionKind];
 

@@ -132,6 +132,7 @@ export type KeyStep =
       readonly amount: number;
       /** Granted for the key if the step creates it. An existing key keeps its lease. */
       readonly ifNew?: LeaseGrant;
+      readonly ifNotNegative?: boolean;
     }
   /**
    * With `countOnly`, the result has no versions, and the range may have any number of keys.

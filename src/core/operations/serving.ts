@@ -312,9 +312,12 @@ export class Serving {
     const newest = this.newest(key);
     // The entry replaces an expired value, so no delete needs to be logged first.
     const record = newest !== undefined && !this.expiry.isDue(newest) ? newest : null;
-    const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0);
-    if (typeof sum === 'string') {
-      this.refuseFor(request, operation, Code.CannotAdd, sum);
+    const ifNotNegative = operation.condition === ConditionKind.IfNotNegative;
+    const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0, ifNotNegative);
+    if (typeof sum !== 'number') {
+      // The refusal may reveal that the value has expired, so it must not come back (TTL).
+      this.endWhatIsDue([key]);
+      this.refuseFor(request, operation, sum.code, sum.detail);
       return;
     }
     const text = toDecimal(sum);

@@ -235,10 +235,12 @@ export class Evaluation {
   private add(step: StepOf<'add'>, found: KeyVersion | undefined): StepResult {
     const { key, amount, ifNew } = step;
     const before = found && this.base.whole(found);
-    const sum = sumOf(before?.value ?? null, amount);
-    const { lease = 0 } = before ?? ifNew ?? {};
-    if (before === undefined && ifNew !== undefined) this.grants.push(ifNew);
-    if (typeof sum === 'number') this.write(before, key, toDecimal(sum), lease);
+    const sum = sumOf(before?.value ?? null, amount, step.ifNotNegative);
+    if (typeof sum === 'number') {
+      const { lease = 0 } = before ?? ifNew ?? {};
+      if (before === undefined && ifNew !== undefined) this.grants.push(ifNew);
+      this.write(before, key, toDecimal(sum), lease);
+    }
     return this.resultOf(step, before === undefined ? NO_VERSIONS : [before]);
   }
 

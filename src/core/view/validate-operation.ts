@@ -343,7 +343,9 @@ function ttlObjection(mayExpire: boolean, ttlMs: number): { code: Code; detail: 
 }
 
 function addObjection({ value, condition }: Operation): { code: Code; detail: string } | null {
-  if (condition !== ConditionKind.None) return invalid('an add has no condition');
+  if (condition !== ConditionKind.None && condition !== ConditionKind.IfNotNegative) {
+    return invalid('an add has no condition on the version');
+  }
   if (fromDecimal(value) !== null) return null;
   return invalid(`an add needs a whole number from ${DECIMAL_RANGE}`);
 }
@@ -376,6 +378,7 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
     if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
     if (condition === ConditionKind.IfMissing) return invalid('only a set has this condition');
+    if (condition === ConditionKind.IfNotNegative) return invalid('only an add has this condition');
     const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
     if (condition === ConditionKind.KeepsValue && !isExpire) {
       return invalid('a write that keeps its value is the only one of its setr, and no delete');

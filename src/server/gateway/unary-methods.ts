@@ -68,8 +68,8 @@ const METHODS: {
       return { deleted: result.found, ...written(store, result) };
     }),
 
-  add: (store, { key, amount, ttlIfNewMs }) =>
-    store.add(toBinary(key), amount, ttlIfNewMs, NO_OPTIONS),
+  add: (store, { key, amount, ttlIfNewMs, ifNotNegative }) =>
+    store.add(toBinary(key), amount, ttlIfNewMs, { ifNotNegative }),
 
   setR: async (store, { writes }) => {
     if (writes.length === 0) throw invalid('a setr needs at least one key');

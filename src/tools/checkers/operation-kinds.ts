@@ -59,6 +59,7 @@ const KINDS = {
     KeepsValue: 'plain',
     // Only the command `restore` sends it.
     IfMissing: null,
+    IfNotNegative: 'plain',
   } satisfies Record<Exclude<keyof typeof ConditionKind, 'None'>, Senders | null>,
   snapshot: {
     Prepare: 'plain',

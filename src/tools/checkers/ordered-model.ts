@@ -123,13 +123,13 @@ export function carriedOut(
   return { succeeded: holds(transaction), results, changed, lacksKey, isKnown };
 }
 
-/** Returns the put that an add amounts to; null if the value is no whole number. */
+/** Returns the put that an add amounts to; null if it changes nothing. */
 function putFor(
-  { key, amount, ifNew }: Extract<Step, { type: 'add' }>,
+  { key, amount, ifNew, ifNotNegative = false }: Extract<Step, { type: 'add' }>,
   before: KeyVersion | undefined,
 ): Step | null {
   const text = before === undefined ? '0' : toText(before.value)!;
-  if (!/^-?\d+$/.test(text)) return null;
+  if (!/^-?\d+$/.test(text) || (ifNotNegative && Number(text) + amount < 0)) return null;
   const lease = before === undefined ? (ifNew?.lease ?? 0) : before.lease;
   return { type: 'put', key, value: toBytes(String(Number(text) + amount)), lease };
 }

@@ -92,6 +92,7 @@ export const FIELDS = {
     key: [1, 'bytes'],
     amount: [2, 'sint64'],
     ifNew: [3, 'LeaseGrant'],
+    ifNotNegative: [4, 'bool'],
   },
   OrderedStep: {
     read: [1, 'OrderedRead'],
@@ -611,6 +612,7 @@ export const FIELDS = {
     clientSequence: [4, 'uint64'],
     namespace: [5, 'string'],
     ttlIfNewMs: [6, 'uint64'],
+    ifNotNegative: [7, 'bool'],
   },
   AddResponse: {
     value: [1, 'sint64'],
@@ -1616,7 +1618,7 @@ export const ENUMS = {
   ConsistencyMode: [0, 1, 2],
   AccessRight: [0, 1, 2],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
-  ConditionKind: [0, 1, 2, 3, 4, 5],
+  ConditionKind: [0, 1, 2, 3, 4, 5, 6],
   ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 30, 31, 32, 40, 45, 46, 47, 60],
   SnapshotStep: [0, 1, 2, 3, 4, 5, 6, 7],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],

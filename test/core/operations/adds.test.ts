@@ -3,7 +3,12 @@ import { describe, expect, test } from '@jest/globals';
 
 import { fromDecimal, toDecimal } from '../../../src/core/common/decimal.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { type Operation, readdressed, type Result } from '../../../src/core/common/operation.js';
+import {
+  ConditionKind,
+  type Operation,
+  readdressed,
+  type Result,
+} from '../../../src/core/common/operation.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { type Cluster, text, threeServers } from '../cluster.js';
@@ -11,6 +16,10 @@ import { write } from '../transactions/two-logs.js';
 import { rowOf, viewOf } from '../views.js';
 
 const MOST = Number.MAX_SAFE_INTEGER;
+
+function notNegative(operation: Operation): Operation {
+  return Object.assign(operation, { condition: ConditionKind.IfNotNegative });
+}
 
 test('adds that are under way count on each other, on sets and on commits', () => {
   const cluster = threeServers();
@@ -66,6 +75,17 @@ describe('an add is refused, and changes nothing', () => {
     expect(cluster.results.get(request)).toMatchObject({ code: Code.CannotAdd });
   });
 
+  test('if it must not be negative, also while the adds before it are under way', () => {
+    const cluster = threeServers();
+    cluster.submit(1, cluster.add('n', 2));
+    const requests = [1, 2, 3].map(() => cluster.submit(1, notNegative(cluster.add('n', -1))));
+    cluster.settle();
+    const codes = requests.map((request) => cluster.results.get(request)?.code);
+    expect(codes).toEqual([Code.Ok, Code.Ok, Code.ConditionNotMet]);
+    expect(text(cluster.run(1, cluster.get('n')))).toBe('0');
+    expect(cluster.run(1, notNegative(cluster.set('n', '1')))?.code).toBe(Code.Invalid);
+  });
+
   test('if its own number is none', () => {
     const cluster = threeServers();
     expect(cluster.run(1, cluster.add('n', 'x'))).toMatchObject({ code: Code.Invalid });
@@ -117,6 +137,16 @@ describe('in a namespace', () => {
     cluster.pass(900);
     expect(add()).toBe('2');
     cluster.pass(1500);
+    expect(cluster.node(1).store.get(0, key)).toBeUndefined();
+  });
+
+  test('an add that is refused because the value has expired deletes that value', () => {
+    const cluster = withNamespace();
+    cluster.run(1, named(cluster.add(key, 5), 1000));
+    cluster.pass(900);
+    cluster.now += 100;
+    const refusal = cluster.run(1, notNegative(named(cluster.add(key, -1))));
+    expect(refusal).toMatchObject({ code: Code.ConditionNotMet });
     expect(cluster.node(1).store.get(0, key)).toBeUndefined();
   });
 

@@ -32,6 +32,15 @@ test('the first of concurrent adds sets the expiry, and later ones do not move i
   expect(counter(cluster)).toEqual(['2', 5]);
 });
 
+test('an add whose sum must not be negative leaves neither a key nor a lease', () => {
+  const cluster = ordered();
+  const ifNew = { lease: 1, ttlMs: 3000 };
+  const step = { type: 'add', key: 'n', amount: -1, ifNew, ifNotNegative: true } as const;
+  cluster.run(1, asked(transaction([step])));
+  expect(counter(cluster)).toEqual([]);
+  expect(answerOf(cluster, 1, asked({ type: 'leases', after: 0 }))?.ordered?.leases).toEqual([]);
+});
+
 test('after a fail-over, retries get their first answers and the counter still expires', () => {
   const cluster = ordered();
   const adds = [add(1), add(2)];

@@ -172,6 +172,20 @@ export function keyCases(stage: Stage): void {
       expect(await keys.add('window', 1, options)).toMatchObject({ value: 1, ttlMs: 0 });
     });
 
+    testWrites('add with ifNotNegative stops at 0, and creates nothing', async (keys, options) => {
+      const take = () => keys.add('n', -1, { ...options, ifNotNegative: true, ttlIfNewMs: 1 });
+      expect([await codeOf(take()), await keys.get('n')]).toEqual(['CONDITION_NOT_MET', null]);
+      await keys.add('n', 3, { ...options, ifNotNegative: true, ttlIfNewMs: HOUR_MS });
+      const ends = [1, 2, 3, 4].map(() =>
+        take().then(
+          ({ value }) => value,
+          ({ code }) => code,
+        ),
+      );
+      expect(await Promise.all(ends)).toEqual([2, 1, 0, 'CONDITION_NOT_MET']);
+      expect([(await keys.get('n'))?.value, await hoursOf(keys, 'n')]).toEqual(['0', 1]);
+    });
+
     testWrites('expire keeps the value, and creates nothing', async (keys, options) => {
       const { version } = await keys.set('a', 'kept');
       expect([await keys.expire('a', HOUR_MS, options), await hoursOf(keys, 'a')]).toEqual([

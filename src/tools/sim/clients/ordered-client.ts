@@ -283,7 +283,8 @@ export class OrderedClient {
 
   private add(key: Key): Step {
     const { index, random } = this;
-    const step = { type: 'add', key, amount: random.pick([1, 1, 0, -3, 100]) } as const;
+    const amount = random.pick([1, 1, 0, -3, 100]);
+    const step = { type: 'add', key, amount, ifNotNegative: index % 2 === 0 } as const;
     if (random.chance(0.5)) return step;
     this.values += 1;
     const lease = leaseNumbered(index * ADD_LEASES + this.values);

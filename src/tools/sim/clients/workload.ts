@@ -78,8 +78,9 @@ export function remove(key: Key): Wish {
  * that a sum shows which of the unanswered adds it contains.
  */
 function add(random: Prng, sums: readonly Key[]): Wish {
-  const value = toDecimal(random.whole(1, 1_000_000));
-  return { ...get(random.pick(sums), OperationKind.Add), value };
+  const amount = random.whole(1, 1_000_000);
+  const condition = amount % 2 === 0 ? ConditionKind.IfNotNegative : ConditionKind.None;
+  return { ...get(random.pick(sums), OperationKind.Add), value: toDecimal(amount), condition };
 }
 
 function setr(writes: readonly ConditionalWrite[]): Wish {

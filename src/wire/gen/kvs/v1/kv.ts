@@ -104,6 +104,8 @@ export enum ConditionKind {
    * as written at the clock `if_version`, or at the earliest later one that the replica accepts.
    */
   CONDITION_KIND_IF_MISSING = 5,
+  /** CONDITION_KIND_IF_NOT_NEGATIVE - Only for an add in an Operation: the sum is at least 0. */
+  CONDITION_KIND_IF_NOT_NEGATIVE = 6,
 }
 
 export enum ResultCode {
@@ -554,6 +556,8 @@ export interface AddRequest {
    * existing key keeps its expiry.
    */
   ttlIfNewMs: number;
+  /** If the sum would be below 0, the call fails with CONDITION_NOT_MET and changes nothing. */
+  ifNotNegative: boolean;
 }
 
 export interface AddResponse {
@@ -3317,7 +3321,15 @@ export const DeleteResponse: MessageFns<DeleteResponse> = {
 };
 
 function createBaseAddRequest(): AddRequest {
-  return { key: Buffer.alloc(0), amount: 0, client: Buffer.alloc(0), clientSequence: 0, namespace: "", ttlIfNewMs: 0 };
+  return {
+    key: Buffer.alloc(0),
+    amount: 0,
+    client: Buffer.alloc(0),
+    clientSequence: 0,
+    namespace: "",
+    ttlIfNewMs: 0,
+    ifNotNegative: false,
+  };
 }
 
 export const AddRequest: MessageFns<AddRequest> = {
@@ -3339,6 +3351,9 @@ export const AddRequest: MessageFns<AddRequest> = {
     }
     if (message.ttlIfNewMs !== 0) {
       writer.uint32(48).uint64(message.ttlIfNewMs);
+    }
+    if (message.ifNotNegative !== false) {
+      writer.uint32(56).bool(message.ifNotNegative);
     }
     return writer;
   },
@@ -3404,6 +3419,14 @@ export const AddRequest: MessageFns<AddRequest> = {
             message.ttlIfNewMs = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.ifNotNegative = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3427,6 +3450,7 @@ export const AddRequest: MessageFns<AddRequest> = {
     message.clientSequence = object.clientSequence ?? 0;
     message.namespace = object.namespace ?? "";
     message.ttlIfNewMs = object.ttlIfNewMs ?? 0;
+    message.ifNotNegative = object.ifNotNegative ?? false;
     return message;
   },
 };

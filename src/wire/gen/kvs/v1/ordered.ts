@@ -113,7 +113,11 @@ export interface OrderedAdd {
   key: Buffer;
   amount: number;
   /** If the step creates the key, this lease is granted and holds it. An existing key keeps its lease. */
-  ifNew: LeaseGrant | undefined;
+  ifNew:
+    | LeaseGrant
+    | undefined;
+  /** The step also changes nothing if the sum is below 0. */
+  ifNotNegative: boolean;
 }
 
 export interface OrderedStep {
@@ -1087,7 +1091,7 @@ export const OrderedExpire: MessageFns<OrderedExpire> = {
 };
 
 function createBaseOrderedAdd(): OrderedAdd {
-  return { key: Buffer.alloc(0), amount: 0, ifNew: undefined };
+  return { key: Buffer.alloc(0), amount: 0, ifNew: undefined, ifNotNegative: false };
 }
 
 export const OrderedAdd: MessageFns<OrderedAdd> = {
@@ -1100,6 +1104,9 @@ export const OrderedAdd: MessageFns<OrderedAdd> = {
     }
     if (message.ifNew !== undefined) {
       LeaseGrant.encode(message.ifNew, writer.uint32(26).fork()).join();
+    }
+    if (message.ifNotNegative !== false) {
+      writer.uint32(32).bool(message.ifNotNegative);
     }
     return writer;
   },
@@ -1141,6 +1148,14 @@ export const OrderedAdd: MessageFns<OrderedAdd> = {
             message.ifNew = LeaseGrant.decode(reader, reader.uint32());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.ifNotNegative = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1163,6 +1178,7 @@ export const OrderedAdd: MessageFns<OrderedAdd> = {
     message.ifNew = (object.ifNew !== undefined && object.ifNew !== null)
       ? LeaseGrant.fromPartial(object.ifNew)
       : undefined;
+    message.ifNotNegative = object.ifNotNegative ?? false;
     return message;
   },
 };
