@@ -53,9 +53,9 @@ function pluginFor(library) {
 /**
  * Bundles the compiled module `source` into `root/path` with four extensions, and returns its
  * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
- * which a module with the given extension imports it. `peers`: other packages that it may import.
+ * which a module with the given extension imports it.
  */
-export async function writeEntry({ source, root, path, library, peers = [] }) {
+export async function writeEntry({ source, root, path, library }) {
   const conditions = {};
   for (const { format, code, types } of FORMATS) {
     const client = library && { entry: library.entry, from: library.nameFor(code) };
@@ -77,8 +77,7 @@ export async function writeEntry({ source, root, path, library, peers = [] }) {
     });
     checkBundled(metafile, IN_LIBRARIES);
     for (const { path: name } of Object.values(metafile.outputs)[0].imports) {
-      const isPeer = peers.some((peer) => `${name}/`.startsWith(`${peer}/`));
-      if (!isBuiltin(name) && name !== client?.from && !isPeer) {
+      if (!isBuiltin(name) && name !== client?.from) {
         throw new Error(`${source} imports ${name}, which its package does not depend on`);
       }
     }

@@ -39,9 +39,6 @@ function finish(name, root, entries, bundled, more) {
     },
     ...more,
   };
-  manifest.peerDependenciesMeta = Object.fromEntries(
-    Object.keys(manifest.peerDependencies).map((peer) => [peer, { optional: true }]),
-  );
   writeFileSync(join(root, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
   cpSync(join(ROOT, 'packages', name, 'README.md'), join(root, 'README.md'));
   cpSync(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
@@ -50,7 +47,6 @@ function finish(name, root, entries, bundled, more) {
 }
 
 async function writeClient(root) {
-  const { peerDependencies } = JSON.parse(read('packages/client/manifest.json'));
   const entries = { '.': await writeEntry({ source: CLIENT, root, path: 'dist/index' }) };
   const adapters = join(ROOT, 'src/client/adapters');
   for (const file of readdirSync(adapters)) {
@@ -61,7 +57,6 @@ async function writeClient(root) {
       root,
       path: `dist/${name}`,
       library: { entry: CLIENT, nameFor: (extension) => `./index${extension}` },
-      peers: Object.keys(peerDependencies),
     });
   }
   finish('client', root, entries, IN_LIBRARIES, { sideEffects: false });
@@ -94,12 +89,12 @@ async function writeServer(root) {
   for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
   }
-  const peerDependencies = { '@kvsdb/client': version };
   const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
   finish('server', root, entries, bundled, {
     bin,
     dependencies: { ...dependencies, ...partsOfSdk() },
-    peerDependencies,
+    peerDependencies: { '@kvsdb/client': version },
+    peerDependenciesMeta: { '@kvsdb/client': { optional: true } },
   });
 }
 

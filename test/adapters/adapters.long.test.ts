@@ -62,7 +62,7 @@ describe.each([
 
   afterAll(() => cluster?.close());
 
-  test('Keyv passes 42 tests', async () => {
+  test('Keyv 5 passes 42 tests', async () => {
     const args = ['node_modules/vitest/vitest.mjs', 'run'];
     expect(await node(project, args, `${cluster.url}/${kind}`)).toMatch(/Tests +42 passed \(42\)/);
   });
@@ -75,7 +75,7 @@ describe.each([
 
 test('the adapters serve two instances of an application, also while servers are killed', async () => {
   const output = await node(project, ['--test-reporter=tap', 'peers.mjs']);
-  expect(output).toMatch(/# pass 24\n# fail 0\n/);
+  expect(output).toMatch(/# pass 36\n# fail 0\n/);
 });
 
 describe('types', () => {

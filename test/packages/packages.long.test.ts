@@ -74,7 +74,8 @@ describe('the client', () => {
 
   test('has no dependencies, and less than 2.5 MB', () => {
     const manifest = JSON.parse(readFileSync(file('package.json'), 'utf8'));
-    expect(manifest).not.toHaveProperty('dependencies');
+    // npm enforces the versions of optional peers, too.
+    expect(Object.keys(manifest).filter((name) => /dependencies/i.test(name))).toEqual([]);
     const sizes = readdirSync(file('dist')).map((name) => statSync(file(`dist/${name}`)).size);
     expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2_500_000);
   });

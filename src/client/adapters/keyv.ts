@@ -6,12 +6,13 @@ export interface KeyvStoreOptions {
   readonly prefix?: string | undefined;
 }
 
-/** The `KeyvStoreAdapter` of Keyv 5. */
+/** A store of Keyv 5 and 6. It also has their methods for several keys, whose types differ. */
 export interface KeyvStore {
   /** Keyv sets it to its own namespace, so each Keyv needs a store of its own. */
   namespace?: string | undefined;
   readonly opts: Record<string, unknown>;
   get<Value>(key: string): Promise<Value | undefined>;
+  has(key: string): Promise<boolean>;
   set(key: string, value: string, ttlMs?: number): Promise<void>;
   delete(key: string): Promise<boolean>;
   /** Deletes only the keys of `namespace`. */
@@ -21,8 +22,19 @@ export interface KeyvStore {
   on(event: string, listener: unknown): KeyvStore;
 }
 
+/** Keyv 6 leaves namespaces only to a store that has all of these, and a property `namespace`. */
+interface Batches {
+  getMany(keys: string[]): Promise<unknown[]>;
+  hasMany(keys: string[]): Promise<boolean[]>;
+  setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<boolean[]>;
+  deleteMany(keys: string[]): Promise<boolean[] | boolean>;
+}
+
+/** Most calls of a batch that are under way, because the timeout of each begins with the call. */
+const GROUP_CALLS = 256;
+
 /**
- * Returns a store for Keyv 5, and so for cache-manager and NestJS.
+ * Returns a store for Keyv 5 or 6, and so for cache-manager and NestJS.
  *
  * @example
  * const cache = new Keyv({ store: keyvStore(kvs), namespace: 'prices', ttl: 60_000 });
@@ -30,15 +42,29 @@ export interface KeyvStore {
 export function keyvStore(namespace: AnyNamespace, options: KeyvStoreOptions = {}): KeyvStore {
   checkAdapter(namespace, options);
   const { prefix = 'keyv/' } = options;
-  // With `useKeyPrefix: false` the keys of Keyv do not contain its namespace.
+  // The keys of Keyv 6, and those with `useKeyPrefix: false`, do not contain the namespace.
   const values = (): Namespace<string> =>
     namespace.text(`${prefix}${encodeURIComponent(store.namespace ?? '')}/`);
-  const store: KeyvStore = {
-    // Keyv offers its iterator only for the dialects that it lists.
-    opts: { dialect: 'etcd' },
+  let isKeyv5 = false;
+  const store: KeyvStore & Batches = {
+    namespace: undefined,
+    // Only Keyv 5 reads this. It offers its iterator only for the dialects that it lists.
+    get opts() {
+      isKeyv5 = true;
+      return { dialect: 'etcd' };
+    },
     get: async (key) => (await values().get(key))?.value as never,
-    set: (key, value, ttlMs) => setUnlessExpired(values(), key, value, ttlMs || undefined),
+    has: async (key) => (await values().ttl(key)) !== null,
+    set: async (key, value, ttlMs) => setUnlessExpired(values(), key, value, ttlMs || undefined),
     delete: async (key) => (await values().delete(key)).deleted,
+    getMany: async (keys) => inGroups(keys, store.get),
+    hasMany: async (keys) => inGroups(keys, store.has),
+    setMany: async (entries) =>
+      inGroups(entries, ({ key, value, ttl }) => store.set(key, value, ttl).then(() => true)),
+    async deleteMany(keys) {
+      const deleted = await inGroups(keys, store.delete);
+      return isKeyv5 ? deleted.every(Boolean) : deleted;
+    },
     clear: async () => void (await values().clear({ all: true })),
     async *iterator() {
       for await (const { key, value } of values().scan()) yield [key, value];
@@ -46,4 +72,12 @@ export function keyvStore(namespace: AnyNamespace, options: KeyvStoreOptions = {
     on: () => store,
   };
   return store;
+}
+
+async function inGroups<T, R>(all: readonly T[], call: (one: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = [];
+  for (let at = 0; at < all.length; at += GROUP_CALLS) {
+    results.push(...(await Promise.all(all.slice(at, at + GROUP_CALLS).map(call))));
+  }
+  return results;
 }

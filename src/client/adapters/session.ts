@@ -22,6 +22,16 @@ export type SessionCallback<T = void> = (error: unknown, result?: T) => void;
 export interface WebSessionStore {
   get<Data = StoredSession>(id: string, callback: SessionCallback<Data | null>): void;
   set(id: string, session: StoredSession, callback?: SessionCallback): void;
+  /**
+   * For `@fastify/session`: replaces a session, unless it was destroyed or regenerated. Then the
+   * error has the code `ENOENT`.
+   */
+  compareAndSet(
+    id: string,
+    generation: string,
+    session: StoredSession,
+    callback?: SessionCallback,
+  ): void;
   /** Moves the expiry to that of the cookie. Does not bring back a destroyed session. */
   touch(id: string, session: StoredSession, callback?: SessionCallback): void;
   destroy(id: string, callback?: SessionCallback): void;
@@ -29,6 +39,9 @@ export interface WebSessionStore {
   length(callback: SessionCallback<number>): void;
   clear(callback?: SessionCallback): void;
 }
+
+/** A key that outlasts its cookie by less was not touched: requests take time. */
+const TOUCH_MS = 100;
 
 /**
  * Returns a store for express-session, whose stores must extend its class `Store`.
@@ -61,9 +74,21 @@ export function sessionStore(
     cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
   const store: WebSessionStore = {
     get: (id, callback) =>
-      answer(callback, async () => ((await sessions.get(id))?.value ?? null) as never),
+      answer(callback, async () => {
+        const [entry, left] = await Promise.all([sessions.get(id), sessions.ttl(id)]);
+        return (entry && current(entry.value, left ?? 0)) as never;
+      }),
     set: (id, session, callback) =>
       answer(callback, () => setUnlessExpired(sessions, id, session, leftMs(session))),
+    compareAndSet: (id, generation, session, callback) =>
+      answer(callback, async () => {
+        const replace = (stored: StoredSession | undefined): StoredSession => {
+          if (stored !== undefined && generationOf(stored, id) === generation) return session;
+          const error = new Error('the session was destroyed or regenerated; nothing was saved');
+          throw Object.assign(error, { code: 'ENOENT' });
+        };
+        await sessions.update(id, replace, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
+      }),
     touch: (id, session, callback) =>
       answer(callback, async () => {
         const left = leftMs(session);
@@ -79,6 +104,25 @@ export function sessionStore(
     clear: (callback) => answer(callback, async () => void (await sessions.clear({ all: true }))),
   };
   return Object.assign(Reflect.construct(base, []) as object, store);
+}
+
+/**
+ * Gives the cookie the expiry of its key, which `touch` has moved. Otherwise a request that calls
+ * `save` would write the former expiry, and so end a session that is in use. Returns null if the
+ * session has ended, although its key has not yet.
+ */
+function current(session: StoredSession, leftMs: number): StoredSession | null {
+  const { cookie } = session;
+  if (!cookie?.expires) return session;
+  const storedMs = new Date(cookie.expires).getTime() - Date.now();
+  if (leftMs - storedMs < TOUCH_MS) return storedMs > 0 ? session : null;
+  const expires = new Date(Date.now() + leftMs).toISOString();
+  return { ...session, cookie: { ...cookie, expires } };
+}
+
+/** The field, and the id for sessions without it, are defined by `@fastify/session`. */
+function generationOf(session: object, id: string): unknown {
+  return Reflect.get(session, '__fastifySessionMetadata')?.generation ?? id;
 }
 
 /** Explains the missing option. Only express-session calls `on`, when it is set up. */

@@ -15,7 +15,7 @@ export const HOUR_MS = 3_600_000;
 const secret = 'a secret of at least 32 characters';
 const keyGenerator = (request) => request.query.user;
 
-/** `/limited` and `/refunded` have limiters. The second one does not count successful requests. */
+/** `/limited` counts all requests, `/refunded` no successful ones, and `/failing` no others. */
 export async function expressApp(handle) {
   const app = express();
   const limiter = (prefix, more) => {
@@ -26,10 +26,13 @@ export async function expressApp(handle) {
   const used = (request, response) => response.json(request.rateLimit.used);
   app.get('/limited', limiter(undefined, { handler }), used);
   app.get('/refunded', limiter('refunded/', { handler, skipSuccessfulRequests: true }), used);
+  app.get('/failing', limiter('failing/', { skipFailedRequests: true }), handler);
 
   const store = sessionStore(handle, { base: session.Store });
   const cookie = { maxAge: HOUR_MS };
-  app.use(session({ secret, store, cookie, resave: false, saveUninitialized: false }));
+  app.use(
+    session({ secret, store, cookie, rolling: true, resave: false, saveUninitialized: false }),
+  );
   app.get('/login', (request, response, next) => {
     request.session.regenerate((error) => {
       if (error) return next(error);
@@ -38,6 +41,9 @@ export async function expressApp(handle) {
     });
   });
   app.get('/user', (request, response) => response.json(request.session.user ?? null));
+  app.get('/save', (request, response, next) => {
+    request.session.save((error) => (error ? next(error) : response.json(null)));
+  });
   app.get('/logout', (request, response, next) => {
     request.session.destroy((error) => (error ? next(error) : response.json(null)));
   });
@@ -55,7 +61,7 @@ export async function fastifyApp(handle) {
   app.get('/login', async (request) => {
     await request.session.regenerate();
     request.session.user = request.query.user;
-    return JSON.stringify(request.session.sessionId);
+    return JSON.stringify(request.session.sessionStoreId);
   });
   app.get('/user', async (request) => JSON.stringify(request.session.user ?? null));
   app.get('/logout', async (request) => {

@@ -9,7 +9,8 @@ import { keyvStore } from '@kvsdb/client/keyv';
 import { rateLimitStore } from '@kvsdb/client/rate-limit';
 import { sessionStore } from '@kvsdb/client/session';
 import { unstorageDriver } from '@kvsdb/client/unstorage';
-import Keyv from 'keyv';
+import Keyv from 'keyv6';
+import Keyv5 from 'keyv';
 import { createStorage } from 'unstorage';
 
 import { browser, expressApp, fastifyApp, HOUR_MS, LIMIT } from './apps.mjs';
@@ -64,9 +65,24 @@ export const CASES = {
 
   async 'the limiter takes back requests, and keeps the end of the window'({ express, keys }) {
     const [get, user] = [browser(), randomUUID()];
-    await Promise.all(numbers(LIMIT).map((at) => get(express[at % 2], `/refunded?user=${user}`)));
-    await until(async () => (await keys.get(`refunded/${user}`)).value === '0');
-    assertLeft(await keys.ttl(`refunded/${user}`), HOUR_MS);
+    for (const path of ['refunded', 'failing']) {
+      await Promise.all(numbers(LIMIT).map((at) => get(express[at % 2], `/${path}?user=${user}`)));
+      await until(async () => (await keys.get(`${path}/${user}`)).value === '0');
+      assertLeft(await keys.ttl(`${path}/${user}`), HOUR_MS);
+    }
+  },
+
+  async 'refunds of several instances are single calls, and stop at 0'({ handles, keys }) {
+    const prefix = `${randomUUID()}/`;
+    // A refund that reads and writes back would collide with those of other instances.
+    const stores = handles.map((handle) => {
+      const counters = handle.json(prefix);
+      return rateLimitStore({ json: () => ({ add: counters.add.bind(counters) }) });
+    });
+    for (const store of stores) store.init({ windowMs: HOUR_MS });
+    await Promise.all(numbers(20).map((at) => stores[at % 2].increment('a')));
+    await Promise.all(numbers(30).map((at) => stores[at % 2].decrement('a')));
+    assert.equal((await keys.get(`${prefix}a`)).value, '0');
   },
 
   async 'a window ends, and a late decrement creates no counter'({ handles, keys }) {
@@ -103,6 +119,33 @@ export const CASES = {
     assert.equal(await call(one, 'get', id), null);
   },
 
+  async 'a rolling session that is saved outlasts its first expiry'({ express, keys }) {
+    const [get, [one, other]] = [browser(), express];
+    const { body: id } = await get(one, '/login?user=ann');
+    // The state after an hour of requests that only touched the session.
+    const stored = JSON.parse((await keys.get(`session/${id}`)).value);
+    stored.cookie.expires = new Date(Date.now() - 1);
+    await keys.set(`session/${id}`, JSON.stringify(stored), { ttlMs: HOUR_MS });
+    await get(other, '/save');
+    assert.equal((await get(one, '/user')).body, 'ann');
+  },
+
+  async 'compareAndSet saves at once, but no destroyed or regenerated session'({ fastify }) {
+    const [id, stores] = [randomUUID(), fastify.map(({ store }) => store)];
+    const data = (generation) => ({
+      ...lasting(HOUR_MS),
+      __fastifySessionMetadata: { generation },
+    });
+    const save = (at, from, to) => call(stores[at % 2], 'compareAndSet', id, from, data(to));
+    await call(stores[0], 'set', id, lasting(HOUR_MS));
+    await Promise.all(numbers(6).map((at) => save(at, id, id)));
+    const ends = await Promise.allSettled([save(0, id, 'a'), save(1, id, 'b')]);
+    assert.deepEqual(ends.map(({ reason }) => reason?.code).toSorted(), ['ENOENT', undefined]);
+    await call(stores[0], 'destroy', id);
+    for (const from of 'ab') await assert.rejects(save(1, from, from), { code: 'ENOENT' });
+    assert.equal(await call(stores[1], 'get', id), null);
+  },
+
   async 'the expiry of a cookie may be past, absent or far away'({ handles, keys }) {
     const prefix = `${randomUUID()}/`;
     const store = sessionStore(handles[0], { prefix, ttlMs: HOUR_MS });
@@ -117,16 +160,43 @@ export const CASES = {
     }
   },
 
-  async 'Keyv shares values, and takes fractional and past expiry'({ handles, keys }) {
+  async 'Keyv 5 shares values, and takes fractional and past expiry'({ handles, keys }) {
     const namespace = randomUUID();
     const [one, other] = handles.map(
-      (handle) => new Keyv(keyvStore(handle), { namespace, throwOnErrors: true }),
+      (handle) => new Keyv5(keyvStore(handle), { namespace, throwOnErrors: true }),
     );
     await one.set('a', { bytes: Buffer.of(255) }, HOUR_MS + 0.5);
     assert.deepEqual(await other.get('a'), { bytes: Buffer.of(255) });
     assertLeft(await keys.ttl(`keyv/${namespace}/${namespace}:a`), HOUR_MS);
     await other.set('a', 1, -1);
     assert.equal(await keys.count({ prefix: `keyv/${namespace}/` }), 0);
+  },
+
+  async 'Keyv 6 shares values, lets them expire, and separates namespaces'({ handles, keys }) {
+    const prefix = `${randomUUID()}/`;
+    const cache = (at, namespace) => new Keyv(keyvStore(handles[at], { prefix }), { namespace });
+    await cache(0, 'n').set('a', Buffer.of(255), HOUR_MS + 0.5);
+    await cache(0, 'n').setMany([{ key: 'b', value: 1, ttl: 2 * HOUR_MS }]);
+    await cache(0).set('a', 1);
+    await cache(1).clear();
+    assert.deepEqual(await cache(1, 'n').get(['a', 'b']), [Buffer.of(255), 1]);
+    assertLeft(await keys.ttl(`${prefix}n/a`), HOUR_MS);
+    assertLeft(await keys.ttl(`${prefix}n/b`), 2 * HOUR_MS);
+  },
+
+  async 'unstorage has batches, mounts and metadata'({ handles }) {
+    const storage = createStorage();
+    storage.mount('data', unstorageDriver(handles[0], { prefix: `${randomUUID()}/` }));
+    const items = ['data:a', 'data:b:c'].map((key) => ({ key, value: { key } }));
+    await storage.setItems(items, { ttl: 3600 });
+    assert.deepEqual(await storage.getItems(['data:a', 'data:b:c']), items);
+    await storage.setMeta('data:a', { owner: 'ann' });
+    const { owner, ttl } = await storage.getMeta('data:a');
+    assertLeft(ttl * 1000, HOUR_MS);
+    assert.equal(owner, 'ann');
+    assert.deepEqual(await storage.getKeys('data', { maxDepth: 1 }), ['data:a']);
+    await storage.clear('data');
+    assert.deepEqual(await storage.getKeys(), []);
   },
 
   async 'unstorage shares items, counts seconds, and watches'({ handles }) {
@@ -156,7 +226,7 @@ export const CASES = {
     const [limits, sessions] = [rateLimitStore(own), sessionStore(own)];
     const storage = createStorage({ driver: unstorageDriver(own) });
     const caches = ['a', 'a/b'].map(
-      (namespace) => new Keyv(keyvStore(own), { namespace, useKeyPrefix: false }),
+      (namespace) => new Keyv5(keyvStore(own), { namespace, useKeyPrefix: false }),
     );
     await Promise.all([
       own.set('other', ''),

@@ -1,4 +1,4 @@
-// The upstream suite of Keyv, for vitest.
+// The upstream suite of Keyv 5, for vitest.
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite';
 import { connect } from '@kvsdb/client';
 import { keyvStore } from '@kvsdb/client/keyv';

@@ -9,6 +9,8 @@ import { sessionStore } from '@kvsdb/client/session';
 import { unstorageDriver } from '@kvsdb/client/unstorage';
 import { testCluster } from '@kvsdb/server/testing';
 import session from 'express-session';
+import Keyv6 from 'keyv6';
+import Keyv5 from 'keyv';
 
 import { browser, LIMIT } from './apps.mjs';
 import { CASES, numbers, startStage, until } from './cases.mjs';
@@ -32,6 +34,41 @@ after(async () => {
 for (const [name, stage] of Object.entries(stages)) {
   describe(`on ${name}`, () => {
     for (const [title, run] of Object.entries(CASES)) test(title, () => run(stage));
+  });
+}
+
+/** Returns the answers to calls of every kind. The batches have more keys than one `getr`. */
+async function answersOf(cache) {
+  const many = numbers(600).map((at) => `k${at}`);
+  const answers = [
+    await cache.set('a:b', { list: [null] }),
+    await cache.set('short', 1, 1),
+    await cache.setMany(many.map((key) => ({ key, value: key }))),
+    await cache.getMany([...many, 'none']),
+    await cache.has('a:b'),
+    await cache.hasMany(['none', 'k1']),
+    await cache.getRaw('k1').then(({ value }) => value),
+    await cache.delete(['k1', 'none']),
+    await cache.deleteMany(many.slice(2)),
+    await cache.delete('none'),
+  ];
+  await until(async () => (await cache.get('short')) === undefined);
+  const left = {};
+  for await (const [key, value] of cache.iterator()) left[key] = value;
+  await cache.clear();
+  await cache.disconnect();
+  return [...answers, left, await cache.get('k2')];
+}
+
+for (const [version, Keyv] of Object.entries({ 5: Keyv5, 6: Keyv6 })) {
+  test(`Keyv ${version} answers as with its own store`, async () => {
+    for (const options of [{}, { namespace: 'n/1', ttl: 3_600_000, checkExpired: false }]) {
+      const expected = await answersOf(new Keyv(options));
+      for (const { handles } of Object.values(stages)) {
+        const store = keyvStore(handles[0], { prefix: 'compared/' });
+        assert.deepEqual(await answersOf(new Keyv({ ...options, store })), expected);
+      }
+    }
   });
 }
 

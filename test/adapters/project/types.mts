@@ -8,7 +8,8 @@ import { unstorageDriver } from '@kvsdb/client/unstorage';
 import { rateLimit, type Store } from 'express-rate-limit';
 import session from 'express-session';
 import fastify from 'fastify';
-import { Keyv, type KeyvStoreAdapter } from 'keyv';
+import { Keyv } from 'keyv6';
+import { Keyv as Keyv5, type KeyvStoreAdapter } from 'keyv';
 import { createStorage } from 'unstorage';
 
 declare const kvs: KvsClient;
@@ -18,7 +19,8 @@ for (const handle of [kvs, kvs.json<{ a: 1 }>('a/'), ordered, ordered.text()]) {
   rateLimit({ store: rateLimitStore(handle) satisfies Store });
   session({ secret: '', store: sessionStore(handle, { base: session.Store, ttlMs: 1 }) });
   fastify().register(fastifySession, { secret: '', store: sessionStore(handle) });
-  void new Keyv(keyvStore(handle) satisfies KeyvStoreAdapter);
+  void new Keyv(keyvStore(handle));
+  void new Keyv5(keyvStore(handle) satisfies KeyvStoreAdapter);
   createStorage({ driver: unstorageDriver(handle) });
 }
 // @ts-expect-error express-session needs its base class.
