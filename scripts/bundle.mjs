@@ -14,8 +14,8 @@ const outdir = `${dist}programs`;
 
 const { metafile } = await build({
   entryPoints: [
-    ...['client', 'server', 'viewleader'].map((name) => `${dist}cli/${name}-main.js`),
-    `${dist}embedded/store-thread.js`,
+    ...['client', 'server', 'viewleader', 'backup'].map((name) => `${dist}cli/${name}-main.js`),
+    `${dist}embedded/store-main.js`,
   ],
   entryNames: '[name]',
   outdir,

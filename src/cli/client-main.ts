@@ -1,6 +1,6 @@
 import process from 'node:process';
 
-import { type Command, CommanderError, InvalidArgumentError } from 'commander';
+import { type Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
 import type { ViewSource } from '../client/view-source.js';
 import { LIMITS } from '../core/common/limits.js';
@@ -90,8 +90,13 @@ export async function run(
     refuseChangedProgram(command, argv);
   });
   const session = addCommands(program, surroundings);
+  program.hook('preAction', (_, command) => {
+    const needsNoStore = command.parent?.name() === 'cert' || command.name() === 'verify';
+    return needsNoStore ? undefined : session.attach(command.name() === 'restore');
+  });
   try {
-    await untilInterrupted(program.parseAsync(argv, { from: 'user' }), session);
+    const command = program.parseAsync(argv, { from: 'user' }).finally(() => session.release());
+    await untilInterrupted(command, session);
     const isInterrupted = surroundings.interrupted.aborted && !session.endsItself;
     return isInterrupted ? Exit.Interrupted : session.exitCode;
   } catch (error) {
@@ -152,6 +157,10 @@ function makeClientProgram(surroundings: Surroundings): Command {
     )
     .addOption(
       setting('--server <host:port>', 'send all requests to this server, which forwards them'),
+    )
+    .addOption(
+      // KVS_DATA_DIR is set where a server runs, so it must not count here.
+      new Option('--data-dir <directory>', 'use the embedded store in this directory, open or not'),
     )
     .addOption(
       setting('--certs-dir <directory>', 'directory with ca.crt and the certificate of the user'),

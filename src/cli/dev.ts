@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import process from 'node:process';
 
 import type { Command } from 'commander';
@@ -84,23 +84,33 @@ async function serverAddress(listen: string): Promise<string> {
 }
 
 export async function startDev(settings: DevSettings, log: Logger): Promise<Running> {
+  const { makeDirectory, Ownership } = await import('../embedded/ownership.js');
   const { startStandalone } = await import('../embedded/standalone.js');
   const { listen } = settings;
-  const dataDir = settings.dataDir ?? temporaryDirectory();
+  const dataDir = await makeDirectory(settings.dataDir ?? temporaryDirectory());
   const server = settings.etcdListen ?? (await serverAddress(listen));
-  const addresses = () => ({ leader: listen, server });
+  const addresses = { leader: listen, server };
+  const ownership = new Ownership();
+  await ownership.take(dataDir, settings.minFreeBytes);
+  const isShared = await ownership.listen(dataDir).then(
+    () => true,
+    // A container may have no temporary directory that can be written.
+    (error: Error) => void log.warn(`\`open\` cannot attach to this store: ${error.message}`),
+  );
   const running = await startStandalone({ ...settings, dataDir, addresses, log });
+  if (isShared) await ownership.serve(running.listen);
+  const stop = (): Promise<void> => running.stop().then(() => ownership.release());
   const note =
     settings.dataDir === null
       ? `the data is in ${dataDir}, and is removed at exit; --data-dir keeps it`
-      : `the data is kept in ${resolve(dataDir)}`;
+      : `the data is kept in ${dataDir}`;
   // Shown at the default level of --dev, too.
   const shown = log.level === 'warn' ? log.child({}, { level: 'info' }) : log;
   shown.info(note);
   shown.info(`clients of etcd and gRPC clients connect to ${running.server}`);
   const page = `http://${running.http}/`;
   shown.info(`the console is at ${page}`);
-  return { ...running, url: `kvs://${running.listen}`, console: page };
+  return { ...running, stop, url: `kvs://${running.listen}`, console: page };
 }
 
 function temporaryDirectory(): string {

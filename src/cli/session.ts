@@ -1,4 +1,5 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
 import process from 'node:process';
 import type { Readable } from 'node:stream';
 
@@ -7,6 +8,7 @@ import type { Command } from 'commander';
 import type { Bytes, KvsClient, ConnectOptions } from '../client/index.js';
 import type { Trial } from '../client/trial.js';
 import { type DetailedNamespace, internals } from '../client/internal.js';
+import type { Attachment } from '../embedded/attachment.js';
 import { type ClusterUrl, parseUrl } from '../transport/address.js';
 import type { ClientIdentity } from '../transport/security/credentials.js';
 import { LIMITS } from '../core/common/limits.js';
@@ -19,6 +21,8 @@ import type { ProgramOptions } from './run-program.js';
 const DEFAULT_LEADER = '127.0.0.1:7400';
 /** Sources of the values of options. A later one overrides an earlier one. */
 const SOURCES = ['config', 'env', 'shell', 'cli'];
+/** The options that only a cluster has. */
+const OF_CLUSTERS = ['leader', 'server', 'certsDir', 'user', 'tokenFile'];
 
 /** The environment of a run of `kvs-client`, which tests replace. */
 export interface Surroundings {
@@ -57,6 +61,7 @@ export function connectOptionsOf(target: Target): ConnectOptions {
 interface GlobalOptions {
   readonly leader?: string;
   readonly server?: string;
+  readonly dataDir?: string;
   readonly certsDir?: string;
   readonly user?: string;
   readonly tokenFile?: string;
@@ -75,6 +80,8 @@ export class Session {
   /** After Ctrl-C a command has this time to clean up, and to report what it has done. */
   farewellMs = 500;
   private stdinTaken = false;
+  /** The embedded store of `--data-dir`. */
+  private store: Attachment | null = null;
 
   constructor(
     private readonly program: Command,
@@ -87,9 +94,40 @@ export class Session {
     return new Output(this.program.name(), stdout, stderr, output === 'json');
   }
 
+  /** Attaches to the store of `--data-dir`, unless an option of a higher rank names a cluster. */
+  async attach(mayCreate: boolean): Promise<void> {
+    const { dataDir, timeout } = this.program.opts<GlobalOptions>();
+    if (dataDir === undefined) return;
+    const rank = this.rankOf('dataDir');
+    if (Math.max(this.url?.rank ?? -1, this.rankOf('server')) > rank) return;
+    const other = this.program.options.find((one) => {
+      return OF_CLUSTERS.includes(one.attributeName()) && this.rankOf(one.attributeName()) >= rank;
+    });
+    if (other !== undefined) {
+      throw CommandError.usage(`--data-dir does not go with ${other.long}`, 'leave one out');
+    }
+    if (dataDir === '' || (!mayCreate && !existsSync(dataDir))) {
+      const what = `there is no directory "${dataDir}"`;
+      const hint = 'check the name; for a new store, create an empty directory';
+      throw new CommandError('NOT_A_DATA_DIRECTORY', what, hint, Exit.Refused);
+    }
+    const { Attachment, USUAL_MEMORY_BYTES: memoryBytes } =
+      await import('../embedded/attachment.js');
+    const order = { dataDir: resolve(dataDir), memoryBytes, logLevel: 'silent' } as const;
+    this.store = new Attachment(order, timeout);
+    this.store.onFailure = (failure) => this.output.fail(failure);
+    await this.store.attach();
+  }
+
+  /** Ends the use of `--data-dir`. */
+  async release(): Promise<void> {
+    await this.store?.release();
+  }
+
   /** Addresses, identity and timeout for the client. */
   get target(): Target {
     const { server, timeout, certsDir, user, tokenFile } = this.program.opts<GlobalOptions>();
+    if (this.store !== null) return { leader: this.store.address, timeoutMs: timeout };
     const { addresses: leader, isSecure = false } = this.url ?? {};
     // A token replaces a user that is only a default.
     const hasUser = tokenFile === undefined || this.program.getOptionValueSource('user') === 'cli';
@@ -108,7 +146,7 @@ export class Session {
   /** The namespace of the keys, by `--namespace` or the URL; undefined if neither names one. */
   get namespace(): string | undefined {
     const { namespace } = this.program.opts<GlobalOptions>();
-    const { url } = this;
+    const url = this.store === null ? this.url : undefined;
     const isOfUrl = url !== undefined && url.rank > this.rankOf('namespace');
     return (isOfUrl ? url.namespace : undefined) ?? namespace ?? url?.namespace;
   }

@@ -133,6 +133,8 @@ export interface Internals {
   write(key: Bytes, value: Uint8Array, options: KeyOptions): Promise<void>;
   /** Ends the client, whose calls then fail with the code and the text of `failure`. */
   fail(failure: KvsError): void;
+  /** Runs `work` as a public call: see `Connection.call`. */
+  call<T>(method: string, work: () => Promise<T>): Promise<T>;
 }
 
 /** A fake client of a test has its `Internals` under this symbol. */
@@ -162,6 +164,7 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
   return {
     detailed,
     fail: (failure) => stores.connection.fail(failure),
+    call: (method, work) => stores.connection.call(() => ({ method }), work),
     space: async () => (await store()).space,
     view: () => views.current(),
     watchView: (onView) => views.watch(onView),

@@ -1,1 +1,7 @@
-export { open, type OpenOptions } from './open.js';
+export {
+  type BackupOptions,
+  type BackupResult,
+  type EmbeddedClient,
+  open,
+  type OpenOptions,
+} from './open.js';

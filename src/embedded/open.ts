@@ -1,5 +1,4 @@
 import { resolve } from 'node:path';
-import { Worker } from 'node:worker_threads';
 
 import type { CallOptions, KvsClient } from '../client/index.js';
 import { connect } from '../client/index.js';
@@ -9,17 +8,17 @@ import {
   checkCount,
   fields,
   NAME,
+  NONE,
   oneOf,
   optional,
   whole,
 } from '../client/arguments.js';
 import { internals } from '../client/internal.js';
-import { deferred } from '../runtime/deferred.js';
-import { KvsError } from '../runtime/kvs-error.js';
-import { STORE_THREAD } from './programs.js';
-import type { StoreOrder, StoreReport } from './store-thread.js';
+import { assertNotAborted } from '../client/signals.js';
+import { Attachment, USUAL_MEMORY_BYTES } from './attachment.js';
+import { runBackup } from './backup.js';
 
-/** The options of `open`. */
+/** The options of `open`. The last two count only if this call starts the store, or takes over. */
 export interface OpenOptions {
   /** A new or empty directory, or one that `open` or `kvs-server --dev` has made. */
   readonly dataDir: string;
@@ -31,98 +30,89 @@ export interface OpenOptions {
   readonly logLevel?: 'silent' | 'error' | 'warn' | 'info' | 'debug' | undefined;
 }
 
+/** The options of `EmbeddedClient.backup`. `timeoutMs` is the time for each of its requests. */
+export interface BackupOptions extends CallOptions {
+  /** After a good backup, only this number of backups of the store stay in the folder. */
+  readonly keep?: number | undefined;
+}
+
+/** A complete backup. */
+export interface BackupResult {
+  /** Its path, or `s3://BUCKET/KEY`. */
+  readonly file: string;
+  /** Number of its records. */
+  readonly records: number;
+  /** Its size. */
+  readonly bytes: number;
+}
+
+/** The client of an embedded store. */
+export interface EmbeddedClient extends KvsClient {
+  /**
+   * Saves the store as it is at one instant, while it is in use, for `kvs-client restore`. `target`
+   * is a new file, `s3://BUCKET/KEY`, or a folder, in which the backup gets a name with the time.
+   * Fails with a `BackupErrorCode`, or with `DAMAGED` if the backup lacks damaged records.
+   */
+  backup(target: string, options?: BackupOptions): Promise<BackupResult>;
+}
+
 /** Longer than that of `connect`, because time in which the application blocks its loop counts. */
 const TIMEOUT_MS = 30_000;
-const MEMORY_BYTES = { least: 2 ** 26, usual: 2 ** 27, most: 2 ** 33 } as const;
+const MEMORY_BYTES = { least: 2 ** 26, most: 2 ** 33 } as const;
 const OPTIONS = fields<OpenOptions>({
   dataDir: NAME,
   timeoutMs: CALL.timeoutMs,
   memoryBytes: optional(whole(MEMORY_BYTES.least, MEMORY_BYTES.most)),
   logLevel: optional(oneOf('silent', 'error', 'warn', 'info', 'debug')),
 });
+const BACKUP_OPTIONS = fields<BackupOptions>({ ...CALL, keep: optional(whole(1, 1_000_000)) });
 
 /**
- * Opens a durable store that runs in a thread of this process, and returns its client. `close`
- * stops the store and releases the directory. If the disk fails, the store stops, and all calls
- * fail with `FAILED` or `DAMAGED`.
+ * Opens a durable store, and returns its client. All calls with one directory, from any process,
+ * share one store. It runs in a process of its own, which is started again if it is killed, and
+ * ends with its last user: the last `close` releases the directory. If the disk fails, the store
+ * stops, and all calls fail with `FAILED` or `DAMAGED`.
  *
- * Fails with `IN_USE` if the directory is open, with `NOT_STANDALONE` if it has grown into a
- * cluster, and with `NOT_A_DATA_DIRECTORY` or `NO_ACCESS`.
+ * Fails with `IN_USE` if a process that cannot be reached serves the directory, with
+ * `NOT_STANDALONE` if it has grown into a cluster, and with `NOT_A_DATA_DIRECTORY` or `NO_ACCESS`.
  *
  * @example
  * await using kvs = await open({ dataDir: './state' });
  * await kvs.set('greeting', 'hello');
  */
-export async function open(options: OpenOptions): Promise<KvsClient> {
+export async function open(options: OpenOptions): Promise<EmbeddedClient> {
   checkCount(arguments.length, 1);
   check('options', options, OPTIONS);
-  const { dataDir, timeoutMs = TIMEOUT_MS } = options;
-  const { memoryBytes = MEMORY_BYTES.usual, logLevel = 'silent' } = options;
-  const thread = startThread({ dataDir: resolve(dataDir), memoryBytes, logLevel });
-  let kvs: KvsClient;
-  try {
-    kvs = await connect({ addresses: [await thread.address], timeoutMs });
-  } catch (error) {
-    throw (await thread.stop()) ?? error;
-  }
-  let hasFailed = false;
-  const onEnded = (failure: KvsError | null): void => {
-    hasFailed = failure !== null;
-    if (failure !== null) internals(kvs).fail(failure);
-  };
-  void thread.ended.then(onEnded);
-  const closeClient = kvs.close.bind(kvs);
-  const close = async (given?: CallOptions): Promise<void> => {
-    await closeClient(given);
-    // Calls have reported an earlier failure.
-    if (hasFailed) return;
-    const failure = await thread.stop();
-    if (failure !== null) throw failure;
-  };
-  return Object.defineProperty(kvs, 'close', { value: close, writable: true, configurable: true });
-}
-
-interface Thread {
-  /** Resolves when the store serves. Rejects if it ends before. */
-  readonly address: Promise<string>;
-  /** Resolves when the directory is released: to the failure, or to null after `stop`. */
-  readonly ended: Promise<KvsError | null>;
-  stop(): Promise<KvsError | null>;
-}
-
-function startThread(workerData: StoreOrder): Thread {
-  // Options such as --input-type and --import are meant for the application.
-  const worker = new Worker(STORE_THREAD, { workerData, execArgv: [] });
-  const ready = deferred<string>();
-  const ended = deferred<KvsError | null>();
-  let failure: KvsError | null = null;
-  worker.on('message', (report: StoreReport) => {
-    if ('address' in report) {
-      // The client decides whether the process stays alive.
-      worker.unref();
-      ready.resolve(report.address);
-    } else {
-      const { code, message, hint } = report.failure;
-      failure ??= KvsError.ofProcess(code, message, hint);
-    }
-  });
-  worker.on('error', (error) => {
-    const why = `the thread of the store in ${workerData.dataDir} has crashed: ${error.message}`;
-    failure ??= KvsError.ofProcess(
-      'FAILED',
-      why,
-      'acknowledged writes are kept; open it again',
-      error,
-    );
-  });
-  worker.on('exit', () => ended.resolve(failure));
-  return {
-    address: Promise.race([ready.promise, ended.promise.then((error) => Promise.reject(error))]),
-    ended: ended.promise,
-    stop: () => {
-      worker.ref();
-      worker.postMessage('stop', []);
-      return ended.promise;
+  const { timeoutMs = TIMEOUT_MS, memoryBytes = USUAL_MEMORY_BYTES, logLevel = 'silent' } = options;
+  const store = new Attachment(
+    { dataDir: resolve(options.dataDir), memoryBytes, logLevel },
+    timeoutMs,
+  );
+  await store.attach();
+  const failed = new AbortController();
+  store.onFailure = (failure) => failed.abort(failure);
+  const { signal } = failed;
+  const kvs = await connect({ addresses: [store.address], timeoutMs, signal }).catch(
+    async (error: unknown) => {
+      await store.release();
+      throw signal.reason ?? error;
     },
+  );
+  const own = internals(kvs);
+  store.onFailure = own.fail;
+  const closeClient = kvs.close.bind(kvs);
+  const close = (given?: CallOptions): Promise<void> =>
+    closeClient(given).then(() => store.release());
+  const backup = async (target: string, given: BackupOptions = NONE): Promise<BackupResult> => {
+    check('target', target, NAME);
+    check('options', given, BACKUP_OPTIONS);
+    assertNotAborted(given.signal);
+    const all = { keep: given.keep, timeoutMs: given.timeoutMs ?? timeoutMs, signal: given.signal };
+    return own.call('backup', () => runBackup(store.address, target, all));
   };
+  const method = { writable: true, configurable: true };
+  return Object.defineProperties(kvs as EmbeddedClient, {
+    close: { ...method, value: close },
+    backup: { ...method, value: backup },
+  });
 }

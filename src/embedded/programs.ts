@@ -1,10 +1,11 @@
-// The only module of this folder that depends on where the built files are.
-import { join } from 'node:path';
+// The only module of this folder that depends on where the built files are. The tools that copy the
+// files of a production build follow a URL of exactly this form, and the imports of its module.
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const ROOT = fileURLToPath(new URL('../../', import.meta.url));
-
+/** The program that owns the directory of an embedded store. */
+export const STORE_PROGRAM = fileURLToPath(new URL('../programs/store-main.js', import.meta.url));
+/** The program that makes its backups. */
+export const BACKUP_PROGRAM = fileURLToPath(new URL('../programs/backup-main.js', import.meta.url));
 /** Directory of `kvs-server.js` and the other programs. */
-export const BIN = join(ROOT, 'bin');
-/** The module that the thread of an embedded store runs. */
-export const STORE_THREAD = join(ROOT, 'dist', 'programs', 'store-thread.js');
+export const BIN = /* @__PURE__ */ join(/* @__PURE__ */ dirname(STORE_PROGRAM), '../../bin');

@@ -1,5 +1,5 @@
 import { mkdir, mkdtemp, readdir, rename } from 'node:fs/promises';
-import { resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
@@ -54,7 +54,7 @@ async function open(place: string, options: ViewStoreOptions): Promise<ViewStore
   if (isShared(place)) return openViewStore(place, options);
   await makeDirectory(place);
   const { LocalViewStore } = await import('../viewstore/local.js');
-  return LocalViewStore.open(resolve(place, VIEW), resolve(place));
+  return LocalViewStore.open(join(place, VIEW), resolve(place));
 }
 
 async function makeDirectory(path: string): Promise<void> {

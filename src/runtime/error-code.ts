@@ -1,5 +1,5 @@
 /** The stable name of a failure, for programs. */
-export type ErrorCode = CallErrorCode | AdminErrorCode | ProcessErrorCode;
+export type ErrorCode = CallErrorCode | AdminErrorCode | ProcessErrorCode | BackupErrorCode;
 
 /** Failures of `connect`, and of calls on keys, locks and leases. */
 export type CallErrorCode =
@@ -141,7 +141,7 @@ export type ProcessErrorCode =
   | 'FOREIGN_CLUSTER'
   /** Other machines could reach a port that has no certificates. */
   | 'INSECURE'
-  /** This or another process has the data directory open. */
+  /** Another process has the data directory open. */
   | 'IN_USE'
   /** The view was not moved to another view store. */
   | 'MOVE_REFUSED'
@@ -161,6 +161,21 @@ export type ProcessErrorCode =
   | 'VIEW_MOVED'
   /** The view store does not answer. */
   | 'VIEW_STORE_UNAVAILABLE';
+
+/** Failures of the target of a backup. */
+export type BackupErrorCode =
+  /** The file cannot be written, for another reason than the following ones. */
+  | 'FILE'
+  /** The file exists, and was not replaced. */
+  | 'FILE_EXISTS'
+  /** The directory does not exist. */
+  | 'FILE_NOT_FOUND'
+  /** S3 has refused the credentials, or there are none. */
+  | 'S3_DENIED'
+  /** S3 has refused a request. */
+  | 'S3_REFUSED'
+  /** S3 does not answer. */
+  | 'S3_UNAVAILABLE';
 
 /** Whether a failed call can have had an effect. */
 export type FailureOutcome = 'not-done' | 'unknown';

@@ -1,5 +1,4 @@
 import { resolve } from 'node:path';
-import { isMainThread } from 'node:worker_threads';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import { setAside } from '../storage/data-directory.js';
@@ -31,8 +30,7 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   const settings = {
     ...DEFAULT_STORAGE_SETTINGS,
     engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
-    // An embedded store runs in a worker thread.
-    ownsProcess: isMainThread,
+    ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
     trustsTables: options.ifDamaged === 'salvage',
   };

@@ -1,6 +1,7 @@
 // An embedded store that is killed, and the way from its directory to a cluster.
 import { readdirSync, readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
+import process from 'node:process';
 
 import { expect, jest, test } from '@jest/globals';
 
@@ -15,6 +16,7 @@ import {
   fill,
   FREE,
   opened,
+  ownerOf,
   program,
   start,
   startDev,
@@ -31,6 +33,9 @@ test('acknowledged writes survive SIGKILL, a blocked event loop harms nothing, a
     env,
   );
   await writer.says(/^200$/m);
+  // Otherwise the store would exit by itself, or the writer would take over.
+  writer.child.kill('SIGSTOP');
+  process.kill(ownerOf(dataDir), 'SIGKILL');
   writer.child.kill('SIGKILL');
   const acknowledged = Number((await writer.ended).stdout.trim().split('\n').at(-1));
 

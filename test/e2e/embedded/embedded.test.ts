@@ -5,9 +5,20 @@ import { dirname, join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { open } from '../../../src/embedded/index.js';
+import { takeLock } from '../../../src/storage/lock.js';
 import { programPath } from '../../../src/tools/harness/spawned.js';
 import { temporaryDirectory } from '../support.js';
-import { application, expectFilled, fill, opened, program, start, startDev } from './support.js';
+import {
+  application,
+  expectFilled,
+  fill,
+  opened,
+  ownerOf,
+  program,
+  start,
+  startDev,
+  untilGone,
+} from './support.js';
 
 jest.setTimeout(120_000);
 
@@ -36,26 +47,31 @@ test('--dev prints its URL, serves everything without warnings, and leaves nothi
   expect(readdirSync(TMPDIR)).toEqual([]);
 });
 
-test('an open directory is private, and is refused to this process and to others', async () => {
+test('an open directory is private, all calls share it, and the last close releases it', async () => {
   const root = temporaryDirectory();
-  const dataDir = join(root, 'state');
-  const [kvs, other] = await Promise.all([opened(dataDir), opened(join(root, 'other'))]);
-  await kvs.set('key', 'value');
-  expect(await other.get('key')).toBeNull();
+  // No socket could have such a path.
+  const dataDir = join(root, 'long name '.repeat(20), 'state');
+  const all = [dataDir, dataDir, join(root, 'other')];
+  const [first, second, other] = await Promise.all(all.map(opened));
+  await first!.set('key', 'value');
+  expect(await other!.get('key')).toBeNull();
 
-  const { servers, viewLeaders } = await kvs.admin.status();
+  const { servers, viewLeaders } = await second!.admin.status();
   const sockets = [...servers, ...viewLeaders].map(({ address }) => address.replace('unix:', ''));
   for (const path of [...sockets.map(dirname), dataDir])
     expect(statSync(path).mode & 0o077).toBe(0);
 
+  const owner = ownerOf(dataDir);
   symlinkSync(dataDir, join(root, 'link'));
-  const refusal = { name: 'KvsError', code: 'IN_USE' };
-  await expect(open({ dataDir: join(root, 'link') })).rejects.toMatchObject(refusal);
-  // The refusal in this process must not have released the directory.
-  expect((await start(application(dataDir, '')).ended).stderr).toContain('IN_USE');
+  const third = await opened(join(root, 'link'));
+  await Promise.all([first!.close(), second!.close()]);
+  expect((await third.text().get('key'))?.value).toBe('value');
+  expect(ownerOf(dataDir)).toBe(owner);
 
-  await kvs.close();
+  await third.close();
+  await (await takeLock(join(dataDir, 'lock'), dataDir)).close();
   expect(sockets.filter((path) => existsSync(dirname(path)))).toEqual([]);
+  await untilGone(owner);
   expect((await (await opened(dataDir)).text().get('key'))?.value).toBe('value');
 });
 
@@ -72,7 +88,8 @@ const withPrlimit = programPath('prlimit') !== null || process.env['CI'] ? test 
 withPrlimit('a failure of the disk reaches the caller, and the application continues', async () => {
   const dataDir = temporaryDirectory();
   const code = `await kvs.set('kept', 'yes');
-    (await import('node:child_process')).execSync('prlimit --fsize=1 --pid ' + process.pid);
+    const { pid } = JSON.parse((await import('node:fs')).readFileSync('${dataDir}/owner.json'));
+    (await import('node:child_process')).execSync('prlimit --fsize=1 --pid ' + pid);
     const calls = [() => kvs.set('a', 'b'), () => kvs.get('kept'), () => kvs.admin.status()];
     for (const call of calls) await call().catch((error) => console.log(error.code, error.outcome));
     await kvs.close();`;
@@ -82,4 +99,29 @@ withPrlimit('a failure of the disk reaches the caller, and the application conti
     stderr: '',
   });
   expect(await (await opened(dataDir)).get('kept')).not.toBeNull();
+});
+
+test('an application makes a backup with one call, and kvs-client uses directories', async () => {
+  const root = temporaryDirectory();
+  const [dataDir, restored] = [join(root, 'state'), join(root, 'restored')];
+  const client = (directory: string, ...args: string[]) =>
+    start(program('kvs-client', '--timeout', '30s', '--data-dir', directory, ...args), {
+      KVS_URL: 'kvss://127.0.0.1:1/other',
+    }).ended;
+  const kvs = await opened(dataDir);
+  await fill(kvs);
+  expect(await client(dataDir, 'get', 'key')).toMatchObject({ code: 0, stdout: 'default' });
+
+  const file = join(root, 'backup.kvs');
+  expect(await kvs.backup(file)).toMatchObject({ file, bytes: statSync(file).size });
+  const again = expect(kvs.backup(file)).rejects.toMatchObject({ code: 'FILE_EXISTS' });
+  await Promise.all([kvs.close(), again]);
+  await expect(kvs.backup(root)).rejects.toMatchObject({ code: 'CLOSED' });
+
+  expect((await client(restored, 'get', 'key')).stderr).toContain('NOT_A_DATA_DIRECTORY');
+  expect(await client(restored, '--leader', 'host', 'status')).toMatchObject({ code: 2 });
+  expect(existsSync(restored)).toBe(false);
+  expect(await client(restored, 'restore', file)).toMatchObject({ code: 0 });
+  await (await takeLock(join(restored, 'lock'), restored)).close();
+  await expectFilled(await opened(restored));
 });

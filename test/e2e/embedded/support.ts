@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -7,25 +8,49 @@ import { expect } from '@jest/globals';
 
 import { connect, type KvsClient } from '../../../src/client/index.js';
 import { environment, waitFor } from '../../../src/embedded/daemon.js';
-import { open } from '../../../src/embedded/index.js';
+import { type EmbeddedClient, open } from '../../../src/embedded/index.js';
+import { readOwner } from '../../../src/embedded/owner.js';
 import { BIN } from '../../../src/embedded/programs.js';
 import { afterTest } from '../support.js';
 
 export const timeoutMs = 30_000;
 export const FREE = '127.0.0.1:0';
 
-export async function opened(dataDir: string): Promise<KvsClient> {
+export async function opened(dataDir: string): Promise<EmbeddedClient> {
   const kvs = await open({ dataDir, timeoutMs });
   afterTest(() => kvs.close());
   return kvs;
+}
+
+/** Returns the process id of the directory's last owner. */
+export function ownerOf(dataDir: string): number {
+  return readOwner(dataDir)!.pid;
+}
+
+/** Waits until the process has exited. It may have no parent that collects it. */
+export function untilGone(pid: number): Promise<void> {
+  return waitFor(`the end of process ${pid}`, timeoutMs, () => {
+    try {
+      process.kill(pid, 0);
+    } catch {
+      return true;
+    }
+    return /^\s*Z/.test(stateOf(pid));
+  });
+}
+
+function stateOf(pid: number): string {
+  const file = `/proc/${pid}/stat`;
+  return existsSync(file) ? readFileSync(file, 'utf8').replace(/.*\)/s, '') : '';
 }
 
 /** Starts a command that ends with the test, and gathers its output. */
 export function start(
   [command = '', ...args]: readonly string[],
   env: Record<string, string> = {},
+  detached = false,
 ) {
-  const child = spawn(command, args, { env: environment(env) });
+  const child = spawn(command, args, { env: environment(env), detached });
   const said = { stdout: '', stderr: '' };
   child.stdout.on('data', (chunk) => (said.stdout += chunk));
   child.stderr.on('data', (chunk) => (said.stderr += chunk));

@@ -1,0 +1,56 @@
+import { execFile } from 'node:child_process';
+import process from 'node:process';
+
+import { abortedError } from '../client/signals.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import { assertInstalled } from './attachment.js';
+import { BACKUP_PROGRAM } from './programs.js';
+
+/** Variables with options and hooks of the application. Those for S3 must be passed on. */
+const NOT_INHERITED = /^(?:KVS_|WATCH_REPORT_|NODE_(?!EXTRA_CA_CERTS$))/;
+
+interface Written {
+  readonly file: string;
+  readonly records: number;
+  readonly bytes: number;
+}
+
+/** Runs `kvs-client backup` as a process, so that the application's event loop stays free. */
+export function runBackup(
+  address: string,
+  target: string,
+  options: { keep: number | undefined; timeoutMs: number; signal: AbortSignal | undefined },
+): Promise<Written> {
+  assertInstalled(BACKUP_PROGRAM);
+  const { keep, timeoutMs, signal } = options;
+  const args = [BACKUP_PROGRAM, `--leader=${address}`, `--timeout=${timeoutMs}ms`, '-o', 'json'];
+  args.push('backup', target.startsWith('-') ? `./${target}` : target);
+  if (keep !== undefined) args.push(`--keep=${keep}`);
+  const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
+  const env = { ...Object.fromEntries(inherited), ELECTRON_RUN_AS_NODE: '1' };
+  return new Promise((resolve, reject) => {
+    const abort = (): void => void child.kill('SIGINT');
+    const child = execFile(process.execPath, args, { env }, (ending, stdout, stderr) => {
+      signal?.removeEventListener('abort', abort);
+      const { error, file, records, bytes } = lastObjectOf(stdout) ?? lastObjectOf(stderr) ?? {};
+      if (ending === null) resolve({ file, records, bytes });
+      else if (signal?.aborted === true) reject(abortedError(signal, false));
+      else if (error !== undefined) {
+        const code = error.code === 'USAGE' ? 'INVALID' : error.code;
+        reject(KvsError.ofProcess(code, error.message, error.hint));
+      } else if (file !== undefined) {
+        const what = `${file} was written, but lacks damaged records: ${stderr.trim()}`;
+        reject(KvsError.ofProcess('DAMAGED', what, 'write or delete these keys'));
+      } else reject(KvsError.ofProcess('FAILED', ending.message, 'make the backup again'));
+    });
+    signal?.addEventListener('abort', abort);
+  });
+}
+
+function lastObjectOf(text: string) {
+  try {
+    return JSON.parse(text.trim().split('\n').at(-1)!);
+  } catch {
+    return null;
+  }
+}

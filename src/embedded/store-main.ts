@@ -1,0 +1,72 @@
+// The process of an embedded store. Its first user is the process that has started it, at the other
+// end of its standard input and output. It exits when it has no user, or when it fails.
+import process from 'node:process';
+
+import { assertionError, setAssertionHandler } from '../core/common/assert.js';
+import { ORDER_VARIABLE, type StoreOrder } from './owner.js';
+import { LEADER, makeDirectory, Ownership, SERVER } from './ownership.js';
+
+/** The defaults of `kvs-server`. */
+const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000, minFreeBytes: 256 * 2 ** 20 };
+/** Interval at which the store checks that its sockets exist, ms. */
+const CHECK_MS = 2000;
+const HINT = 'remove the cause, then open the directory again';
+const IF_DAMAGED =
+  'an embedded store has no replicas: restore a backup into a new directory, or make one of ' +
+  'what is left, after `kvs-server --dev --data-dir DIRECTORY --if-damaged salvage`';
+
+const { dataDir, memoryBytes, logLevel } = JSON.parse(process.env[ORDER_VARIABLE]!) as StoreOrder;
+const ownership = new Ownership();
+
+/** Reports the error to all users, which then do not take over, and exits. */
+function fail(error: unknown): never {
+  const { code: given, syscall, message: what = String(error), hint: own = HINT } = Object(error);
+  const hint = given === 'DAMAGED' ? IF_DAMAGED : own;
+  // Codes of Node.js and LevelDB are no part of the interface.
+  const isOwn = typeof given === 'string' && !syscall && !/^(?:ERR|LEVEL)_/.test(given);
+  const message = String(what).includes(dataDir) ? what : `in ${dataDir}: ${what}`;
+  ownership.report({ type: 'failed', code: isOwn ? given : 'FAILED', message, hint });
+  process.exit(1);
+}
+
+// Process managers signal a whole tree or control group, and an application may write until it
+// exits.
+for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGUSR2']) {
+  process.on(signal, () => undefined);
+}
+process.title = `kvs-store ${dataDir}`;
+process.umask(0o077);
+process.stderr.on('error', () => undefined);
+process.on('uncaughtException', fail);
+setAssertionHandler((invariant) => fail(assertionError(invariant)));
+ownership.onUnused = () => process.exit();
+ownership.add(process.stdin, process.stdout);
+
+// With relative paths, the store never writes into another directory that has taken the name.
+process.chdir(await makeDirectory(dataDir));
+await ownership.take('.', SERVER_OPTIONS.minFreeBytes, dataDir);
+await ownership.listen('.');
+const [{ startStandalone }, { makeLogger }] = await Promise.all([
+  import('./standalone.js'),
+  import('../runtime/logger.js'),
+]);
+const addresses = { leader: ownership.addressOf(LEADER), server: ownership.addressOf(SERVER) };
+const place = { dataDir: '.', addresses, http: '', zone: '', machine: '' };
+const log = makeLogger(logLevel, 'text', 'kvs');
+const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log });
+void store.failed.then(fail);
+
+// A cleaner of temporary files may remove the sockets. The next owner creates them again.
+const check = setInterval(() => ownership.isReachable || process.exit(), CHECK_MS);
+ownership.onUnused = async (hasClosed) => {
+  // The next command of a script may copy or remove the directory. The log has every write.
+  if (!hasClosed) process.exit();
+  clearInterval(check);
+  // A user that attaches from now on waits for the exit, and then takes over.
+  ownership.onUnused = null;
+  ownership.report({ type: 'attached' });
+  await store.stop();
+  await ownership.release();
+  process.exit();
+};
+await ownership.serve(store.listen);

@@ -1,0 +1,125 @@
+// Owners of an embedded directory that are of another kind, stopped, unreachable or broken.
+import { spawnSync } from 'node:child_process';
+import { chownSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import process from 'node:process';
+
+import { expect, jest, test } from '@jest/globals';
+
+import { waitFor } from '../../../src/embedded/daemon.js';
+import { open } from '../../../src/embedded/index.js';
+import { readOwner } from '../../../src/embedded/owner.js';
+import { STORE_PROGRAM } from '../../../src/embedded/programs.js';
+import { takeLock } from '../../../src/storage/lock.js';
+import { programPath } from '../../../src/tools/harness/spawned.js';
+import { afterTest, temporaryDirectory } from '../support.js';
+import {
+  application,
+  FREE,
+  opened,
+  ownerOf,
+  program,
+  start,
+  startDev,
+  timeoutMs,
+} from './support.js';
+
+jest.setTimeout(120_000);
+
+const OTHER = 65_534;
+
+test('open attaches to --dev and takes over from it, and a second --dev names the owner', async () => {
+  const dataDir = temporaryDirectory();
+  const dev = await startDev(['--data-dir', dataDir], { TMPDIR: temporaryDirectory() });
+  const kvs = await opened(dataDir);
+  const watch = await kvs.text().watch({ prefix: 'n' });
+  await dev.kvs.add('n');
+  dev.child.kill('SIGINT');
+  expect(await dev.ended).toMatchObject({ code: 0 });
+  expect((await kvs.add('n')).value).toBe(2);
+  const seen: unknown[] = [];
+  for await (const { changes } of watch) {
+    if (seen.push(...changes.map(({ value }) => value)) >= 2) break;
+  }
+  expect(seen).toEqual(['1', '2']);
+  await kvs.admin.namespaces.create('later');
+
+  const second = start(program('kvs-server', '--dev', '--listen', FREE, '--data-dir', dataDir));
+  expect((await second.ended).stderr).toMatch(new RegExp(`IN_USE.* process ${ownerOf(dataDir)};`));
+});
+
+test('an owner that cannot be reached or is stopped gets no rival', async () => {
+  const [foreign, stopped] = [temporaryDirectory(), temporaryDirectory()];
+  const lock = await takeLock(join(foreign, 'lock'), foreign);
+  afterTest(() => lock.close());
+  const kvs = await opened(stopped);
+  const owner = ownerOf(stopped);
+  process.kill(owner, 'SIGSTOP');
+  const added = kvs.add('n');
+  const [inUse, silent] = await Promise.all(
+    [foreign, stopped].map((dataDir) => open({ dataDir, timeoutMs: 1 }).catch((error) => error)),
+  );
+  process.kill(owner, 'SIGCONT');
+  expect(inUse).toMatchObject({ code: 'IN_USE', hint: expect.stringContaining('TMPDIR') });
+  expect(silent).toMatchObject({
+    code: 'UNAVAILABLE',
+    message: expect.stringContaining(`${owner}`),
+  });
+  expect((await added).value).toBe(1);
+});
+
+test('a store whose sockets were removed returns, and one that keeps crashing does not', async () => {
+  const dataDir = temporaryDirectory();
+  const kvs = await opened(dataDir);
+  await kvs.add('n');
+  rmSync(readOwner(dataDir)!.sockets, { recursive: true });
+  await (await opened(dataDir)).close();
+  expect((await kvs.add('n')).value).toBe(2);
+
+  let [isClosed, killed] = [false, 0];
+  kvs.on('close', () => (isClosed = true));
+  await waitFor('the client to give up', 3 * timeoutMs, () => {
+    // As an abort does, but without a core file.
+    if (ownerOf(dataDir) !== killed) process.kill((killed = ownerOf(dataDir)), 'SIGALRM');
+    return isClosed;
+  });
+  const message = expect.stringContaining('5 times, last with SIGALRM');
+  await expect(kvs.get('n')).rejects.toMatchObject({ code: 'FAILED', message });
+  expect((await (await opened(dataDir)).add('n')).value).toBe(3);
+});
+
+test.each(['node', 'node24', 'node26'].map(programPath).filter((path) => path !== null))(
+  'open works under %s --watch',
+  async (node) => {
+    const root = temporaryDirectory();
+    const script = application(join(root, 'state'), `await kvs.add('n'); await kvs.close();`);
+    writeFileSync(join(root, 'app.mjs'), script.at(-1)!);
+    const { says, said } = start([node, '--watch', join(root, 'app.mjs')]);
+    await says(/(Completed|Failed) running/);
+    expect(said).toMatchObject({ stdout: expect.stringContaining('Completed') });
+  },
+);
+
+/** True if root can run Node.js and this checkout as another user. */
+function canChangeUser(): boolean {
+  const options = { uid: OTHER, gid: OTHER };
+  return (
+    process.geteuid!() === 0 &&
+    spawnSync(process.execPath, ['--check', STORE_PROGRAM], options).status === 0
+  );
+}
+
+(canChangeUser() ? test : test.skip)("root creates no file in another user's store", async () => {
+  const dataDir = temporaryDirectory();
+  await (await opened(dataDir)).close();
+  const files = (): string[] =>
+    ['', ...readdirSync(dataDir, { recursive: true, encoding: 'utf8' })].map((name) =>
+      join(dataDir, name),
+    );
+  for (const file of files()) chownSync(file, OTHER, OTHER);
+  const kvs = await opened(dataDir);
+  await (await opened(dataDir)).close();
+  await kvs.add('n');
+  await kvs.close();
+  expect(files().filter((file) => statSync(file).uid !== OTHER)).toEqual([]);
+});
