@@ -4,8 +4,12 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 /** The program that owns the directory of an embedded store. */
-export const STORE_PROGRAM = fileURLToPath(new URL('../programs/store-main.js', import.meta.url));
+export const STORE_PROGRAM = fileURLToPath(
+  new URL('../../dist/programs/store-main.js', import.meta.url),
+);
 /** The program that makes its backups. */
-export const BACKUP_PROGRAM = fileURLToPath(new URL('../programs/backup-main.js', import.meta.url));
+export const BACKUP_PROGRAM = fileURLToPath(
+  new URL('../../dist/programs/backup-main.js', import.meta.url),
+);
 /** Directory of `kvs-server.js` and the other programs. */
 export const BIN = /* @__PURE__ */ join(/* @__PURE__ */ dirname(STORE_PROGRAM), '../../bin');
