@@ -49,9 +49,11 @@ export function rateLimitStore(
       return hitsOf(value, ttlMs);
     },
     async decrement(key) {
-      await counters.add(key, -1, { ifNotNegative: true }).catch((error: KvsError) => {
+      await counters.add(key, -1, { ifNotNegative: true }).catch(async (error: KvsError) => {
         // The window has ended, or the counter was reset.
-        if (error.code !== 'CONDITION_NOT_MET') throw error;
+        if (error.code === 'CONDITION_NOT_MET') return;
+        // After a failover that refusal has an unknown outcome, which does not matter at 0.
+        if (error.code !== 'OUTCOME_UNKNOWN' || (await counters.get(key))?.value) throw error;
       });
     },
     resetKey: async (key) => void (await counters.delete(key)),

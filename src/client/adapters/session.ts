@@ -2,6 +2,7 @@ import process from 'node:process';
 
 import { type AnyNamespace, checkAdapter, setUnlessExpired, wholeMs } from '../adapter-parts.js';
 import { FUNCTION, optional, TTL_MS } from '../arguments.js';
+import type { KvsError } from '../index.js';
 
 export interface SessionStoreOptions {
   /** Prefix of the sessions. Default: `session/`. */
@@ -72,6 +73,14 @@ export function sessionStore(
   const sessions = namespace.json<StoredSession>(prefix);
   const leftMs = ({ cookie }: StoredSession): number =>
     cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
+  const replace = async (id: string, generations: unknown[], session: StoredSession) => {
+    const next = (stored: StoredSession | undefined): StoredSession => {
+      if (stored !== undefined && generations.includes(generationOf(stored, id))) return session;
+      const error = new Error('the session was destroyed or regenerated; nothing was saved');
+      throw Object.assign(error, { code: 'ENOENT' });
+    };
+    await sessions.update(id, next, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
+  };
   const store: WebSessionStore = {
     get: (id, callback) =>
       answer(callback, async () => {
@@ -81,14 +90,13 @@ export function sessionStore(
     set: (id, session, callback) =>
       answer(callback, () => setUnlessExpired(sessions, id, session, leftMs(session))),
     compareAndSet: (id, generation, session, callback) =>
-      answer(callback, async () => {
-        const replace = (stored: StoredSession | undefined): StoredSession => {
-          if (stored !== undefined && generationOf(stored, id) === generation) return session;
-          const error = new Error('the session was destroyed or regenerated; nothing was saved');
-          throw Object.assign(error, { code: 'ENOENT' });
-        };
-        await sessions.update(id, replace, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
-      }),
+      answer(callback, () =>
+        replace(id, [generation], session).catch((error: KvsError) => {
+          // A conflict during a failover has an unknown outcome, and a second save does no harm.
+          if (error.code !== 'OUTCOME_UNKNOWN') throw error;
+          return replace(id, [generation, generationOf(session, id)], session);
+        }),
+      ),
     touch: (id, session, callback) =>
       answer(callback, async () => {
         const left = leftMs(session);

@@ -77,7 +77,8 @@ export const CASES = {
     // A refund that reads and writes back would collide with those of other instances.
     const stores = handles.map((handle) => {
       const counters = handle.json(prefix);
-      return rateLimitStore({ json: () => ({ add: counters.add.bind(counters) }) });
+      const [add, get] = [counters.add, counters.get].map((method) => method.bind(counters));
+      return rateLimitStore({ json: () => ({ add, get }) });
     });
     for (const store of stores) store.init({ windowMs: HOUR_MS });
     await Promise.all(numbers(20).map((at) => stores[at % 2].increment('a')));
