@@ -53,9 +53,9 @@ function pluginFor(library) {
 /**
  * Bundles the compiled module `source` into `root/path` with four extensions, and returns its
  * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
- * which a module with the given extension imports it.
+ * which a module with the given extension imports it. `footer`: code for its end.
  */
-export async function writeEntry({ source, root, path, library }) {
+export async function writeEntry({ source, root, path, library, footer = '' }) {
   const conditions = {};
   for (const { format, code, types } of FORMATS) {
     const client = library && { entry: library.entry, from: library.nameFor(code) };
@@ -73,6 +73,7 @@ export async function writeEntry({ source, root, path, library }) {
       legalComments: 'none',
       logLevel: 'warning',
       metafile: true,
+      footer: { js: footer },
       ...(isLocating && OWN_URL),
     });
     checkBundled(metafile, IN_LIBRARIES);

@@ -76,19 +76,33 @@ function partsOfSdk() {
   );
 }
 
+/**
+ * Returns code for the entry with `open`, and writes the module that it names. The import never
+ * runs. Turbopack copies a program that a URL names into a build, but follows its imports only from
+ * here. If it tries to bundle them, its errors show the name of the module, which is the remedy.
+ * Other bundlers ignore an import of a variable.
+ */
+function traceOfPrograms(root) {
+  const name = 'dist/keep-kvsdb-server-external-in-your-bundler.js';
+  const imports = ['store', 'backup'].map((program) => `import './programs/${program}-main.js';\n`);
+  writeFileSync(join(root, name), imports.join(''));
+  return `if (globalThis.kvsNeverSet) { const programs = '../../${name}'; import(programs); }`;
+}
+
 async function writeServer(root) {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
-  // The entries keep their place in dist, from which they find the programs.
-  const entry = (path) => writeEntry({ source: join(ROOT, `${path}.js`), root, path, library });
-  const entries = {
-    '.': await entry('dist/embedded/index'),
-    './testing': await entry('dist/embedded/testing'),
-  };
   // npm leaves out symbolic links. Without a filter, Node.js 24 ignores `dereference` in folders.
   const options = { recursive: true, dereference: true, filter: () => true };
   for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
   }
+  // The entries keep their place in dist, from which they find the programs.
+  const entry = (path, footer) =>
+    writeEntry({ source: join(ROOT, `${path}.js`), root, path, library, footer });
+  const entries = {
+    '.': await entry('dist/embedded/index', traceOfPrograms(root)),
+    './testing': await entry('dist/embedded/testing'),
+  };
   const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
   finish('server', root, entries, bundled, {
     bin,
