@@ -1,16 +1,37 @@
 // Joins the compiled modules of each program into a few files in dist/programs, because Node.js needs
 // more time to load 250 modules than the programs need for the rest of their start. Also builds the
 // page of the console there, from its sources.
-import { readdir, rm } from 'node:fs/promises';
+import { readdir, readFile, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { build } from 'esbuild';
 
-import { checkBundled, IN_CONSOLE, termsOf } from './pack/bundled.mjs';
+import { checkBundled, IN_CONSOLE, IN_LIBRARIES, termsOf } from './pack/bundled.mjs';
 
 const dist = fileURLToPath(new URL('../dist/', import.meta.url));
 const outdir = `${dist}programs`;
+
+/** The programs use two small modules of grpc-js, and its index would load 60 more. */
+const GRPC = `export { Status as status } from '@grpc/grpc-js/build/src/constants.js';
+export { Metadata } from '@grpc/grpc-js/build/src/metadata.js';`;
+const packages = {
+  name: 'packages',
+  setup(bundler) {
+    bundler.onResolve({ filter: /^@grpc\/grpc-js$/ }, ({ path }) => ({ path, namespace: 'parts' }));
+    bundler.onLoad({ filter: /./, namespace: 'parts' }, () => ({ contents: GRPC }));
+    bundler.onResolve({ filter: /^[^./]/ }, ({ path }) =>
+      IN_LIBRARIES.some((name) => path.startsWith(name)) ? null : { path, external: true },
+    );
+    // Only tools and tests use the generated clients of grpc-js.
+    bundler.onLoad({ filter: /wire\/gen\/.*\.js$/ }, async ({ path }) => ({
+      contents: (await readFile(path, 'utf8')).replace(
+        /^import .* from "@grpc\/grpc-js";$|^export const \w+ = makeGenericClientConstructor\(.*/gm,
+        '',
+      ),
+    }));
+  },
+};
 
 const { metafile } = await build({
   entryPoints: [
@@ -24,7 +45,7 @@ const { metafile } = await build({
   format: 'esm',
   platform: 'node',
   target: 'node20',
-  packages: 'external',
+  plugins: [packages],
   logLevel: 'warning',
   metafile: true,
 });
@@ -44,7 +65,7 @@ const page = await build({
   logLevel: 'warning',
   metafile: true,
 });
-checkBundled(metafile, []);
+checkBundled(metafile, IN_LIBRARIES);
 checkBundled(page.metafile, IN_CONSOLE);
 // Removed last, because a program that runs may still load files that have not changed.
 const outputs = Object.keys({ ...metafile.outputs, ...page.metafile.outputs });

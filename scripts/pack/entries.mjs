@@ -69,6 +69,8 @@ export async function writeEntry({ source, root, path, library, peers = [] }) {
       format,
       platform: 'node',
       target: 'node20',
+      // CommonJS must get the CommonJS form of the client.
+      supported: { 'dynamic-import': format === 'esm' },
       plugins: [pluginFor(client)],
       legalComments: 'none',
       logLevel: 'warning',

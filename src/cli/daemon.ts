@@ -12,9 +12,9 @@ import {
   LOG_LEVELS,
   type Logger,
   type LogLevel,
-  makeLogger,
   shownWith,
 } from '../runtime/logger.js';
+import { makeLogger } from '../runtime/make-logger.js';
 import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,

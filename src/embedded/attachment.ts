@@ -174,9 +174,17 @@ export class Attachment {
       this.link = null;
       if (this.releasing !== null) return;
       if (failure !== null) this.onFailure(failure);
-      else this.takeover = this.find().catch((error: KvsError) => this.onFailure(error));
+      else this.takeover = this.takeOver();
     });
     return true;
+  }
+
+  private takeOver(): Promise<void> {
+    return this.find().catch((error: KvsError) => {
+      if (this.releasing !== null) return undefined;
+      // A new owner that is silent may continue.
+      return error.retryable ? this.takeOver() : this.onFailure(error);
+    });
   }
 
   private connect(): OwnerLink | null {
@@ -234,9 +242,7 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   }
   const env = {
     ...Object.fromEntries(INHERITED.map((name) => [name, process.env[name]])),
-    // Node.js would pass it on.
-    NODE_V8_COVERAGE: '',
-    ELECTRON_RUN_AS_NODE: '1',
+    ...nodeVariables(),
     [ORDER_VARIABLE]: JSON.stringify(order),
   };
   try {
@@ -249,6 +255,14 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
     const what = `the store in ${order.dataDir} cannot start: ${(error as Error).message}`;
     throw failed(what, 'allow the application to start a process');
   }
+}
+
+/** Returns the settings of Node.js with which a program of this package runs. */
+export function nodeVariables(): NodeJS.ProcessEnv {
+  // With Yarn's Plug'n'Play, no package can be found without its two hooks.
+  const hooks = process.env['NODE_OPTIONS']?.match(/--[\w-]+ (?:"[^"]*|\S*)\.pnp\.[\w.]+"?/g);
+  // Node.js would add the application's NODE_V8_COVERAGE.
+  return { NODE_OPTIONS: hooks?.join(' '), NODE_V8_COVERAGE: '', ELECTRON_RUN_AS_NODE: '1' };
 }
 
 /** Files that root would create in the store of another user would lock that user out. */

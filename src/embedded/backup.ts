@@ -3,11 +3,13 @@ import process from 'node:process';
 
 import { abortedError } from '../client/signals.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import { assertInstalled } from './attachment.js';
+import { assertInstalled, nodeVariables } from './attachment.js';
 import { BACKUP_PROGRAM } from './programs.js';
 
 /** Variables with options and hooks of the application. Those for S3 must be passed on. */
 const NOT_INHERITED = /^(?:KVS_|WATCH_REPORT_|NODE_(?!EXTRA_CA_CERTS$))/;
+/** The output names up to 10,000 damaged keys. */
+const OUTPUT_BYTES = 64 * 2 ** 20;
 
 interface Written {
   readonly file: string;
@@ -19,7 +21,7 @@ interface Written {
 export function runBackup(
   address: string,
   target: string,
-  options: { keep: number | undefined; timeoutMs: number; signal: AbortSignal | undefined },
+  options: { keep: number | undefined; timeoutMs: number; signal: AbortSignal },
 ): Promise<Written> {
   assertInstalled(BACKUP_PROGRAM);
   const { keep, timeoutMs, signal } = options;
@@ -27,23 +29,28 @@ export function runBackup(
   args.push('backup', target.startsWith('-') ? `./${target}` : target);
   if (keep !== undefined) args.push(`--keep=${keep}`);
   const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
-  const env = { ...Object.fromEntries(inherited), ELECTRON_RUN_AS_NODE: '1' };
+  const env = { ...Object.fromEntries(inherited), ...nodeVariables() };
   return new Promise((resolve, reject) => {
     const abort = (): void => void child.kill('SIGINT');
-    const child = execFile(process.execPath, args, { env }, (ending, stdout, stderr) => {
-      signal?.removeEventListener('abort', abort);
-      const { error, file, records, bytes } = lastObjectOf(stdout) ?? lastObjectOf(stderr) ?? {};
-      if (ending === null) resolve({ file, records, bytes });
-      else if (signal?.aborted === true) reject(abortedError(signal, false));
-      else if (error !== undefined) {
-        const code = error.code === 'USAGE' ? 'INVALID' : error.code;
-        reject(KvsError.ofProcess(code, error.message, error.hint));
-      } else if (file !== undefined) {
-        const what = `${file} was written, but lacks damaged records: ${stderr.trim()}`;
-        reject(KvsError.ofProcess('DAMAGED', what, 'write or delete these keys'));
-      } else reject(KvsError.ofProcess('FAILED', ending.message, 'make the backup again'));
-    });
-    signal?.addEventListener('abort', abort);
+    const child = execFile(
+      process.execPath,
+      args,
+      { env, maxBuffer: OUTPUT_BYTES },
+      (ending, stdout, stderr) => {
+        signal.removeEventListener('abort', abort);
+        const { error, file, records, bytes } = lastObjectOf(stdout) ?? lastObjectOf(stderr) ?? {};
+        if (ending === null) resolve({ file, records, bytes });
+        else if (signal.aborted) reject(abortedError(signal, false));
+        else if (error !== undefined) {
+          const code = error.code === 'USAGE' ? 'INVALID' : error.code;
+          reject(KvsError.ofProcess(code, error.message, error.hint));
+        } else if (file !== undefined) {
+          const what = `${file} was written, but lacks records: ${stderr.split('\n', 3).join('; ')}`;
+          reject(KvsError.ofProcess('DAMAGED', what, 'write or delete these keys'));
+        } else reject(KvsError.ofProcess('FAILED', ending.message, 'make the backup again'));
+      },
+    );
+    signal.addEventListener('abort', abort);
   });
 }
 

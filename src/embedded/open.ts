@@ -1,7 +1,6 @@
 import { resolve } from 'node:path';
 
 import type { CallOptions, KvsClient } from '../client/index.js';
-import { connect } from '../client/index.js';
 import {
   CALL,
   check,
@@ -88,16 +87,19 @@ export async function open(options: OpenOptions): Promise<EmbeddedClient> {
     { dataDir: resolve(options.dataDir), memoryBytes, logLevel },
     timeoutMs,
   );
-  await store.attach();
-  const failed = new AbortController();
-  store.onFailure = (failure) => failed.abort(failure);
-  const { signal } = failed;
-  const kvs = await connect({ addresses: [store.address], timeoutMs, signal }).catch(
-    async (error: unknown) => {
-      await store.release();
-      throw signal.reason ?? error;
-    },
-  );
+  const ended = new AbortController();
+  store.onFailure = (failure) => ended.abort(failure);
+  const attaching = store.attach();
+  let kvs: KvsClient;
+  try {
+    // The library is loaded while the store starts.
+    const [{ connect }] = await Promise.all([import('../client/index.js'), attaching]);
+    kvs = await connect({ addresses: [store.address], timeoutMs, signal: ended.signal });
+  } catch (error) {
+    await attaching.then(() => store.release());
+    throw ended.signal.reason ?? error;
+  }
+  kvs.on('close', () => ended.abort('the client is closed'));
   const own = internals(kvs);
   store.onFailure = own.fail;
   const closeClient = kvs.close.bind(kvs);
@@ -107,7 +109,8 @@ export async function open(options: OpenOptions): Promise<EmbeddedClient> {
     check('target', target, NAME);
     check('options', given, BACKUP_OPTIONS);
     assertNotAborted(given.signal);
-    const all = { keep: given.keep, timeoutMs: given.timeoutMs ?? timeoutMs, signal: given.signal };
+    const signal = AbortSignal.any([ended.signal, given.signal ?? ended.signal]);
+    const all = { keep: given.keep, timeoutMs: given.timeoutMs ?? timeoutMs, signal };
     return own.call('backup', () => runBackup(store.address, target, all));
   };
   const method = { writable: true, configurable: true };

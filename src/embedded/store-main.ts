@@ -3,6 +3,7 @@
 import process from 'node:process';
 
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
+import { SILENT } from '../runtime/logger.js';
 import { ORDER_VARIABLE, type StoreOrder } from './owner.js';
 import { LEADER, makeDirectory, Ownership, SERVER } from './ownership.js';
 
@@ -46,13 +47,13 @@ ownership.add(process.stdin, process.stdout);
 process.chdir(await makeDirectory(dataDir));
 await ownership.take('.', SERVER_OPTIONS.minFreeBytes, dataDir);
 await ownership.listen('.');
-const [{ startStandalone }, { makeLogger }] = await Promise.all([
-  import('./standalone.js'),
-  import('../runtime/logger.js'),
-]);
+const { startStandalone } = await import('./standalone.js');
 const addresses = { leader: ownership.addressOf(LEADER), server: ownership.addressOf(SERVER) };
 const place = { dataDir: '.', addresses, http: '', zone: '', machine: '' };
-const log = makeLogger(logLevel, 'text', 'kvs');
+const log =
+  logLevel === 'silent'
+    ? SILENT
+    : (await import('../runtime/make-logger.js')).makeLogger(logLevel, 'text', 'kvs');
 const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log });
 void store.failed.then(fail);
 

@@ -1,4 +1,4 @@
-import { type Logger, pino } from 'pino';
+import type { Logger } from 'pino';
 
 import { withAddresses } from '../core/view/server-addresses.js';
 import type { View } from '../core/view/view.js';
@@ -13,25 +13,25 @@ const FOLD_MS = { least: 10_000, most: 600_000 } as const;
 /** Most lines that are remembered. The oldest is forgotten first. */
 const MOST_FOLDS = 1000;
 
-type Line = Readonly<Record<string, unknown>>;
+export type LogLine = Readonly<Record<string, unknown>>;
 
 /** A line that was written recently. */
 interface Fold {
   /** Its last repeat that was not written, and the number of these. */
-  last: Line;
+  last: LogLine;
   repeats: number;
   timer: NodeJS.Timeout;
 }
 
 /** Adds addresses to the lines of a logger, folds repeats, and writes the rest. */
-class LineWriter {
+export class LineWriter {
   view: () => Pick<View, 'members'> | null = () => null;
   private readonly folds = new Map<string, Fold>();
 
-  constructor(private readonly output: (line: Line) => void) {}
+  constructor(private readonly output: (line: LogLine) => void) {}
 
   write(json: string): void {
-    const { fold: kind, ...fields } = JSON.parse(json) as Line;
+    const { fold: kind, ...fields } = JSON.parse(json) as LogLine;
     const members = this.view()?.members ?? new Map();
     const line = { ...fields, msg: withAddresses(String(fields['msg']), members) };
     const key = typeof kind === 'string' ? kind : JSON.stringify({ ...line, time: undefined });
@@ -50,7 +50,7 @@ class LineWriter {
     for (const key of this.folds.keys()) this.end(key);
   }
 
-  private remember(key: string, last: Line, forMs: number): void {
+  private remember(key: string, last: LogLine, forMs: number): void {
     const timer = setTimeout(() => {
       if (this.end(key)) this.remember(key, last, Math.min(2 * forMs, FOLD_MS.most));
     }, forMs).unref();
@@ -67,21 +67,14 @@ class LineWriter {
   }
 }
 
-const writers = new WeakMap<Logger, LineWriter>();
+export const writers = new WeakMap<Logger, LineWriter>();
 
-/**
- * Logs to stderr: see "Logs" in docs/operating.md. Keys appear at debug level only, values and
- * secrets never. Lines count as repeats if they are equal, or have the same field `fold`.
- */
-export function makeLogger(level: LogLevel, format: 'text' | 'json', name: string): Logger {
-  const options = { level, base: { name }, timestamp: pino.stdTimeFunctions.isoTime };
-  const textOf = format === 'json' ? JSON.stringify : asText;
-  // The owner of the process decides what becomes of errors of this stream.
-  const writer = new LineWriter((line) => void process.stderr.write(`${textOf(line)}\n`));
-  const log = pino(options, { write: (json) => writer.write(json) });
-  writers.set(log, writer);
-  return log;
-}
+/** Logs nothing. It needs no pino, whose loading takes 7 % of the start of an embedded store. */
+export const SILENT = {
+  ...Object.fromEntries(LOG_LEVELS.map((level) => [level, () => undefined])),
+  level: 'silent',
+  isLevelEnabled: () => false,
+} as unknown as Logger;
 
 /** From now on, each server that a line names gets its address from this view. */
 export function useAddresses(log: Logger, view: LineWriter['view']): void {
@@ -98,12 +91,4 @@ export function flushFolded(log: Logger): void {
 export function shownWith(log: Logger, level: LogLevel): Logger {
   const isHidden = log.isLevelEnabled(level) && !log.isLevelEnabled('info');
   return isHidden ? log.child({}, { level: 'info' }) : log;
-}
-
-function asText({ level, time, name, msg, ...rest }: Line): string {
-  const label = pino.levels.labels[Number(level)] ?? String(level);
-  const more = Object.entries(rest).map(([key, value]) => ` ${key}=${JSON.stringify(value)}`);
-  // A message may quote another process, which must not be able to forge a line.
-  const message = String(msg).replace(/\p{Cc}/gu, ' ');
-  return `${String(time)} ${label} ${String(name)}: ${message}${more.join('')}`;
 }

@@ -24,7 +24,7 @@ import { damaged, remedyFor, StorageError, toError, typed } from './storage-erro
 export interface StorageSettings {
   readonly log: LogSettings;
   readonly engine: EngineSettings;
-  /** True if no application shares the process, so compactions may get a lower priority. */
+  /** True if the process is a server and no test, so compactions may get a lower priority. */
   readonly ownsProcess?: boolean;
   /** True if damaged tables are used as they are, although reads may then return older values. */
   readonly trustsTables?: boolean;

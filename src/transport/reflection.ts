@@ -18,11 +18,15 @@ type Answer = NonNullable<Response['messageResponse']>;
 
 const V1_ALPHA = '/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo';
 
+/** Decoded at the first call, because that would take a tenth of a start. */
+let descriptors: FileRegistry | undefined;
+
 /** Server reflection (v1 and v1alpha) from the descriptors that the code was generated from. */
 export function addReflection(server: ServiceHost, services: readonly string[]): void {
-  const set = fromBinary(FileDescriptorSetSchema, Buffer.from(fileDescriptorSetBase64, 'base64'));
-  const registry = createFileRegistry(set);
   const handler = (call: ServerDuplexStream<Request, Response>): void => {
+    const registry = (descriptors ??= createFileRegistry(
+      fromBinary(FileDescriptorSetSchema, Buffer.from(fileDescriptorSetBase64, 'base64')),
+    ));
     call.on('data', (request: Request) => {
       const response = {
         validHost: request.host,

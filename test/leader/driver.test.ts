@@ -9,7 +9,7 @@ import { LeaderDriver } from '../../src/leader/driver.js';
 import { ElectionDriver } from '../../src/leader/election-driver.js';
 import { deferred } from '../../src/runtime/deferred.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
-import { makeLogger } from '../../src/runtime/logger.js';
+import { makeLogger } from '../../src/runtime/make-logger.js';
 import { PLAIN } from '../../src/transport/security/credentials.js';
 import type { StoredValue, ViewStore } from '../../src/viewstore/port.js';
 import { LEADER_SETTINGS, LeaderHarness } from '../core/leader-harness.js';

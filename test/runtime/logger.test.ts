@@ -3,7 +3,8 @@ import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 
 import { withAddresses } from '../../src/core/view/server-addresses.js';
 import { clock } from '../../src/runtime/clock.js';
-import { flushFolded, makeLogger, useAddresses } from '../../src/runtime/logger.js';
+import { flushFolded, useAddresses } from '../../src/runtime/logger.js';
+import { makeLogger } from '../../src/runtime/make-logger.js';
 import { LoggedProblem, ProblemList } from '../../src/runtime/logged-problem.js';
 import { rowOf, viewOf } from '../core/views.js';
 

@@ -11,7 +11,7 @@ import { LogReplay } from '../../src/core/server/log-replay.js';
 import { Code } from '../../src/core/common/codes.js';
 import { causalHalves } from '../../src/core/protocol/causal-record.js';
 import { keyIn, Mode } from '../../src/core/view/namespace.js';
-import { makeLogger } from '../../src/runtime/logger.js';
+import { makeLogger } from '../../src/runtime/make-logger.js';
 import { Driver } from '../../src/server/driver.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../../src/storage/storage.js';

@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from '@jest/globals';
 
 import { openStore } from '../../src/leader/stores.js';
-import { makeLogger } from '../../src/runtime/logger.js';
+import { makeLogger } from '../../src/runtime/make-logger.js';
 import { LocalViewStore } from '../../src/viewstore/local.js';
 import { temporaryDirectory } from '../storage/support.js';
 import { SmallDisk } from '../support/small-disk.js';

@@ -20,6 +20,10 @@ export function placeByRing(
   parameters: PlacementParameters,
   previous: PlacementTable | null,
 ): Ordinal[][] {
+  // The ring would take a tenth of the first start of an embedded store.
+  if (servers.length === 1) {
+    return Array.from({ length: parameters.bucketCount }, () => [servers[0]!.ordinal]);
+  }
   let table = placeOnce(servers, parameters, previous);
   // Teams that had to overlap to be spread may turn out to be separable. The next plan would then
   // move data without a cause.

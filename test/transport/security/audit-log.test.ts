@@ -5,7 +5,8 @@ import { join } from 'node:path';
 import { status } from '@grpc/grpc-js';
 import { beforeEach, expect, test } from '@jest/globals';
 
-import { type Logger, makeLogger } from '../../../src/runtime/logger.js';
+import { type Logger } from '../../../src/runtime/logger.js';
+import { makeLogger } from '../../../src/runtime/make-logger.js';
 import { refusalError } from '../../../src/transport/grpc-errors.js';
 import { AuditLog, originOf } from '../../../src/transport/security/audit-log.js';
 import { unknown, userCalled } from '../../../src/transport/security/identity.js';
