@@ -29,7 +29,7 @@ export interface WebSessionStore {
    */
   compareAndSet(
     id: string,
-    generation: string,
+    cookieId: string,
     session: StoredSession,
     callback?: SessionCallback,
   ): void;
@@ -73,9 +73,9 @@ export function sessionStore(
   const sessions = namespace.json<StoredSession>(prefix);
   const leftMs = ({ cookie }: StoredSession): number =>
     cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
-  const replace = async (id: string, generations: unknown[], session: StoredSession) => {
+  const replace = async (id: string, cookieIds: unknown[], session: StoredSession) => {
     const next = (stored: StoredSession | undefined): StoredSession => {
-      if (stored !== undefined && generations.includes(generationOf(stored, id))) return session;
+      if (stored !== undefined && cookieIds.includes(cookieIdOf(stored, id))) return session;
       const error = new Error('the session was destroyed or regenerated; nothing was saved');
       throw Object.assign(error, { code: 'ENOENT' });
     };
@@ -89,12 +89,12 @@ export function sessionStore(
       }),
     set: (id, session, callback) =>
       answer(callback, () => setUnlessExpired(sessions, id, session, leftMs(session))),
-    compareAndSet: (id, generation, session, callback) =>
+    compareAndSet: (id, cookieId, session, callback) =>
       answer(callback, () =>
-        replace(id, [generation], session).catch((error: KvsError) => {
+        replace(id, [cookieId], session).catch((error: KvsError) => {
           // A conflict during a failover has an unknown outcome, and a second save does no harm.
           if (error.code !== 'OUTCOME_UNKNOWN') throw error;
-          return replace(id, [generation, generationOf(session, id)], session);
+          return replace(id, [cookieId, cookieIdOf(session, id)], session);
         }),
       ),
     touch: (id, session, callback) =>
@@ -128,9 +128,9 @@ function current(session: StoredSession, leftMs: number): StoredSession | null {
   return { ...session, cookie: { ...cookie, expires } };
 }
 
-/** The field, and the id for sessions without it, are defined by `@fastify/session`. */
-function generationOf(session: object, id: string): unknown {
-  return Reflect.get(session, '__fastifySessionMetadata')?.generation ?? id;
+/** Returns the id that `regenerate` of `@fastify/session` changes, while the key stays. */
+function cookieIdOf(session: object, id: string): unknown {
+  return Reflect.get(session, '__fastifySessionMetadata')?.['generation'] ?? id;
 }
 
 /** Explains the missing option. Only express-session calls `on`, when it is set up. */
