@@ -52,7 +52,8 @@ class OwnerLink {
     private readonly all: readonly Socket[],
   ) {
     runFakeTicks();
-    for (const socket of all) socket.on('error', () => undefined).unref();
+    // With Bun, the input of a child is no socket.
+    for (const socket of all) socket.on('error', () => undefined).unref?.();
     let rest = '';
     input.setEncoding('utf8').on('data', (text: string) => {
       const lines = (rest + text).split('\n');

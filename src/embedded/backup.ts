@@ -45,7 +45,7 @@ export function runBackup(
           const code = error.code === 'USAGE' ? 'INVALID' : error.code;
           reject(KvsError.ofProcess(code, error.message, error.hint));
         } else if (file !== undefined) {
-          const what = `${file} was written, but lacks records: ${stderr.split('\n', 3).join('; ')}`;
+          const what = `${file} was written without damaged records: ${stderr.split('\n', 1)}`;
           reject(KvsError.ofProcess('DAMAGED', what, 'write or delete these keys'));
         } else reject(KvsError.ofProcess('FAILED', ending.message, 'make the backup again'));
       },

@@ -69,9 +69,10 @@ export class Ownership {
     renameSync(join(directory, NEW_OWNER_FILE), join(directory, OWNER_FILE));
   }
 
-  /** False if another program has removed the sockets. */
-  get isReachable(): boolean {
-    return existsSync(join(this.sockets, USERS_SOCKET));
+  /** False if another program has removed the sockets, or has emptied the directory. */
+  isIntact(directory: string): boolean {
+    const { sockets } = this;
+    return readOwner(directory)?.sockets === sockets && existsSync(join(sockets, USERS_SOCKET));
   }
 
   /** Returns the address of the Unix socket for a daemon. */
@@ -118,6 +119,7 @@ export class Ownership {
 
   /** Only the holder of the lock may do this, because the next owner uses the same directory. */
   private removeSockets(): void {
+    // The users may have another TMPDIR, in which their next owner would get new addresses.
     const isHandedOver = this.users.size > 0 && this.state.type !== 'failed';
     if (this.sockets !== '' && !isHandedOver)
       rmSync(this.sockets, { recursive: true, force: true });

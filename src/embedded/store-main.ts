@@ -1,15 +1,16 @@
 // The process of an embedded store. Its first user is the process that has started it, at the other
 // end of its standard input and output. It exits when it has no user, or when it fails.
+import { existsSync } from 'node:fs';
 import process from 'node:process';
 
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import { SILENT } from '../runtime/logger.js';
-import { ORDER_VARIABLE, type StoreOrder } from './owner.js';
+import { ORDER_VARIABLE, OWNER_FILE, type StoreOrder } from './owner.js';
 import { LEADER, makeDirectory, Ownership, SERVER } from './ownership.js';
 
 /** The defaults of `kvs-server`. */
 const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000, minFreeBytes: 256 * 2 ** 20 };
-/** Interval at which the store checks that its sockets exist, ms. */
+/** Interval at which the store checks that its sockets and its directory exist, ms. */
 const CHECK_MS = 2000;
 const HINT = 'remove the cause, then open the directory again';
 const IF_DAMAGED =
@@ -28,6 +29,12 @@ function fail(error: unknown): never {
   const message = String(what).includes(dataDir) ? what : `in ${dataDir}: ${what}`;
   ownership.report({ type: 'failed', code: isOwn ? given : 'FAILED', message, hint });
   process.exit(1);
+}
+
+/** Exits without another write. The users take over, unless the directory is gone. */
+function abandon(): never {
+  if (!existsSync(OWNER_FILE)) fail(new Error('files were removed while the store was open'));
+  process.exit();
 }
 
 // Process managers signal a whole tree or control group, and an application may write until it
@@ -57,11 +64,11 @@ const log =
 const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log });
 void store.failed.then(fail);
 
-// A cleaner of temporary files may remove the sockets. The next owner creates them again.
-const check = setInterval(() => ownership.isReachable || process.exit(), CHECK_MS);
+// The next owner creates missing sockets again. An emptied directory may get another store.
+const check = setInterval(() => ownership.isIntact('.') || abandon(), CHECK_MS);
 ownership.onUnused = async (hasClosed) => {
   // The next command of a script may copy or remove the directory. The log has every write.
-  if (!hasClosed) process.exit();
+  if (!hasClosed || !ownership.isIntact('.')) process.exit();
   clearInterval(check);
   // A user that attaches from now on waits for the exit, and then takes over.
   ownership.onUnused = null;

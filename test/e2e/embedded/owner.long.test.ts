@@ -1,6 +1,6 @@
 // Owners of an embedded directory that are of another kind, stopped, unreachable or broken.
 import { spawnSync } from 'node:child_process';
-import { chownSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { chownSync, existsSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -86,6 +86,16 @@ test('a store whose sockets were removed returns, and one that keeps crashing do
   const message = expect.stringContaining('5 times, last with SIGALRM');
   await expect(kvs.get('n')).rejects.toMatchObject({ code: 'FAILED', message });
   expect((await (await opened(dataDir)).add('n')).value).toBe(3);
+});
+
+test('a store whose directory is removed ends, and its client reports that', async () => {
+  const dataDir = join(temporaryDirectory(), 'state');
+  const kvs = await opened(dataDir);
+  const closed = new Promise<void>((resolve) => kvs.on('close', resolve));
+  rmSync(dataDir, { recursive: true, maxRetries: 5 });
+  await closed;
+  await expect(kvs.add('n')).rejects.toMatchObject({ code: 'FAILED' });
+  expect(existsSync(dataDir)).toBe(false);
 });
 
 test.each(['node', 'node24', 'node26'].map(programPath).filter((path) => path !== null))(
