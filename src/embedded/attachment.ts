@@ -32,6 +32,8 @@ const HEALTHY_MS = 60_000;
 const CRASH_TEXT = 2000;
 /** The variables that a store inherits. All others are meant for the application. */
 const INHERITED = ['TMPDIR', 'TMP', 'TEMP', 'LD_LIBRARY_PATH', 'DYLD_LIBRARY_PATH'];
+/** For the programs of this package. Node.js would add the application's NODE_V8_COVERAGE. */
+export const NODE_VARIABLES = { NODE_V8_COVERAGE: '', ELECTRON_RUN_AS_NODE: '1' };
 const IF_IN_USE =
   'stop the process that serves it; containers can share a store if their TMPDIR is the same ' +
   'path on a shared volume';
@@ -243,7 +245,7 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   }
   const env = {
     ...Object.fromEntries(INHERITED.map((name) => [name, process.env[name]])),
-    ...nodeVariables(),
+    ...NODE_VARIABLES,
     [ORDER_VARIABLE]: JSON.stringify(order),
   };
   try {
@@ -258,14 +260,6 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   }
 }
 
-/** Returns the settings of Node.js with which a program of this package runs. */
-export function nodeVariables(): NodeJS.ProcessEnv {
-  // With Yarn's Plug'n'Play, no package can be found without its two hooks.
-  const hooks = process.env['NODE_OPTIONS']?.match(/--[\w-]+ (?:"[^"]*|\S*)\.pnp\.[\w.]+"?/g);
-  // Node.js would add the application's NODE_V8_COVERAGE.
-  return { NODE_OPTIONS: hooks?.join(' '), NODE_V8_COVERAGE: '', ELECTRON_RUN_AS_NODE: '1' };
-}
-
 /** Files that root would create in the store of another user would lock that user out. */
 function userOf(dataDir: string): { uid?: number; gid?: number } {
   const server = join(dataDir, 'server');
@@ -274,8 +268,13 @@ function userOf(dataDir: string): { uid?: number; gid?: number } {
   return uid === 0 ? {} : { uid, gid };
 }
 
-/** Throws if a bundler has separated this module from a program of its package. */
+/** Throws unless Node.js can run a program of this package, as after bundling. */
 export function assertInstalled(program: string): void {
+  if (process.versions['pnp'] !== undefined) {
+    // Its hooks replace the file handles of Node.js with incomplete ones.
+    const hint = 'set `nodeLinker: node-modules` in .yarnrc.yml';
+    throw failed("the store cannot run with Yarn's Plug'n'Play", hint);
+  }
   if (existsSync(program)) return;
   const hint = 'leave @kvsdb/server external in your bundler, and deploy the whole package';
   throw failed(`${program} is missing`, hint);

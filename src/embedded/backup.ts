@@ -3,7 +3,7 @@ import process from 'node:process';
 
 import { abortedError } from '../client/signals.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import { assertInstalled, nodeVariables } from './attachment.js';
+import { assertInstalled, NODE_VARIABLES } from './attachment.js';
 import { BACKUP_PROGRAM } from './programs.js';
 
 /** Variables with options and hooks of the application. Those for S3 must be passed on. */
@@ -29,7 +29,7 @@ export function runBackup(
   args.push('backup', target.startsWith('-') ? `./${target}` : target);
   if (keep !== undefined) args.push(`--keep=${keep}`);
   const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
-  const env = { ...Object.fromEntries(inherited), ...nodeVariables() };
+  const env = { ...Object.fromEntries(inherited), ...NODE_VARIABLES };
   return new Promise((resolve, reject) => {
     const abort = (): void => void child.kill('SIGINT');
     const child = execFile(
