@@ -53,9 +53,9 @@ function pluginFor(library) {
 /**
  * Bundles the compiled module `source` into `root/path` with four extensions, and returns its
  * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
- * which a module with the given extension imports it. `peers`: other packages that it may import.
+ * which a module with the given extension imports it. `footer`: code for its end.
  */
-export async function writeEntry({ source, root, path, library, peers = [] }) {
+export async function writeEntry({ source, root, path, library, footer = '' }) {
   const conditions = {};
   for (const { format, code, types } of FORMATS) {
     const client = library && { entry: library.entry, from: library.nameFor(code) };
@@ -69,16 +69,18 @@ export async function writeEntry({ source, root, path, library, peers = [] }) {
       format,
       platform: 'node',
       target: 'node20',
+      // CommonJS must get the CommonJS form of the client.
+      supported: { 'dynamic-import': format === 'esm' },
       plugins: [pluginFor(client)],
       legalComments: 'none',
       logLevel: 'warning',
       metafile: true,
+      footer: { js: footer },
       ...(isLocating && OWN_URL),
     });
     checkBundled(metafile, IN_LIBRARIES);
     for (const { path: name } of Object.values(metafile.outputs)[0].imports) {
-      const isPeer = peers.some((peer) => `${name}/`.startsWith(`${peer}/`));
-      if (!isBuiltin(name) && name !== client?.from && !isPeer) {
+      if (!isBuiltin(name) && name !== client?.from) {
         throw new Error(`${source} imports ${name}, which its package does not depend on`);
       }
     }

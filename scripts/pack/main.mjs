@@ -39,9 +39,6 @@ function finish(name, root, entries, bundled, more) {
     },
     ...more,
   };
-  manifest.peerDependenciesMeta = Object.fromEntries(
-    Object.keys(manifest.peerDependencies).map((peer) => [peer, { optional: true }]),
-  );
   writeFileSync(join(root, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
   cpSync(join(ROOT, 'packages', name, 'README.md'), join(root, 'README.md'));
   cpSync(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
@@ -50,7 +47,6 @@ function finish(name, root, entries, bundled, more) {
 }
 
 async function writeClient(root) {
-  const { peerDependencies } = JSON.parse(read('packages/client/manifest.json'));
   const entries = { '.': await writeEntry({ source: CLIENT, root, path: 'dist/index' }) };
   const adapters = join(ROOT, 'src/client/adapters');
   for (const file of readdirSync(adapters)) {
@@ -61,7 +57,6 @@ async function writeClient(root) {
       root,
       path: `dist/${name}`,
       library: { entry: CLIENT, nameFor: (extension) => `./index${extension}` },
-      peers: Object.keys(peerDependencies),
     });
   }
   finish('client', root, entries, IN_LIBRARIES, { sideEffects: false });
@@ -81,25 +76,39 @@ function partsOfSdk() {
   );
 }
 
+/**
+ * Returns code for the entry with `open`, and writes the module that it names. The import never
+ * runs. Turbopack copies a program that a URL names into a build, but follows its imports only from
+ * here. If it tries to bundle them, its errors show the name of the module, which is the remedy.
+ * Other bundlers ignore an import of a variable.
+ */
+function traceOfPrograms(root) {
+  const name = 'dist/keep-kvsdb-server-external-in-your-bundler.js';
+  const imports = ['store', 'backup'].map((program) => `import './programs/${program}-main.js';\n`);
+  writeFileSync(join(root, name), imports.join(''));
+  return `if (globalThis.kvsNeverSet) { const programs = '../../${name}'; import(programs); }`;
+}
+
 async function writeServer(root) {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
-  // The entries keep their place in dist, from which they find the programs.
-  const entry = (path) => writeEntry({ source: join(ROOT, `${path}.js`), root, path, library });
-  const entries = {
-    '.': await entry('dist/embedded/index'),
-    './testing': await entry('dist/embedded/testing'),
-  };
   // npm leaves out symbolic links. Without a filter, Node.js 24 ignores `dereference` in folders.
   const options = { recursive: true, dereference: true, filter: () => true };
   for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
   }
-  const peerDependencies = { '@kvsdb/client': version };
+  // The entries keep their place in dist, from which they find the programs.
+  const entry = (path, footer) =>
+    writeEntry({ source: join(ROOT, `${path}.js`), root, path, library, footer });
+  const entries = {
+    '.': await entry('dist/embedded/index', traceOfPrograms(root)),
+    './testing': await entry('dist/embedded/testing'),
+  };
   const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
   finish('server', root, entries, bundled, {
     bin,
     dependencies: { ...dependencies, ...partsOfSdk() },
-    peerDependencies,
+    peerDependencies: { '@kvsdb/client': version },
+    peerDependenciesMeta: { '@kvsdb/client': { optional: true } },
   });
 }
 

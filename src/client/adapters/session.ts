@@ -2,6 +2,7 @@ import process from 'node:process';
 
 import { type AnyNamespace, checkAdapter, setUnlessExpired, wholeMs } from '../adapter-parts.js';
 import { FUNCTION, optional, TTL_MS } from '../arguments.js';
+import type { KvsError } from '../index.js';
 
 export interface SessionStoreOptions {
   /** Prefix of the sessions. Default: `session/`. */
@@ -22,6 +23,16 @@ export type SessionCallback<T = void> = (error: unknown, result?: T) => void;
 export interface WebSessionStore {
   get<Data = StoredSession>(id: string, callback: SessionCallback<Data | null>): void;
   set(id: string, session: StoredSession, callback?: SessionCallback): void;
+  /**
+   * For `@fastify/session`: replaces a session, unless it was destroyed or regenerated. Then the
+   * error has the code `ENOENT`.
+   */
+  compareAndSet(
+    id: string,
+    cookieId: string,
+    session: StoredSession,
+    callback?: SessionCallback,
+  ): void;
   /** Moves the expiry to that of the cookie. Does not bring back a destroyed session. */
   touch(id: string, session: StoredSession, callback?: SessionCallback): void;
   destroy(id: string, callback?: SessionCallback): void;
@@ -29,6 +40,9 @@ export interface WebSessionStore {
   length(callback: SessionCallback<number>): void;
   clear(callback?: SessionCallback): void;
 }
+
+/** A key that outlasts its cookie by less was not touched: requests take time. */
+const TOUCH_MS = 100;
 
 /**
  * Returns a store for express-session, whose stores must extend its class `Store`.
@@ -59,11 +73,30 @@ export function sessionStore(
   const sessions = namespace.json<StoredSession>(prefix);
   const leftMs = ({ cookie }: StoredSession): number =>
     cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
+  const replace = async (id: string, cookieIds: unknown[], session: StoredSession) => {
+    const next = (stored: StoredSession | undefined): StoredSession => {
+      if (stored !== undefined && cookieIds.includes(cookieIdOf(stored, id))) return session;
+      const error = new Error('the session was destroyed or regenerated; nothing was saved');
+      throw Object.assign(error, { code: 'ENOENT' });
+    };
+    await sessions.update(id, next, { ttlMs: wholeMs(Math.max(1, leftMs(session))) });
+  };
   const store: WebSessionStore = {
     get: (id, callback) =>
-      answer(callback, async () => ((await sessions.get(id))?.value ?? null) as never),
+      answer(callback, async () => {
+        const [entry, left] = await Promise.all([sessions.get(id), sessions.ttl(id)]);
+        return (entry && current(entry.value, left ?? 0)) as never;
+      }),
     set: (id, session, callback) =>
       answer(callback, () => setUnlessExpired(sessions, id, session, leftMs(session))),
+    compareAndSet: (id, cookieId, session, callback) =>
+      answer(callback, () =>
+        replace(id, [cookieId], session).catch((error: KvsError) => {
+          // A conflict during a failover has an unknown outcome, and a second save does no harm.
+          if (error.code !== 'OUTCOME_UNKNOWN') throw error;
+          return replace(id, [cookieId, cookieIdOf(session, id)], session);
+        }),
+      ),
     touch: (id, session, callback) =>
       answer(callback, async () => {
         const left = leftMs(session);
@@ -79,6 +112,25 @@ export function sessionStore(
     clear: (callback) => answer(callback, async () => void (await sessions.clear({ all: true }))),
   };
   return Object.assign(Reflect.construct(base, []) as object, store);
+}
+
+/**
+ * Gives the cookie the expiry of its key, which `touch` has moved. Otherwise a request that calls
+ * `save` would write the former expiry, and so end a session that is in use. Returns null if the
+ * session has ended, although its key has not yet.
+ */
+function current(session: StoredSession, leftMs: number): StoredSession | null {
+  const { cookie } = session;
+  if (!cookie?.expires) return session;
+  const storedMs = new Date(cookie.expires).getTime() - Date.now();
+  if (leftMs - storedMs < TOUCH_MS) return storedMs > 0 ? session : null;
+  const expires = new Date(Date.now() + leftMs).toISOString();
+  return { ...session, cookie: { ...cookie, expires } };
+}
+
+/** Returns the id that `regenerate` of `@fastify/session` changes, while the key stays. */
+function cookieIdOf(session: object, id: string): unknown {
+  return Reflect.get(session, '__fastifySessionMetadata')?.['generation'] ?? id;
 }
 
 /** Explains the missing option. Only express-session calls `on`, when it is set up. */
