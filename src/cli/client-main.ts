@@ -249,8 +249,8 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     interrupted,
     connect: async (options) =>
       (await import('../client/index.js')).connect(connectOptionsOf(options)),
-    status: (options) => withViews(options, (source) => source.status()),
-    leaders: (options) => withViews(options, (source) => source.listLeaders()),
+    status: (options) => withViews(options, (source) => source.commands.status()),
+    leaders: (options) => withViews(options, (source) => source.commands.listLeaders()),
     answering: (options, addresses) =>
       withViews(options, async (source) => {
         const answers = await Promise.all(addresses.map((address) => source.answers(address)));

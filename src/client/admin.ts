@@ -44,7 +44,8 @@ import {
 import { Binding } from './store/binding.js';
 import { rangeOfKey } from './ordered/ordered-store.js';
 import { assertNotAborted, untilAborted } from './signals.js';
-import type { AnswerOf, LeaderMethod, RequestOf, ViewSource } from './view-source.js';
+import type { AnswerOf, LeaderMethod, RequestOf } from './cluster/leader-commands.js';
+import type { ViewSource } from './view-source.js';
 
 const SERVERS = '`kvs-client members` lists the servers';
 const NAMESPACES = '`kvs-client namespace list` shows the namespaces and their settings';
@@ -266,7 +267,7 @@ export function adminOf(own: Binding): api.Admin {
     },
     status: method('status', {}, async ({ signal, timeoutMs }) => {
       assertNotAborted(signal);
-      return statusOf(await untilAborted(views.status(timeoutMs), signal));
+      return statusOf(await untilAborted(views.commands.status(timeoutMs), signal));
     }),
     locate: method('locate', { key: BYTES, options: LOCATE_OPTIONS }, (key, options) => {
       const name = rangeOfKey(keyFrom(key)).start;
@@ -308,7 +309,11 @@ async function askLeader<M extends LeaderMethod>(
   assertNotAborted(signal);
   const isRead =
     dryRun || name === 'listUsers' || name === 'listShards' || name === 'previewPlacement';
-  return untilAborted(views.askLeader(name, request, { hint, isRead, timeoutMs }), signal, !isRead);
+  return untilAborted(
+    views.commands.ask(name, request, { hint, isRead, timeoutMs }),
+    signal,
+    !isRead,
+  );
 }
 
 /** Waits a moment for the view that has a change, so that the next call of this client sees it. */

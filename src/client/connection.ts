@@ -13,8 +13,8 @@ import type { TracedCall } from './api/client.js';
 import type { Origin } from './api/entries.js';
 import { ConnectionEvents } from './connection-events.js';
 import type { ResultReceiver, Router } from './router.js';
-import { abortedError, onAbort } from './signals.js';
-import { closedError, type ViewSource } from './view-source.js';
+import { abortedError, closedError, onAbort } from './signals.js';
+import type { ViewSource } from './view-source.js';
 
 const CALLS = tracingChannel<unknown, TracedCall>('kvs:call');
 

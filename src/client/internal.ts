@@ -165,7 +165,7 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     space: async () => (await store()).space,
     view: () => views.current(),
     watchView: (onView) => views.watch(onView),
-    status: () => views.status(),
+    status: () => views.commands.status(),
     async *export(prefix = '', onLost) {
       const found = await store();
       if (found.kind === 'ordered') yield* detailed.scan({ prefix });
@@ -184,17 +184,17 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     wholeView: (epoch) => views.whole(epoch),
     async restoreView(request) {
       const hint = '`kvs-client user list` shows the users and their permissions';
-      return (await views.askLeader('restoreView', request, { hint })).epoch;
+      return (await views.commands.ask('restoreView', request, { hint })).epoch;
     },
     async recordBackup(ageMs) {
       const hint = '`kvs-client status` shows the last backup';
-      return (await views.askLeader('recordBackup', { ageMs }, { hint })).epoch;
+      return (await views.commands.ask('recordBackup', { ageMs }, { hint })).epoch;
     },
     finalizeUpgrade() {
       const hint =
         'upgrade these processes, or remove servers that are gone for good; a standby that is ' +
         'gone counts for 10 minutes';
-      return views.askLeader('finalizeUpgrade', {}, { hint });
+      return views.commands.ask('finalizeUpgrade', {}, { hint });
     },
     write: async (key, value, options) =>
       (await store()).write(format.key(key), value, options, () => undefined),

@@ -32,7 +32,7 @@ import {
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
-import { closedError } from './view-source.js';
+import { closedError } from './signals.js';
 
 /** Time for the answer of a server, before others are tried. */
 const ATTEMPT_MS = 1000;

@@ -80,3 +80,8 @@ export function briefly(work: unknown): Promise<void> {
     Promise.resolve(work).then(end, end);
   });
 }
+
+/** The error of every call to a closed client. Retrying does not help. */
+export function closedError(): KvsError {
+  return KvsError.ofProcess('CLOSED', 'the client is closed', 'connect a new one');
+}

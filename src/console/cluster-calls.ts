@@ -27,7 +27,7 @@ export const CLUSTER_CALLS: CallHandlers<'cluster' | 'epochs' | 'preview' | 'dra
   cluster: { accepted: fields<object>({}), run: (client, _, user) => readCluster(client, user) },
   epochs: {
     accepted: fields<CallRequest<'epochs'>>({ after: whole(0, Number.MAX_SAFE_INTEGER) }),
-    run: async ({ views }, { after }) => (await views.listEpochs(after)).epochs,
+    run: async ({ views }, { after }) => (await views.commands.listEpochs(after)).epochs,
   },
   preview: {
     accepted: fields<CallRequest<'preview'>>({
@@ -56,7 +56,7 @@ async function look(client: ApiClient): Promise<{ findings: HealthFindings; view
   let answer: GetStatusResponse | null = null;
   let leaderProblem = '';
   try {
-    answer = await client.views.status(STATUS_MS);
+    answer = await client.views.commands.status(STATUS_MS);
   } catch (error) {
     if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
     if ((await client.view()) === NO_VIEW) throw error;

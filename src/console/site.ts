@@ -135,7 +135,7 @@ export class ConsoleSite implements Site {
         let user = sender;
         if (sender.role === Role.Unknown) {
           // Throws unless the active view leader accepts the token.
-          await client.views.listEpochs(Number.MAX_SAFE_INTEGER);
+          await client.views.commands.listEpochs(Number.MAX_SAFE_INTEGER);
           user = userCalled(token.slice(0, token.lastIndexOf('.')), sender.address);
         }
         const body = await readJson(request);

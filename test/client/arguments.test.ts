@@ -6,6 +6,7 @@ import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import * as library from '../../src/client/index.js';
 import type { OrderedStore } from '../../src/client/ordered/ordered-store.js';
+import { LeaderCommands } from '../../src/client/cluster/leader-commands.js';
 import { Router } from '../../src/client/router.js';
 import { ViewSource } from '../../src/client/view-source.js';
 import {
@@ -171,7 +172,7 @@ async function subjects(): Promise<Subjects & { readonly KvsClient: library.KvsC
 
 /** Fails each call that gets beyond the checks. */
 function cutOff(): void {
-  for (const { prototype } of [ViewSource, Router]) {
+  for (const { prototype } of [ViewSource, LeaderCommands, Router]) {
     for (const name of Object.getOwnPropertyNames(prototype)) {
       const { value } = Object.getOwnPropertyDescriptor(prototype, name) ?? {};
       if (

@@ -205,7 +205,7 @@ test.each(
     const views = client(await route(first, second));
     expect((await views.current()).epoch).toBe(1);
     await until(() => first.streams === 2 && epochs.length > 0);
-    await views.listLeaders();
+    await views.commands.listLeaders();
     fault(first);
     second.takeovers = 2;
     await until(() => {

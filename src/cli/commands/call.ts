@@ -159,7 +159,7 @@ class Processes {
     const views = new ViewSource(leader, '', Math.min(FIND_MS, timeoutMs), credentials);
     this.opened.push(views);
     // The calls to the named addresses report why none answers.
-    const active = await views.activeLeader().catch(() => null);
+    const active = await views.commands.activeLeader().catch(() => null);
     yield* active === null ? named.map((address) => ({ address })) : [active];
     const { members } = await surroundings.status(target);
     for (const { member } of members) {

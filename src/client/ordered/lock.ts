@@ -16,10 +16,16 @@ import type { LockOptions, Lock as PublicLock } from '../api/locks.js';
 import { CALL_OPTIONS, check, checkCount, NONE } from '../arguments.js';
 import type { Connection } from '../connection.js';
 import { hasCode } from '../store/retries.js';
-import { assertNotAborted, briefly, onAbort, untilAborted, untilAnswered } from '../signals.js';
+import {
+  assertNotAborted,
+  briefly,
+  onAbort,
+  untilAborted,
+  untilAnswered,
+  closedError,
+} from '../signals.js';
 import type { Fence } from '../store/store.js';
 import type { TokenScope } from '../token-scope.js';
-import { closedError } from '../view-source.js';
 import { enter } from './entrance.js';
 import { isOutage, Lease } from './lease.js';
 import type { OrderedStore } from './ordered-store.js';

@@ -6,9 +6,8 @@ import type { CallOptions } from '../api/calls.js';
 import type { Connection } from '../connection.js';
 import { HashedStore } from './hashed-store.js';
 import { OrderedStore } from '../ordered/ordered-store.js';
-import { abortedError, assertNotAborted, onAbort } from '../signals.js';
+import { abortedError, assertNotAborted, onAbort, closedError } from '../signals.js';
 import type { Store } from './store.js';
-import { closedError } from '../view-source.js';
 
 /** Pause between two attempts to get the first view, ms. */
 const AGAIN_MS = 100;
@@ -31,7 +30,7 @@ export class Stores {
 
   constructor(readonly connection: Connection) {
     const { views, onClosed } = connection;
-    views.onReplaced = () => this.byNumber.forEach(endLeases);
+    views.identity.onReplaced = () => this.byNumber.forEach(endLeases);
     onClosed.add(() => {
       this.byNumber.forEach(endLeases);
       for (const all of this.waiters.values()) for (const one of all) one.fail(closedError());

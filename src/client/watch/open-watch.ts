@@ -1,6 +1,5 @@
 import { type Connection, withCaller } from '../connection.js';
-import { assertNotAborted, onAbort } from '../signals.js';
-import { closedError } from '../view-source.js';
+import { assertNotAborted, onAbort, closedError } from '../signals.js';
 
 const DONE = { done: true, value: undefined } as const;
 

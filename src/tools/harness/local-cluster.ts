@@ -93,7 +93,7 @@ export class LocalCluster extends ProcessCluster {
       credentialsOf(this.certsDir === undefined ? {} : { certsDir: this.certsDir }),
     );
     try {
-      return await source.status();
+      return await source.commands.status();
     } finally {
       source.close();
     }

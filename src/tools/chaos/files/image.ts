@@ -84,7 +84,7 @@ export class ClusterImage {
 
   async hasAllCopies(): Promise<boolean> {
     const source = new ViewSource(this.leader.address, '', PATIENCE_MS);
-    const status = await source.status().finally(() => source.close());
+    const status = await source.commands.status().finally(() => source.close());
     const up = status.members.filter(({ member }) => member?.state === MemberState.Up);
     return (
       up.filter(({ buckets }) => buckets > 0).length === this.setup.servers &&

@@ -1,0 +1,110 @@
+import { applyDelta } from '../../core/view/view.js';
+import { sleep } from '../../runtime/clock.js';
+import type { Monitor } from '../../transport/discovery/leader-finder.js';
+import { type CallError, STANDBY, STATUS } from '../../transport/grpc/call-error.js';
+import { viewUpdateFromWire } from '../../wire/convert-view.js';
+import { LeaderServiceService, type WatchViewResponse } from '../../wire/gen/kvs/v1/leader.js';
+import type { Contacts } from './contacts.js';
+import type { ClusterIdentity } from './identity.js';
+import type { ViewCache } from './view-cache.js';
+import type { ViewRequests } from './view-requests.js';
+
+/** Interval at which a client that knows only servers requests a new view, ms. */
+const POLL_MS = 5000;
+const RETRY_MS = 100;
+const TAKEOVER_RETRY_MS = 50;
+
+/** Receives the views that the active view leader sends. */
+export class ViewStream {
+  private monitor: Monitor | null = null;
+  private isStarted = false;
+  private stopFollowing: () => void = () => undefined;
+
+  constructor(
+    private readonly cache: ViewCache,
+    private readonly contacts: Contacts,
+    private readonly identity: ClusterIdentity,
+    private readonly requests: ViewRequests,
+  ) {}
+
+  /** Has an effect once. `onEnd` is called whenever a stream has ended, or none could begin. */
+  start(onEnd: () => void): void {
+    if (this.isStarted || this.contacts.leaders.length === 0) return;
+    this.isStarted = true;
+    void this.follow(onEnd);
+  }
+
+  /** Checks now whether another view leader has taken over. */
+  hurry(): void {
+    this.monitor?.hurry();
+  }
+
+  stop(): void {
+    this.stopFollowing();
+  }
+
+  /** Subscribes to the active view leader, and again when the stream ends, until `close`. */
+  private async follow(onEnd: () => void): Promise<void> {
+    for (let turn = 0; !this.cache.closed; turn += 1) {
+      const address = await this.contacts.finder.find('active', POLL_MS);
+      if (this.cache.closed) return;
+      let pauseMs = this.contacts.finder.isShared ? 0 : POLL_MS / this.contacts.leaders.length;
+      if (address === null) void this.requests.fetch(turn);
+      else pauseMs = await this.watchAt(address);
+      onEnd();
+      await sleep(pauseMs, { ref: false });
+    }
+  }
+
+  /** Takes views from one stream. Resolves to the pause before the next one when it has ended. */
+  private watchAt(address: string): Promise<number> {
+    const { finder } = this.contacts;
+    const { clusterId } = this.cache;
+    return new Promise((resolve) => {
+      const call = finder.channelTo(address).stream(
+        LeaderServiceService.watchView,
+        { clusterId },
+        {
+          onMessage: (response) => this.onUpdate(address, response),
+          onEnd: (error) => {
+            monitor.stop();
+            resolve(this.onStreamEnd(address, error));
+          },
+        },
+      );
+      call.write({});
+      call.end();
+      const monitor = finder.monitor(address, () => call.cancel());
+      this.monitor = monitor;
+      this.stopFollowing = () => call.cancel();
+    });
+  }
+
+  private onUpdate(address: string, { update: sent }: WatchViewResponse): void {
+    const update =
+      sent === undefined ? null : this.requests.read(address, () => viewUpdateFromWire(sent));
+    if (update === null) return;
+    const next =
+      update.view ??
+      (this.cache.view && update.delta ? applyDelta(this.cache.view, update.delta) : null);
+    if (next !== null) this.cache.take(next);
+    this.identity.recheck();
+  }
+
+  /** Returns the pause before the next stream of views, ms. */
+  private onStreamEnd(address: string, error: CallError | null): number {
+    const usualMs = RETRY_MS * 5;
+    if (error === null || this.cache.closed) return usualMs;
+    this.contacts.finder.onFailure(address, error);
+    if (
+      error.status === STATUS.FAILED_PRECONDITION &&
+      this.identity.foreignIn(error, address) === null
+    ) {
+      // The address is a server, which has a view but sends no updates.
+      void this.requests.fromServer(address);
+      return POLL_MS / this.contacts.leaders.length;
+    }
+    const isGone = error.refusal === '' ? error.denial() === null : error.refusal === STANDBY;
+    return this.contacts.finder.isShared && isGone ? TAKEOVER_RETRY_MS : usualMs;
+  }
+}
