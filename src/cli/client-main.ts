@@ -253,6 +253,8 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     leaders: (options) => withViews(options, (source) => source.commands.listLeaders()),
     answering: (options, addresses) =>
       withViews(options, async (source) => {
+        // With a view, a server of another cluster at one of the addresses does not count.
+        await source.current(0).catch(() => null);
         const answers = await Promise.all(addresses.map((address) => source.answers(address)));
         return addresses.filter((_, at) => answers[at]);
       }),

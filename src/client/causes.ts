@@ -22,6 +22,14 @@ export function unfounded(servers: number): Cause {
   };
 }
 
+/** Describes a standby whose active view leader, at `active`, does not answer this client. */
+export function standbyOf(address: string, active: string): Cause {
+  return {
+    what: `${address} is a standby, and the active view leader at ${active} does not answer`,
+    hint: 'unless a standby is about to take over, name or forward the port of any server instead',
+  };
+}
+
 /** Describes a standby while no view leader is active. `storeProblem`: '' if it has none. */
 export function standingBy(storeProblem: string): Cause {
   const why = storeProblem === '' ? ' yet' : `, because the view store fails: ${storeProblem}`;
@@ -50,7 +58,7 @@ const ROWS: readonly Row[] = [
     'name it with --leader, without --server',
   ],
   [
-    /unimplemented|is not served here|status code 4\d\d|not SETTINGS/i,
+    /unimplemented|is not served here|status code 4\d\d|not SETTINGS|not gRPC/i,
     (address) => `${address} is not a kvs process`,
     'correct the address: it needs the port of --listen, not that of --http',
   ],
@@ -94,7 +102,7 @@ export function refusalIn(view: View | null, { code, detail, bucket, server }: R
 
 /** Describes servers that do not answer. `trouble`: address → reason. */
 export function silenceIn(view: View | null, trouble: ReadonlyMap<string, string>): string {
-  const causes = Array.from(trouble, ([address, why]) => causeOf(why, address).what);
+  const causes = [...new Set(Array.from(trouble, ([address, why]) => causeOf(why, address).what))];
   const more = causes.length > NAMED ? ` and ${causes.length - NAMED} more` : '';
   const named = causes.slice(0, NAMED).join(', ') + more;
   const members = Array.from(view?.members.values() ?? []);

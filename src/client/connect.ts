@@ -55,6 +55,7 @@ const OPTIONS = fields<ConnectOptions>({
   tls: optional((value) => (typeof value === 'boolean' ? null : TLS(value))),
   token: optional(NAME),
   lazy: IS_SET,
+  failFast: IS_SET,
   callOrder: IS_SET,
 });
 
@@ -69,8 +70,9 @@ const OPTIONS = fields<ConnectOptions>({
  */
 export function connect(options?: ConnectOptions): Promise<KvsClient>;
 /**
- * Connects to `kvs://HOST[:PORT][,HOST[:PORT]…][/NAMESPACE]`, or with TLS to `kvss://…`. Addresses
- * alone are accepted, too. A URL that is `undefined` is taken from the environment.
+ * Connects to `kvs://HOST[:PORT][,HOST[:PORT]…][/NAMESPACE][?failFast=true]`, or with TLS to
+ * `kvss://…`. Addresses alone are accepted, too. A URL that is `undefined` is taken from the
+ * environment.
  */
 export function connect(url: string | undefined, options?: ConnectOptions): Promise<KvsClient>;
 export async function connect(
@@ -99,6 +101,7 @@ export async function connect(
   const router = new Router(views, views.gateways, credentials);
   const isPatient = options.timeoutMs === undefined;
   const connection = new Connection(views, router, timeoutMs, options.callOrder, isPatient);
+  connection.events.failsFast = options.failFast === true;
   if (lazy === true) void connection.events.connect();
   return new Client(connection, namespace) as unknown as KvsClient;
 }
@@ -116,7 +119,8 @@ function withUrl(given: string | undefined, options: ConnectOptions): ConnectOpt
   const { isSecure, ...named } = parseUrl(url, given === undefined ? 'KVS_URL' : 'the URL');
   if (isSecure && tls === false) throw invalid('options.tls is false beside kvss://', 'name one');
   const namespace = options.namespace ?? named.namespace;
-  return { ...options, addresses: named.addresses, namespace, tls: tls ?? isSecure };
+  const failFast = options.failFast ?? named.failFast;
+  return { ...options, addresses: named.addresses, namespace, failFast, tls: tls ?? isSecure };
 }
 
 function credentialsIn({ tls = false, token }: ConnectOptions): Credentials {

@@ -12,7 +12,7 @@ import type { CallOptions } from './api/calls.js';
 import type { TracedCall } from './api/client.js';
 import type { Origin } from './api/entries.js';
 import { ConnectionEvents } from './connection-events.js';
-import type { ResultReceiver, Router } from './router.js';
+import { failsFast, type ResultReceiver, type Router } from './router.js';
 import { abortedError, closedError, onAbort } from './signals.js';
 import type { ViewSource } from './view-source.js';
 
@@ -49,7 +49,7 @@ export class Connection {
     /** True if the user has set no default timeout: see `ResultReceiver.isPatient`. */
     readonly isPatient = false,
   ) {
-    this.events = new ConnectionEvents(views);
+    this.events = new ConnectionEvents(views, router);
     views.watch((view) => {
       this.origins = [];
       router.onView(view);
@@ -98,7 +98,12 @@ export class Connection {
       const problem = objection(operation, NO_VIEW);
       if (problem !== null) request.done(refused(problem.code, problem.detail));
       else if (signal?.aborted === true) request.done(refused(Code.Unavailable, ''));
-      else {
+      else if (this.events.outage !== null && failsFast(operation)) {
+        const code = this.views.replaced === undefined ? Code.Unavailable : Code.WrongCluster;
+        const refusal = refused(code, this.views.replaced ?? this.events.outage.message);
+        // A caller that retries in a loop must not keep the client from reconnecting.
+        clock.setImmediate(() => request.done(refusal));
+      } else {
         if (typeof order === 'function') request.onConflict = order;
         request.isPatient = this.isPatient && timeoutMs === undefined;
         const number = this.router.submit(operation, request, this.keepsOrder && order !== false);

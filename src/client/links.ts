@@ -2,6 +2,8 @@ import { CLIENT_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { ExchangeClient } from '../transport/streams/exchange-client.js';
 
+const PATIENCE = { ...CLIENT_PATIENCE, givesBack: true } as const;
+
 interface Shared {
   readonly link: ExchangeClient;
   users: number;
@@ -32,6 +34,13 @@ export class Links {
     return link;
   }
 
+  /** When bytes last arrived from any server, monotonic ms. */
+  get heardMs(): number {
+    let newestMs = -Infinity;
+    for (const { heardMs } of this.own.values()) newestMs = Math.max(newestMs, heardMs);
+    return newestMs;
+  }
+
   /** Releases the streams. The last client that uses a stream closes it. */
   close(): void {
     for (const address of this.own.keys())
@@ -49,7 +58,7 @@ function take(address: string, credentials: Credentials, clusterId: string): Sha
   let entry = shared.get(key);
   if (entry === undefined) {
     entry = {
-      link: new ExchangeClient(address, CLIENT_PATIENCE, credentials, clusterId),
+      link: new ExchangeClient(address, PATIENCE, credentials, clusterId),
       users: 0,
     };
     shared.set(key, entry);

@@ -1,3 +1,4 @@
+import { backoffMs } from '../runtime/backoff.js';
 import { clock, type Timer } from '../runtime/clock.js';
 import type { BucketId, Epoch, Ordinal } from '../core/common/ids.js';
 import { holdersOf } from '../core/causal/gossip.js';
@@ -5,11 +6,13 @@ import {
   afterDoubt,
   type Draft,
   isOfBucket,
+  isLongPoll,
   isWrite,
   type Operation,
   OperationKind,
   refused,
   type Result,
+  sizeOf,
   stamped,
 } from '../core/common/operation.js';
 import { Mode, namespaceOf } from '../core/view/namespace.js';
@@ -21,7 +24,7 @@ import { slownessOf } from '../core/view/slow-members.js';
 import { isUp, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from '../core/common/write-clock.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
-import type { Asker, LinkBroken } from '../transport/streams/exchange-client.js';
+import { type Asker, LARGE_BYTES, type LinkBroken } from '../transport/streams/exchange-client.js';
 import {
   CallOrder,
   type CallSender,
@@ -32,12 +35,17 @@ import {
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
+import { Routes } from './routes.js';
 import { closedError } from './signals.js';
 
 /** Time for the answer of a server, before others are tried. */
 const ATTEMPT_MS = 1000;
 /** Shortest interval between two checks for due calls. */
 const SWEEP_MS = 25;
+/** Most time for reading what has arrived while the event loop was blocked. */
+const CATCH_UP_MS = 1000;
+/** A patient `setr` asks for its progress in this time before its deadline. */
+const PROGRESS_MS = 2 * ATTEMPT_MS;
 /** Time before the deadline that is reserved for the answer. */
 const ANSWER_MS = 100;
 /** Share of the timeout that is reserved for the answer, because a busy machine is late. */
@@ -148,6 +156,8 @@ interface CallKeeper {
 /** The source of the router's view, which the router notifies if the view seems old. */
 export interface Views {
   readonly view: View | null;
+  /** Addresses that pass operations on to servers which cannot be reached directly. */
+  readonly entries?: readonly string[];
   /** Why the cluster counts as replaced by another one; absent if it does not. */
   readonly replaced?: string | undefined;
   /** Called when `address` answered from a newer epoch. */
@@ -169,6 +179,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** All handles of a connection write under one client id. */
   readonly numbering = Numbering.take();
   readonly order = new CallOrder<Call>(this);
+  readonly routes: Routes;
   private readonly links: Links;
   private readonly calls = new WindowMap<Call>();
   private lastCall = 0;
@@ -198,6 +209,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     credentials: Credentials = PLAIN,
   ) {
     this.links = new Links(credentials);
+    this.routes = new Routes(this.links, views, gateways);
   }
 
   /**
@@ -273,6 +285,13 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (call !== undefined) this.giveUp(call, 'the call was aborted');
   }
 
+  /** Ends the calls that `failsFast` names, as if their time were over. */
+  fail(reason: string): void {
+    const calls = Array.from(this.calls.entries(), ([, call]) => call);
+    // The last ones first, because the end of a call would send those that wait for it.
+    for (const call of calls.toReversed()) if (failsFast(call.operation)) this.giveUp(call, reason);
+  }
+
   /** From now on, calls do not keep the process running. */
   unref(): void {
     this.isUnref = true;
@@ -328,12 +347,13 @@ export class Router implements CallKeeper, CallSender<Call> {
   private send(call: Call, now: number, isDirect = false, to?: string): void {
     const { view } = this.views;
     const bucket = this.bucketOf(call.operation, view);
-    const address = to ?? this.addressOf(call, bucket, view, isDirect);
-    if (address === null) {
+    const wanted = to ?? this.addressOf(call, bucket, view, isDirect);
+    if (wanted === null) {
       call.attemptMs = now;
       call.retryMs = now + BACKOFF_MS.most;
       return;
     }
+    const address = to ?? this.routes.to(wanted, call.address);
     if (view !== null && isWrite(call.operation) && isCausal(call.operation, view)) {
       this.stamp(call);
     }
@@ -418,7 +438,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Renews a call that waits in a queue. The server needs a repeat before the former deadline. */
   private onQueued(call: Call): void {
     const now = clock.now();
-    call.retryMs = call.deadlineMs - 2 * ATTEMPT_MS;
+    call.retryMs = call.deadlineMs - PROGRESS_MS;
     renew(call, now);
     this.wakeAt(dueOf(call), now);
   }
@@ -426,7 +446,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   onBroken(call: Call, broken: LinkBroken, address: string): void {
     const { sent, why, isDenied = false, isForeign = false } = broken;
     if (sent) call.uncertain = true;
-    if (isForeign) this.views.suspect(address);
+    if (isForeign && !this.routes.isBypassed(address)) this.views.suspect(address);
     const { replaced } = this.views;
     if (replaced !== undefined) call.refusal = refused(Code.WrongCluster, replaced);
     if (broken.isIncompatible === true) call.refusal = refused(Code.IncompatibleBuild, why);
@@ -472,9 +492,7 @@ export class Router implements CallKeeper, CallSender<Call> {
       this.timeOut(call);
       return;
     }
-    const { least, most } = BACKOFF_MS;
-    const ceiling = Math.min(most, least * 2 ** Math.min(call.attempts, 10));
-    call.retryMs = now + ceiling * (0.5 + Math.random() / 2);
+    call.retryMs = now + backoffMs(call.attempts, BACKOFF_MS);
     this.wakeAt(call.retryMs, now);
   }
 
@@ -484,18 +502,37 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (now + delayMs >= this.timerMs) return;
     clock.clear(this.timer);
     this.timerMs = now + delayMs;
-    this.timer = clock.setTimeout(() => this.sweep(), delayMs);
+    this.timer = clock.setTimeout(() => this.onTimer(), delayMs);
     if (this.isUnref) this.timer.unref();
   }
 
-  private sweep(): void {
+  /**
+   * Answers may wait in the sockets if the application has blocked the event loop. They are read
+   * before calls are judged: for as long as bytes arrive, and at most for as long as it was blocked.
+   */
+  private onTimer(): void {
+    const firedMs = clock.now();
+    const untilMs = firedMs + Math.min(firedMs - this.timerMs, CATCH_UP_MS);
+    const read = (isArriving: boolean): void => {
+      const now = clock.now();
+      if (!isArriving || now + SWEEP_MS >= untilMs) clock.setImmediate(() => this.sweep(now));
+      else {
+        const look = (): void => clock.setImmediate(() => read(this.links.heardMs >= now));
+        this.timer = clock.setTimeout(look, SWEEP_MS);
+      }
+    };
+    read(true);
+  }
+
+  /** `readMs`: what had arrived by this time was read. */
+  private sweep(readMs: number): void {
     this.timer = null;
     this.timerMs = Infinity;
     const now = clock.now();
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
       const isWaiting = call.place?.isWaiting === true;
-      if (now >= (isWaiting ? call.lastMs : call.deadlineMs)) {
+      if (readMs >= (isWaiting ? call.lastMs : call.deadlineMs)) {
         this.timeOut(call);
         continue;
       }
@@ -503,7 +540,7 @@ export class Router implements CallKeeper, CallSender<Call> {
         nextMs = Math.min(nextMs, call.lastMs);
         continue;
       }
-      const isLate = now - call.attemptMs >= call.patienceMs;
+      const isLate = readMs - call.attemptMs >= call.patienceMs;
       if (isLate) this.views.late?.();
       const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
       if (isDue && call.refusal === null) this.attempt(call, now);
@@ -520,7 +557,12 @@ export class Router implements CallKeeper, CallSender<Call> {
   private mayCopy(call: Call, now: number): boolean {
     const { operation, address } = call;
     const { view } = this.views;
-    if (call.open === 0 || call.isLongPoll || needsProgress(call)) return true;
+    if (call.open === 0) return true;
+    const isDue = needsProgress(call) && call.deadlineMs - now <= PROGRESS_MS + SWEEP_MS;
+    if (isDue && sizeOf(operation.writes!) < LARGE_BYTES) return true;
+    // A copy would wait behind the same bytes, or take their bandwidth.
+    if (this.links.to(address, view?.clusterId).isBacklogged(now)) return false;
+    if (isDue || call.isLongPoll) return true;
     // Such a call is not sent, but waits for those before it.
     if (operation.after !== null && (call.place?.blockers ?? 0) > 0) return true;
     // The replica may only lack what the session has seen.
@@ -550,20 +592,25 @@ export class Router implements CallKeeper, CallSender<Call> {
 
   /** Ends a call whose time is over, and reports the known reason. */
   private giveUp(call: Call, reason = this.reasonFor(call)): void {
-    const { operation, uncertain, open, lastRefusal } = call;
-    const isUnknown = isWrite(operation) && (uncertain || open > 0);
+    const { lastRefusal } = call;
     const told = lastRefusal?.code;
     const isTold =
       told === Code.NotEnoughReplicas || told === Code.Overloaded || told === Code.NotAllowed;
     const silent = this.views.replaced === undefined ? Code.Unavailable : Code.WrongCluster;
-    const code = isUnknown ? Code.OutcomeUnknown : isTold ? told : silent;
+    const code = isUnknown(call) ? Code.OutcomeUnknown : isTold ? told : silent;
     this.finish(call, refused(code, reason, lastRefusal ?? {}));
   }
 
-  private reasonFor({ lastRefusal, address, operation, place }: Call): string {
+  private reasonFor(call: Call): string {
+    const { lastRefusal, address, operation, place } = call;
     const { view, replaced } = this.views;
     if (replaced !== undefined) return replaced;
-    if (lastRefusal !== null) return `no result in time: ${refusalIn(view, lastRefusal)}`;
+    if (lastRefusal !== null) {
+      // The refusal says what became of its own attempt only.
+      const isOfOther = isUnknown(call) && CODES[lastRefusal.code].noEffect;
+      const other = isOfOther ? 'one attempt has no known outcome, and another was refused: ' : '';
+      return `no result in time: ${other}${refusalIn(view, lastRefusal)}`;
+    }
     const now = clock.now();
     const trouble = new Map(
       Array.from(this.broken).flatMap(([one, { untilMs, why }]) => {
@@ -668,6 +715,16 @@ function wallMs(): number {
  */
 function renew(call: Call, now: number): void {
   call.deadlineMs = Math.min(call.lastMs, now + call.operation.timeoutMs);
+}
+
+/** True for the operations that `failFast` ends. Watches and leases outlast an outage. */
+export function failsFast(operation: Operation): boolean {
+  return !isLongPoll(operation) && operation.ordered?.type !== 'renew';
+}
+
+/** True for a write of which an attempt may have taken effect, or still may. */
+function isUnknown({ operation, uncertain, open }: Call): boolean {
+  return isWrite(operation) && (uncertain || open > 0);
 }
 
 /** True for a patient `setr`, whose timeout is renewed only by the answer to a repeat. */

@@ -1,8 +1,10 @@
+import { retryUntil } from '../runtime/backoff.js';
 import { clock } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 
 /** Longest wait for clean-up that is not needed for correctness, ms. */
 const BRIEF_MS = 1000;
+const BACKOFF_MS = { least: 25, most: 400 } as const;
 
 /** The calls that wait for each signal. */
 const waiting = new WeakMap<AbortSignal, { readonly calls: Set<() => void>; abort(): void }>();
@@ -45,14 +47,21 @@ export async function untilAnswered<T>(
   request: () => Promise<T>,
   signal: AbortSignal | undefined,
 ): Promise<T> {
-  for (;;) {
-    assertNotAborted(signal);
-    try {
-      return await untilAborted(request(), signal);
-    } catch (error) {
-      if (!(error instanceof KvsError && error.retryable)) throw error;
-    }
-  }
+  const answer = retryUntil(
+    Infinity,
+    BACKOFF_MS,
+    async () => {
+      assertNotAborted(signal);
+      try {
+        return { value: await request() };
+      } catch (error) {
+        if (error instanceof KvsError && error.retryable) return null;
+        throw error;
+      }
+    },
+    { ref: false },
+  );
+  return (await untilAborted(answer, signal))!.value;
 }
 
 /** Settles as the promise does, or rejects with `ABORTED` at once when the signal is aborted. */

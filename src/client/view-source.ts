@@ -2,7 +2,8 @@ import { Code } from '../core/common/codes.js';
 import type { Epoch } from '../core/common/ids.js';
 import { type Namespace, namespaceNamed } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
-import { clock, keepAlive, keepingAlive, sleep, type Timer } from '../runtime/clock.js';
+import { retryUntil } from '../runtime/backoff.js';
+import { clock, keepAlive, keepingAlive, type Timer } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { parseAddresses } from '../transport/address.js';
 import type { Resolve } from '../transport/discovery/candidates.js';
@@ -17,7 +18,7 @@ import { ViewRequests } from './cluster/view-requests.js';
 import { ViewStream } from './cluster/view-stream.js';
 
 const LEADER_PORT = 7400;
-const RETRY_MS = 100;
+const BACKOFF_MS = { least: 100, most: 200 } as const;
 /** Shortest interval between two requests for a view because servers are unreachable, ms. */
 const DOUBT_MS = 1000;
 /**
@@ -38,6 +39,8 @@ export class ViewSource extends ViewCache {
   /** Called when servers or the view leader may be unreachable. */
   onDoubt: () => void = () => undefined;
   readonly gateways: readonly string[];
+  /** The other addresses that the user gave. Each of them passes operations on to servers. */
+  readonly entries: readonly string[];
   readonly identity: ClusterIdentity;
   readonly commands: LeaderCommands;
   /** Runs until `close`. While it is unref'ed, only calls under way keep the process alive. */
@@ -59,6 +62,7 @@ export class ViewSource extends ViewCache {
   ) {
     super();
     const leaders = leader === '' ? [] : parseAddresses(leader, LEADER_PORT);
+    this.entries = leaders;
     this.gateways = server === '' ? [] : parseAddresses(server, null);
     if (leaders.length + this.gateways.length === 0) {
       throw KvsError.ofCode(Code.Invalid, 'neither a view leader nor a server is named');
@@ -131,27 +135,25 @@ export class ViewSource extends ViewCache {
 
   /** Returns the newest view; waits for the first one. With 0 it makes one attempt. */
   async current(timeoutMs = this.contacts.timeoutMs): Promise<View> {
-    const deadline = clock.now() + timeoutMs;
     this.assertOpen();
-    while (this.checked === null) {
-      await this.first.attempt();
-      if (this.checked !== null) break;
-      if (this.contacts.denial !== null) throw this.contacts.denial;
-      if (clock.now() + RETRY_MS >= deadline) {
-        throw this.contacts.unreachable('the cluster cannot be used');
-      }
-      await sleep(RETRY_MS);
-      this.assertOpen();
-    }
+    const view =
+      this.checked ??
+      (await retryUntil(clock.now() + timeoutMs, BACKOFF_MS, async () => {
+        this.assertOpen();
+        if (this.checked === null) await this.first.attempt();
+        if (this.checked === null && this.contacts.denial !== null) throw this.contacts.denial;
+        return this.checked;
+      }));
+    if (view === null) throw this.contacts.unreachable('the cluster cannot be used');
     this.stream.start(() => this.onDoubt());
-    return this.checked;
+    return view;
   }
 
   /** Called after an answer from a newer view. Fetches that from the answering server. */
   newer(epoch: Epoch, address: string): void {
     if (this.refreshing || this.closed || (this.view?.epoch ?? 0) >= epoch) return;
     this.refreshing = true;
-    void this.requests.fromServer(address).finally(() => {
+    void this.requests.from(address).finally(() => {
       this.refreshing = false;
     });
   }

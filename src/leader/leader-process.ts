@@ -16,6 +16,7 @@ import { HttpListener, type Site } from '../transport/http-listener.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { Listener } from '../transport/listener.js';
+import { KEY_VALUE_METHODS } from '../transport/methods.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { clientLimitsOf } from '../transport/security/client-limits.js';
@@ -29,6 +30,7 @@ import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.j
 import { LeaderMetrics } from './metrics.js';
 import { RecoveryGate } from './recovery-gate.js';
 import { roleLines, type Roles, standbyWarnings } from './roles.js';
+import { RELAYED_STREAMS, serverRelay } from './server-relay.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
 import { standbyGuard } from './standby-guard.js';
 import { StatusLog } from './status-log.js';
@@ -148,7 +150,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       foundingDelayMs: standalone === undefined ? foundingDelayMs(options.listen) : 0,
     };
     const watches = new Shares(VIEW_WATCHES);
-    const shares = [watches];
+    const relayed = new Shares(RELAYED_STREAMS);
+    const shares = [watches, relayed];
     const metrics = new LeaderMetrics({ gate, listener, guard, audit, disk, shares });
     const hasRoom = (): boolean => room !== 'none';
     const begin = (view: View | null, isTakeover: boolean): LeaderDriver => {
@@ -156,7 +159,11 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       const machine = new ViewLeader(settings, view, randomUUID(), performance.now(), isTakeover);
       machine.viewLeaders = () => gate.elected!.list().leaders.filter(isLive);
       const driver = new LeaderDriver(machine, gate.elected!, hasRoom, guard);
-      driver.reportUsages(() => [...listener.usages(), ...watches.nearlyFull()]);
+      driver.reportUsages(() => [
+        ...listener.usages(),
+        ...watches.nearlyFull(),
+        ...relayed.nearlyFull(),
+      ]);
       driver.outerWarnings = () => standbyWarnings(roles.list());
       metrics.follow(driver);
       return driver;
@@ -187,6 +194,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       LEADER_SERVICE,
       afterAdoption(recorded, () => gate.driver),
     );
+    listener.addService(KEY_VALUE_METHODS, serverRelay(gate, credentials, relayed));
     const openConsole = async (): Promise<Site> => {
       const { ConsoleSite } = await import('../console/site.js');
       const { certsDir } = options;

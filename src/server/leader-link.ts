@@ -5,6 +5,7 @@ import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
+import { backoffMs } from '../runtime/backoff.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
 import { unavailableError } from '../transport/grpc-errors.js';
@@ -256,12 +257,9 @@ export class LeaderLink {
     }
     const isGone = error.status === STATUS.UNAVAILABLE || error.status === STATUS.DEADLINE_EXCEEDED;
     const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
-    const pause = Math.min(
-      code === TOO_EARLY ? RETRY_MS : mostPauseMs(this.members),
-      RETRY_MS * 2 ** Math.min(failures, 8),
-    );
-    const jittered = (isTakeover ? TAKEOVER_RETRY_MS : pause) * (0.5 + Math.random() / 2);
-    this.after(jittered, () => this.connect(failures + 1));
+    const usualMs = code === TOO_EARLY ? RETRY_MS : mostPauseMs(this.members);
+    const backoff = { least: RETRY_MS, most: isTakeover ? TAKEOVER_RETRY_MS : usualMs };
+    this.after(backoffMs(failures, backoff), () => this.connect(failures + 1));
   }
 
   private onResponse(channel: Channel, response: RegisterResponse, failures: number): void {

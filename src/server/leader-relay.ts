@@ -19,9 +19,8 @@ import {
   unavailableError,
 } from '../transport/grpc-errors.js';
 import { senderOf } from '../transport/grpc/method.js';
-import type { HeaderField } from '../transport/http2/hpack.js';
-import { ADDRESS_FIELD, TOKEN_FIELD, USER_FIELD } from '../transport/security/guard.js';
-import { ownerOf, Role } from '../transport/security/identity.js';
+import { fieldsFor } from '../transport/security/guard.js';
+import { ownerOf } from '../transport/security/identity.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 
 /** Methods for servers only, which are not forwarded. */
@@ -63,12 +62,7 @@ export function leaderRelay(
       else if (!(channel instanceof Channel)) done(channel);
       else if (!open.hasRoom(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
       else {
-        const { role, name: user, address, tokenHash } = senderOf(call);
-        const fields: HeaderField[] = [];
-        if (role === Role.User) {
-          fields.push([USER_FIELD, user], [ADDRESS_FIELD, address]);
-          if (tokenHash !== undefined) fields.push([TOKEN_FIELD, tokenHash]);
-        }
+        const fields = fieldsFor(senderOf(call));
         const timeoutMs = Number(call.getDeadline()) - ANSWER_MS - Date.now();
         const forwarded = channel.unary(
           method as Callable<unknown, object>,

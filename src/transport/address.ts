@@ -87,9 +87,11 @@ export interface ClusterUrl {
   readonly addresses: string;
   readonly isSecure: boolean;
   readonly namespace: string | undefined;
+  /** From `?failFast=true` or `?failFast=false`. Only the library uses it. */
+  readonly failFast?: boolean;
 }
 
-const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#@]*))?$/i;
+const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#@]*))?(?:\?failFast=(true|false))?$/i;
 
 /**
  * Parses a URL, or addresses alone. The error names the `source` and not the text, which may have a
@@ -97,10 +99,12 @@ const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#@]*))?$/i;
  */
 export function parseUrl(text: string, source: string): ClusterUrl {
   if (!text.includes('://')) return { addresses: text, isSecure: false, namespace: undefined };
-  const [, secure, addresses, name] = URL_FORM.exec(text.trim()) ?? [];
+  const [, secure, addresses, name, flag] = URL_FORM.exec(text.trim()) ?? [];
   if (addresses === undefined) {
-    const hint = 'begin it with kvs:// or kvss://; pass a token and other settings as options';
+    const hint =
+      'begin it with kvs:// or kvss://; pass a token and other settings as options, except for ?failFast=true';
     throw KvsError.ofCode(Code.Invalid, `${source} is not like kvs://HOST:PORT/NAMESPACE`, hint);
   }
-  return { addresses, isSecure: secure !== '', namespace: name || undefined };
+  const query = flag === undefined ? {} : { failFast: flag.toLowerCase() === 'true' };
+  return { addresses, isSecure: secure !== '', namespace: name || undefined, ...query };
 }

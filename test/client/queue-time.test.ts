@@ -34,6 +34,7 @@ function start() {
     timers.set(timer, { dueMs: cluster.now + ms, run });
     return timer;
   });
+  jest.spyOn(clock, 'setImmediate').mockImplementation((run) => run());
   const views = new ViewSource('127.0.0.1:1', '', TIMEOUT_MS);
   views.view = machines.view;
   const connection = new Connection(views, machines.router, TIMEOUT_MS, true, true);
@@ -221,6 +222,21 @@ describe('500 calls that are late at one server', () => {
     expect(codes).toEqual(['OK']);
     expect(copied).toBeGreaterThanOrEqual(CALLS);
   });
+});
+
+test('a late setr is not repeated each second, which would add to an overload', async () => {
+  const { kvs, machines, ended } = start();
+  let isHeld = true;
+  machines.fate = () => (isHeld ? 'late' : 'served');
+  const keys = Array.from({ length: 200 }, (_, at) => [`a${at}`, `b${at}`]);
+  const calls = keys.map((two) => kvs.setr(pair(two)));
+  let attempts = 0;
+  const { codes } = await ended(calls, (passedMs) => {
+    isHeld = passedMs < 2600;
+    if (isHeld) ({ attempts } = machines);
+  });
+  expect(codes).toEqual(['OK']);
+  expect(attempts).toBeLessThan(keys.length * 1.2);
 });
 
 test('writes of one key that a slow server takes in turn outlast the default timeout', async () => {

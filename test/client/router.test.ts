@@ -406,6 +406,76 @@ test('an operation that waits at a frozen primary goes to the next one with the 
   expect((await result).code).toBe(Code.Ok);
 });
 
+describe('on a slow link', () => {
+  const LARGE = new Uint8Array(300_000);
+  const small = Operation.of({ kind: OperationKind.Get, key: 'small', timeoutMs: 60_000 });
+  const getOf = (key: string): Operation => Object.assign(within(small, 60_000), { key });
+
+  /** 300,000 bytes take more than two seconds. The server holds back its answers for `held`. */
+  async function slow(way: 'up' | 'down', answerBytes: number) {
+    const arrived: string[] = [];
+    const address = await serverOf(({ key }, answer) => {
+      const isHeld = key === 'held' && !arrived.includes(key);
+      arrived.push(key);
+      const value = LARGE.subarray(0, key.startsWith('large') ? answerBytes : 0);
+      if (!isHeld) answer(Result.of({ code: Code.Ok, epoch: 1, found: true, value }));
+    });
+    const relay = await Relay.to(address);
+    undo.push(() => relay.close());
+    const { router } = routerOf(relay.address);
+    await ask(router, getOf('first'));
+    relay.bytesPerSecond[way] = 128_000;
+    /** Each operation has arrived once when a later one is answered, on the first connection. */
+    const expectOnce = async (operations: readonly Operation[]): Promise<void> => {
+      const results = await Promise.all(operations.map((one) => ask(router, one)));
+      expect(results.filter(({ code }) => code !== Code.Ok)).toEqual([]);
+      await ask(router, getOf('last'));
+      expect(arrived).toEqual(['first', ...operations.map(({ key }) => key), 'last']);
+      expect(relay.accepted).toBe(1);
+    };
+    return { router, expectOnce };
+  }
+
+  test('a large write is sent once, and so is a call behind it', async () => {
+    const { expectOnce } = await slow('up', 0);
+    await expectOnce([Object.assign(within(write, 60_000), { value: LARGE }), small]);
+  });
+
+  test.each([1, 60])('%d reads are sent once, and so is a call behind them', async (count) => {
+    const { expectOnce } = await slow('down', LARGE.length / count);
+    await expectOnce([...Array.from({ length: count }, (_, at) => getOf(`large${at}`)), small]);
+  });
+
+  test('a call that the server holds is repeated, although it answers others', async () => {
+    const { router } = await slow('down', 0);
+    const others = setInterval(() => void ask(router, small), 20);
+    undo.push(() => clearInterval(others));
+    expect((await ask(router, getOf('held'))).code).toBe(Code.Ok);
+  });
+});
+
+test('an answer that arrives while the event loop is blocked is no timeout', async () => {
+  const address = await serverOf((_, answer) => {
+    answer(Result.of({ code: Code.Ok, epoch: 1, found: true, value: new Uint8Array(1_000_000) }));
+    // The client shares this event loop. The large answer has left by now.
+    setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1200));
+  });
+  const relay = await Relay.to(address);
+  undo.push(() => relay.close());
+  expect((await ask(routerOf(relay.address).router, within(write, 600))).code).toBe(Code.Ok);
+});
+
+test('a timeout with an unknown outcome ascribes a refusal to its own attempt', async () => {
+  let attempts = 0;
+  const address = await serverOf((_, answer) => {
+    if (attempts++ === 0) answer(resultOf(Code.Overloaded));
+  });
+  expect(await ask(routerOf(address).router, within(write, 1000))).toMatchObject({
+    code: Code.OutcomeUnknown,
+    detail: 'no result in time: one attempt has no known outcome, and another was refused: why',
+  });
+});
+
 test('a queued get is not sent again while it waits, because it would take a second turn', async () => {
   const arrived: boolean[] = [];
   const { router } = routerOf(await serverOf(({ isQueued }) => arrived.push(isQueued)));

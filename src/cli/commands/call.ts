@@ -164,7 +164,10 @@ class Processes {
     const { members } = await surroundings.status(target);
     for (const { member } of members) {
       if (member?.state !== MemberState.Up) continue;
-      if (active !== null || !named.includes(member.address)) yield { address: member.address };
+      const { address } = member;
+      if (active === null && named.includes(address)) continue;
+      // From here, an advertised address may lead to another cluster.
+      if ((await surroundings.answering(target, [address])).length > 0) yield { address };
     }
   }
 }
@@ -175,7 +178,10 @@ function isNamed(full: string, name: string): boolean {
 
 function unknownService(known: ReadonlySet<string>): CommandError {
   const names = Array.from(known, (full) => full.replace(/^.*\./, ''));
-  const hint = `write SERVICE/METHOD; services: ${Array.from(new Set(names)).join(', ')}`;
+  const servers = names.includes('KeyValueService')
+    ? ''
+    : '; for more, name a server with --server';
+  const hint = `write SERVICE/METHOD; services: ${Array.from(new Set(names)).join(', ')}${servers}`;
   return CommandError.usage('no process that was asked has this service', hint);
 }
 

@@ -105,7 +105,7 @@ export function leaderProblemIn(error: unknown): string {
 
 /**
  * Returns the servers that the view has as up and that do not answer. Null if the client may only
- * use the server of `--server`.
+ * use the server of `--server`, or reaches none at its own address.
  */
 export async function silentIn(
   { surroundings, target }: Session,
@@ -115,6 +115,8 @@ export async function silentIn(
   const up = Array.from(members.values()).filter(({ state }) => state === MemberState.Up);
   const addresses = up.map(({ address }) => address);
   const answering = await surroundings.answering(target, addresses);
+  // The view has come through an address that no server advertises.
+  if (answering.length === 0 && up.length > 0) return null;
   const silent = up.filter(({ address }) => !answering.includes(address));
   return new Set(silent.map(({ ordinal }) => ordinal));
 }

@@ -25,11 +25,12 @@ export interface TlsOptions {
 /** The options of `connect`. */
 export interface ConnectOptions {
   /**
-   * `HOST[:PORT]` of view leaders, as a list or separated by commas; the default port is 7400. With
+   * `HOST[:PORT]` of view leaders or servers, as a list or separated by commas; the default port is
+   * 7400. One that can be reached is enough, also through a forwarded port or a load balancer. With
    * a server among them, the client can also start while no view leader runs.
    */
   readonly addresses?: string | readonly string[] | undefined;
-  /** `HOST:PORT` of servers that forward all requests, for a client that cannot reach others. */
+  /** `HOST:PORT` of servers that forward all requests. The client then contacts no other server. */
   readonly gateways?: string | readonly string[] | undefined;
   /** The namespace of the client's own methods. Default: that of the URL, or `default`. */
   readonly namespace?: string | undefined;
@@ -45,6 +46,12 @@ export interface ConnectOptions {
   /** `connect` resolves at once, and connects in the background. Calls wait for the cluster. */
   readonly lazy?: boolean | undefined;
   /**
+   * From the event `disconnect` to `connect`, calls on keys fail at once instead of waiting for the
+   * cluster: with `UNAVAILABLE`, or with `OUTCOME_UNKNOWN` for a write that was already sent. Watches,
+   * leases and locks that have begun continue. Default: that of the URL, or false.
+   */
+  readonly failFast?: boolean | undefined;
+  /**
    * Calls on one key take effect in their order, also if they are not awaited. With `false` they do
    * not wait for each other, which is faster if many callers read and write one key. Default: true.
    */
@@ -57,7 +64,7 @@ export interface ConnectOptions {
 export interface ClientEvents {
   /** A `lazy` client has reached the cluster, or a server answers again after `disconnect`. */
   connect: [];
-  /** No server answers. The client keeps trying, and calls wait until their timeout. */
+  /** No server answers. The client keeps trying, and calls wait unless `failFast` is set. */
   disconnect: [error: KvsError];
   /** The client has closed. */
   close: [];

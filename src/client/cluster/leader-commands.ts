@@ -1,6 +1,7 @@
 import { Code, CODES } from '../../core/common/codes.js';
 import type { Epoch } from '../../core/common/ids.js';
-import { clock, keepingAlive, sleep } from '../../runtime/clock.js';
+import { retryUntil } from '../../runtime/backoff.js';
+import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Monitor, Wanted } from '../../transport/discovery/leader-finder.js';
 import { CallError, STATUS } from '../../transport/grpc/call-error.js';
@@ -12,7 +13,7 @@ import {
   type ListEpochsResponse,
   type ListLeadersResponse,
 } from '../../wire/gen/kvs/v1/leader.js';
-import { type Cause, standingBy } from '../causes.js';
+import { type Cause, standbyOf, standingBy } from '../causes.js';
 import type { Contacts } from './contacts.js';
 import type { FirstView } from './first-view.js';
 import type { ClusterIdentity } from './identity.js';
@@ -23,7 +24,7 @@ const LEAST_MS = 200;
 /** Interval at which a command without an answer looks for another view leader, ms. */
 const LOOK_MS = 500;
 /** Pause before a command is sent again while a standby may take over. */
-const TAKEOVER_RETRY_MS = 50;
+const BACKOFF_MS = { least: 50, most: 100 } as const;
 
 const NO_LEADER = 'the view leader does not answer';
 const SEE_LOG = 'see the log of the view leader';
@@ -99,7 +100,8 @@ export class LeaderCommands {
     const { finder } = this.contacts;
     const deadline = clock.now() + timeoutMs;
     const leftMs = (): number => deadline - clock.now();
-    for (;;) {
+    let asked: string[] = [];
+    const answered = await retryUntil(deadline - LEAST_MS, BACKOFF_MS, async () => {
       this.cache.assertOpen();
       // A standby is asked after half of the time at the latest.
       const address = await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1));
@@ -119,11 +121,12 @@ export class LeaderCommands {
       const cause = this.contacts.note(address, answer.reason);
       if (!isRead && answer.mayHaveEffect) throw unanswered(cause);
       const isRefused = answer.status === STATUS.RESOURCE_EXHAUSTED;
-      if (!finder.isShared || isRefused || leftMs() <= LEAST_MS) {
-        throw this.contacts.unreachable(NO_LEADER, [address]);
-      }
-      await sleep(TAKEOVER_RETRY_MS);
-    }
+      asked = [address];
+      if (finder.isShared && !isRefused) return null;
+      throw this.contacts.unreachable(NO_LEADER, asked);
+    });
+    if (answered === null) throw this.contacts.unreachable(NO_LEADER, asked);
+    return answered;
   }
 
   /** Makes one call, and cancels it when another view leader has taken over. */
@@ -161,6 +164,8 @@ export class LeaderCommands {
       else if (failure !== null) this.contacts.note(address, failure.reason);
       else if (answer === null || answer.role === 'active')
         this.contacts.note(address, 'no answer');
+      else if (answer.active !== '' && !answer.store?.problem)
+        this.contacts.problems.set(address, standbyOf(address, answer.active));
       else this.contacts.problems.set(address, standingBy(answer.store?.problem ?? ''));
     }
     return this.contacts.unreachable(NO_LEADER);

@@ -1,7 +1,8 @@
 import { Code } from '../../core/common/codes.js';
 import type { Epoch } from '../../core/common/ids.js';
-import { isUp, type View } from '../../core/view/view.js';
-import { clock, keepingAlive, sleep } from '../../runtime/clock.js';
+import type { View } from '../../core/view/view.js';
+import { retryUntil } from '../../runtime/backoff.js';
+import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { CallError, STANDBY } from '../../transport/grpc/call-error.js';
 import type { Callable } from '../../transport/grpc/channel-call.js';
@@ -10,7 +11,8 @@ import { viewFromWire } from '../../wire/convert-view.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../../wire/gen/kvs/v1/view.js';
-import { causeOf, unfounded } from '../causes.js';
+import { causeOf, standbyOf, unfounded } from '../causes.js';
+import { addressesUp } from '../routes.js';
 import type { Contacts } from './contacts.js';
 import type { ClusterIdentity } from './identity.js';
 import { anyOf } from './races.js';
@@ -18,7 +20,7 @@ import type { ViewCache } from './view-cache.js';
 
 /** Time for the answer to a request for a view. */
 export const CALL_MS = 1000;
-const RETRY_MS = 50;
+const BACKOFF_MS = { least: 25, most: 100 } as const;
 
 interface ViewAnswer {
   readonly view?: WireView | undefined;
@@ -65,39 +67,37 @@ export class ViewRequests {
     return this.offer(await this.call(address, getServerView, isGuess), address);
   }
 
-  /** Returns a server's view with the users, of this epoch or a later one. For administrators. */
+  /** Returns the view with the users, of this epoch or a later one. For administrators. */
   async whole(epoch: Epoch): Promise<View> {
-    const deadline = clock.now() + this.contacts.timeoutMs;
-    for (let turn = 0, why = 'no server is up'; ; turn += 1) {
-      this.cache.assertOpen();
-      const view = this.cache.view!;
-      const up = Array.from(view.members.values()).filter(({ ordinal }) => isUp(view, ordinal));
-      const all =
-        this.contacts.gateways.length > 0
-          ? this.contacts.gateways
-          : up.map(({ address }) => address);
-      const address = all[turn % all.length];
-      const timeoutMs = Math.min(CALL_MS * (turn + 1), this.contacts.timeoutMs);
-      if (address !== undefined) {
-        const options = { clusterId: this.cache.clusterId, timeoutMs };
-        const asking = new Promise<ViewAnswer | CallError>((resolve) => {
+    const { cache, contacts, identity } = this;
+    const { finder, gateways, leaders, timeoutMs: flowingMs } = contacts;
+    let why = '';
+    const found = await retryUntil(clock.now() + flowingMs, BACKOFF_MS, async (turn) => {
+      cache.assertOpen();
+      // The advertised addresses may be out of reach, so the one that last answered comes first.
+      const others = [identity.witness, ...addressesUp(cache.view), ...leaders];
+      const all = gateways.length > 0 ? gateways : [...new Set(others)];
+      const address = all[turn % all.length]!;
+      const timeoutMs = Math.min(CALL_MS * (turn + 1), flowingMs);
+      const options = { clusterId: cache.clusterId, timeoutMs, flowingMs };
+      const answer = await keepingAlive(
+        new Promise<ViewAnswer | CallError>((resolve) => {
           const { getWholeView } = KeyValueServiceService;
-          this.contacts.finder.channelTo(address).unary(getWholeView, {}, options, resolve);
-        });
-        const answer = await keepingAlive(asking);
-        if (answer instanceof CallError) {
-          const refusal = answer.denial() ?? this.identity.foreignIn(answer, address);
-          if (refusal !== null) throw refusal;
-          why = `${address}: ${answer.reason}`;
-        } else if (answer.view !== undefined && answer.view.epoch >= epoch) {
-          return viewFromWire(answer.view);
-        } else why = `${address} has an older one`;
+          finder.channelTo(address).unary(getWholeView, {}, options, resolve);
+        }),
+      );
+      if (!(answer instanceof CallError)) {
+        why = `${address} has an older one`;
+        return answer.view !== undefined && answer.view.epoch >= epoch ? answer.view : null;
       }
-      if (clock.now() >= deadline) {
-        throw KvsError.ofCode(Code.Unavailable, `no server has sent the view: ${why}`);
-      }
-      await sleep(RETRY_MS);
-    }
+      const foreign = identity.foreignIn(answer, address);
+      const refusal = answer.denial() ?? (contacts.relays.includes(address) ? foreign : null);
+      if (refusal !== null) throw refusal;
+      why = `${address}: ${answer.reason}`;
+      return null;
+    });
+    if (found !== null) return viewFromWire(found);
+    throw KvsError.ofCode(Code.Unavailable, `no server has sent the view: ${why}`);
   }
 
   /** Returns null for an invalid message, which must not end the process that uses this library. */
@@ -140,6 +140,7 @@ export class ViewRequests {
     const options = {
       clusterId: this.cache.clusterId,
       timeoutMs: Math.min(CALL_MS, this.contacts.timeoutMs),
+      flowingMs: this.contacts.timeoutMs,
     };
     const outcome = await new Promise<ViewAnswer | CallError>((resolve) => {
       this.contacts.finder.channelTo(address).unary(method, {}, options, resolve);
@@ -153,6 +154,8 @@ export class ViewRequests {
     if (isGuess) return null;
     if (foreign === null) this.contacts.note(address, outcome.reason);
     else this.contacts.problems.set(address, foreign);
+    if (outcome.active !== '')
+      this.contacts.problems.set(address, standbyOf(address, outcome.active));
     if (outcome.code === STANDBY) this.contacts.finder.onFailure(address, outcome);
     return null;
   }

@@ -1,4 +1,5 @@
 import { applyDelta } from '../../core/view/view.js';
+import { backoffMs } from '../../runtime/backoff.js';
 import { sleep } from '../../runtime/clock.js';
 import type { Monitor } from '../../transport/discovery/leader-finder.js';
 import { type CallError, STANDBY, STATUS } from '../../transport/grpc/call-error.js';
@@ -9,9 +10,10 @@ import type { ClusterIdentity } from './identity.js';
 import type { ViewCache } from './view-cache.js';
 import type { ViewRequests } from './view-requests.js';
 
-/** Interval at which a client that knows only servers requests a new view, ms. */
+/** Longest interval at which a client that knows only servers requests a new view, ms. */
 const POLL_MS = 5000;
-const RETRY_MS = 100;
+/** Pause before the next stream: usually, and while a standby may take over, ms. */
+const RETRY_MS = 500;
 const TAKEOVER_RETRY_MS = 50;
 
 /** Receives the views that the active view leader sends. */
@@ -52,7 +54,7 @@ export class ViewStream {
       if (address === null) void this.requests.fetch(turn);
       else pauseMs = await this.watchAt(address);
       onEnd();
-      await sleep(pauseMs, { ref: false });
+      await sleep(backoffMs(0, { least: pauseMs, most: pauseMs }), { ref: false });
     }
   }
 
@@ -93,8 +95,7 @@ export class ViewStream {
 
   /** Returns the pause before the next stream of views, ms. */
   private onStreamEnd(address: string, error: CallError | null): number {
-    const usualMs = RETRY_MS * 5;
-    if (error === null || this.cache.closed) return usualMs;
+    if (error === null || this.cache.closed) return RETRY_MS;
     this.contacts.finder.onFailure(address, error);
     if (
       error.status === STATUS.FAILED_PRECONDITION &&
@@ -105,6 +106,6 @@ export class ViewStream {
       return POLL_MS / this.contacts.leaders.length;
     }
     const isGone = error.refusal === '' ? error.denial() === null : error.refusal === STANDBY;
-    return this.contacts.finder.isShared && isGone ? TAKEOVER_RETRY_MS : usualMs;
+    return this.contacts.finder.isShared && isGone ? TAKEOVER_RETRY_MS : RETRY_MS;
   }
 }

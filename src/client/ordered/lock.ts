@@ -1,3 +1,4 @@
+import { backoffMs } from '../../runtime/backoff.js';
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
@@ -36,8 +37,8 @@ const TTL_MS = 10_000;
 const QUIET_MS = LIMITS.timeoutMs / 2;
 /** A holder begins to watch its key after this time, so a brief lock needs no request, ms. */
 const UNWATCHED_MS = 20;
-/** Pause after a failed request for changes, before the keys are read again, ms. */
-const AGAIN_MS = 250;
+/** Pause after a failed request, before the keys are read again, ms. */
+const AGAIN_MS = { least: 250, most: 250 } as const;
 /** Leases that may end before the caller has ever waited. Then their time to live is too short. */
 const FIRST_TRIES = 3;
 /** All queues have this prefix. A permission for it allows to take and to list locks. */
@@ -190,6 +191,8 @@ export class Lock implements PublicLock, Fence {
           entry.end(isOutage(error) ? error : undefined);
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
           if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
+          // With `failFast` the next request may fail at once.
+          if (isOutage(error)) await sleep(backoffMs(0, AGAIN_MS));
         }
       }
       throw notInTime('the lease ended while waiting', 'choose a longer time to live');
@@ -255,7 +258,7 @@ export class Lock implements PublicLock, Fence {
         seen ??= (await this.#read(only(this.key), 0, { signal: this.signal })).revision;
         seen = await this.#untilGone([], seen, quietMs);
       } catch (error) {
-        if (isPassing(error)) await sleep(AGAIN_MS, { ref: false });
+        if (isPassing(error)) await sleep(backoffMs(0, AGAIN_MS), { ref: false });
         else Lease.lose(this.#lease, error);
       }
     }
@@ -320,7 +323,7 @@ export class Lock implements PublicLock, Fence {
     } catch (error) {
       if (!(error instanceof KvsError) || signal?.aborted === true) throw error;
       // The next read reports a failure that lasts. Only a waiter keeps the process running.
-      const pauseMs = error.code === 'COMPACTED' ? 0 : AGAIN_MS;
+      const pauseMs = error.code === 'COMPACTED' ? 0 : backoffMs(0, AGAIN_MS);
       await sleep(pauseMs, { signal, ref: signal !== undefined });
     }
     return null;

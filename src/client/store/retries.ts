@@ -2,13 +2,16 @@ import { Code } from '../../core/common/codes.js';
 import { sumOf } from '../../core/common/decimal.js';
 import type { Key, Version } from '../../core/common/ids.js';
 import type { Result } from '../../core/common/operation.js';
+import { backoffMs } from '../../runtime/backoff.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import type { ErrorCode } from '../../runtime/error-code.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { untilAborted } from '../signals.js';
 import type { Fenced, Store } from './store.js';
 
-const PAUSE_MS = { least: 5, most: 200 } as const;
+const PAUSE_MS = { least: 3, most: 140 } as const;
+/** A request that is sent with less time left would end with an unknown outcome, ms. */
+const LEAST_LEFT_MS = 50;
 /**
  * Attempts of an update before it queues at the primary. An update that declines to write delays
  * the queue, and the second attempt is the one that finds that another client has done the work.
@@ -27,10 +30,9 @@ export async function backOff(
   deadlineMs: number,
   signal: AbortSignal | undefined,
 ): Promise<boolean> {
-  const ceilingMs = Math.min(PAUSE_MS.most, PAUSE_MS.least * 2 ** Math.min(attempt, 10));
-  // A request that is sent just before the deadline would end with an unknown outcome.
-  if (deadlineMs - clock.now() <= ceilingMs + PAUSE_MS.least * 10) return false;
-  await untilAborted(sleep(ceilingMs * Math.random()), signal);
+  const pauseMs = backoffMs(attempt, PAUSE_MS);
+  if (deadlineMs - clock.now() <= pauseMs + LEAST_LEFT_MS) return false;
+  await untilAborted(sleep(pauseMs), signal);
   return true;
 }
 

@@ -67,6 +67,7 @@ export class Stores {
     use: (store: Store, leftMs: number) => Promise<T>,
   ): Promise<T> {
     assertNotAborted(signal);
+    const { events } = this.connection;
     const deadlineMs = clock.now() + timeoutMs;
     const isFirst = !this.waiters.has(name);
     const all = this.waiters.get(name) ?? new Set<Waiter>();
@@ -95,12 +96,14 @@ export class Stores {
       const timer = clock.setTimeout(() => waiter.fail(this.lateError(name)), timeoutMs);
       const stopListening = onAbort(signal, () => waiter.fail(abortedError(signal!)));
       this.waiters.set(name, all.add(waiter));
+      const { outage } = events;
+      if (outage !== null) clock.setImmediate(() => all.has(waiter) && waiter.fail(outage));
       if (isFirst) void this.serve(name, all);
     });
   }
 
   private async serve(name: string, all: ReadonlySet<Waiter>): Promise<void> {
-    const { views } = this.connection;
+    const { views, events } = this.connection;
     while (all.size > 0) {
       try {
         await views.current(0);
@@ -109,6 +112,7 @@ export class Stores {
       } catch (error) {
         if (error instanceof KvsError && error.retryable) {
           this.failure = error;
+          if (events.outage !== null) for (const waiter of all) waiter.fail(error);
           await sleep(AGAIN_MS, { ref: false });
         } else for (const waiter of all) waiter.fail(error);
       }

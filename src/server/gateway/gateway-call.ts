@@ -18,6 +18,7 @@ import {
   sizeOf,
 } from '../../core/common/operation.js';
 import { Mode, type Namespace } from '../../core/view/namespace.js';
+import { backoffMs } from '../../runtime/backoff.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
@@ -35,6 +36,7 @@ import { type WindowPlace, windowFor, type WorkWindow } from './work-window.js';
 /** Time for each operation of a call without a deadline, ms. */
 const DEFAULT_TIMEOUT_MS = 5000;
 const RETRY_MS = 50;
+const BACKOFF_MS = { least: RETRY_MS, most: 2 * RETRY_MS } as const;
 /** Operations of a call that are this far apart, such as renewals, are no bulk work, ms. */
 const RARE_MS = 100;
 /** Memory of a record in an answer, in addition to its key and value. */
@@ -174,26 +176,27 @@ export class GatewayCall implements StoreConnection {
   private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
     let result = first;
     let isUncertain = false;
-    for (;;) {
+    for (let retries = 0; ; retries += 1) {
+      const pauseMs = backoffMs(retries, BACKOFF_MS);
       const isBeforeLoss = result.code === Code.StaleEpoch;
       // A caller that numbers its own writes may have sent this one before, in another call.
       isUncertain ||= isBeforeLoss && operation.firstEpoch === 0;
       if (isBeforeLoss && !isUncertain && result.epoch > operation.firstEpoch) {
         const draft: Draft<Operation> = operation;
         draft.firstEpoch = result.epoch;
-      } else if (!this.mayRetry(result, deadlineMs)) break;
+      } else if (!this.mayRetry(result, deadlineMs - pauseMs)) break;
       isUncertain ||= !CODES[result.code].noEffect;
-      await sleep(RETRY_MS);
+      await sleep(pauseMs);
       result = await this.attempt(operation, deadlineMs);
     }
     return isUncertain ? afterDoubt(operation, result) : result;
   }
 
-  private mayRetry({ code }: Result, deadlineMs: number): boolean {
+  private mayRetry({ code }: Result, latestMs: number): boolean {
     const { retryable, noEffect } = CODES[code];
     // A second attempt of a causal write would get another clock, and be a second write.
     if (!retryable || (this.isCausal && !noEffect)) return false;
-    return clock.now() + RETRY_MS < deadlineMs && !this.isOver && !this.call.sender.isOver();
+    return clock.now() < latestMs && !this.isOver && !this.call.sender.isOver();
   }
 
   /**

@@ -25,6 +25,8 @@ export interface Callable<Request, Response> {
 export interface CallOptions {
   /** Default: the call has no deadline. */
   readonly timeoutMs?: number;
+  /** The timeout begins again if a part of the answer has arrived, for up to this time in all. */
+  readonly flowingMs?: number;
   /** The cluster that the server must belong to (I1). Default: any. */
   readonly clusterId?: string;
   readonly fields?: readonly HeaderField[];
@@ -53,7 +55,9 @@ export class ChannelCall<Request, Response> implements ClientOwner, Cancellable 
   /** What was written before the stream began. */
   private readonly early: ((stream: Stream) => void)[] = [];
   private readonly deadlineMs: number;
-  private readonly timer: Timer | null = null;
+  private timer: Timer | null = null;
+  /** True if a part of the answer has arrived since the timer was set. */
+  private isFlowing = false;
   private isOver = false;
   private isCancelled = false;
 
@@ -66,10 +70,18 @@ export class ChannelCall<Request, Response> implements ClientOwner, Cancellable 
   ) {
     const { timeoutMs = Infinity } = options;
     this.deadlineMs = clock.now() + timeoutMs;
-    if (timeoutMs === Infinity) return;
+    if (timeoutMs < Infinity) this.wait(timeoutMs, (options.flowingMs ?? 0) - timeoutMs);
+  }
+
+  /** `spareMs`: the further time for an answer that is arriving. */
+  private wait(waitMs: number, spareMs: number): void {
+    const look = (): void => {
+      if (!this.isFlowing || this.isOver || spareMs <= 0) this.timeOut();
+      else this.wait(Math.min(waitMs, spareMs), spareMs - waitMs);
+    };
+    this.isFlowing = false;
     // The answer may have arrived already if only the event loop is late.
-    this.timer = clock.setTimeout(() => clock.setImmediate(() => this.timeOut()), timeoutMs);
-    this.timer.unref();
+    this.timer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
   }
 
   /** Called by the channel when it has a connection. `open` sends the head with these fields. */
@@ -120,6 +132,7 @@ export class ChannelCall<Request, Response> implements ClientOwner, Cancellable 
   }
 
   onData(chunk: Buffer, start: number, end: number, last: boolean): void {
+    this.isFlowing = true;
     this.reader?.read(chunk, start, end);
     if (last) this.fail(STATUS.UNKNOWN, 'the server closed the stream');
   }

@@ -7,6 +7,7 @@ import { clock, type Timer } from '../../runtime/clock.js';
 import { parseAddress } from '../address.js';
 import { ClientConnection } from '../http2/client-connection.js';
 import { HEAD_BYTES } from '../http2/frame.js';
+import { type HeaderField, valueOf } from '../http2/hpack.js';
 import type { Stream, OnWritten } from '../http2/stream.js';
 import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
@@ -19,6 +20,10 @@ import { endIn, requestBlock } from './request-fields.js';
 const EMPTY = Buffer.alloc(0);
 /** Time that a server has to end a stream after the client has ended it. */
 const LINGER_MS = 5000;
+/** A ping that is delayed by this time while other bytes arrive has waited behind data, ms. */
+const QUEUED_MS = 50;
+/** Time for which the answer to a ping describes the connection, ms. */
+const FRESH_MS = 250;
 
 /** When to ping a server that is silent after a write, and how long to wait for it. */
 export interface Patience {
@@ -27,6 +32,8 @@ export interface Patience {
   readonly handshakeMs?: number;
   readonly pingMs: number;
   readonly answerMs: number;
+  /** True if an `ExchangeClient` gives operations back while it is slow to connect. */
+  readonly givesBack?: boolean;
 }
 
 /** Used for an address that cannot be parsed: nothing listens here. */
@@ -58,12 +65,19 @@ export class ClientCall extends EventEmitter {
   hasTimedOut = false;
   /** While this returns true, a server that has been heard since the last write is pinged, too. */
   isPolled: () => boolean = () => false;
+  /** If true, `open` waits for the head of the answer, with which a server accepts the call. */
+  awaitsHead = false;
   /** Time that the connection took to open, ms. A slow link or server gets more for pings. */
   private openingMs = 0;
   private readonly beganMs = clock.now();
   private isOver = false;
   private wroteMs = 0;
   private pingedMs = 0;
+  /** When a ping was last answered, and when one was that had waited behind data. */
+  private pongMs = -Infinity;
+  private queuedPongMs = -Infinity;
+  private isOpen = false;
+  private isPaused = false;
   /** Runs until the server is heard after the last write, so an idle client is not woken. */
   private pinger: Timer | null = null;
 
@@ -74,6 +88,7 @@ export class ClientCall extends EventEmitter {
     credentials: Credentials = PLAIN,
     /** The cluster that the server must belong to; '': any. */
     clusterId = '',
+    more: readonly HeaderField[] = [],
   ) {
     super();
     const target = targetOf(address);
@@ -83,7 +98,13 @@ export class ClientCall extends EventEmitter {
     });
     const onGone = (why: string): void => this.close(STATUS.UNAVAILABLE, why);
     this.connection = new ClientConnection(this.socket, true, {
-      onBegun: () => this.onBegun(),
+      onBegun: () => {
+        if (!this.awaitsHead) this.onOpen();
+      },
+      onPong: (queuedMs) => {
+        this.pongMs = clock.now();
+        if (queuedMs >= QUEUED_MS + this.openingMs) this.queuedPongMs = this.pongMs;
+      },
       onClosed: onGone,
     });
     this.reader = new MessageReader(
@@ -94,10 +115,13 @@ export class ClientCall extends EventEmitter {
       (why) => this.close(STATUS.RESOURCE_EXHAUSTED, why),
       this.connection.memory,
     );
-    this.stream = this.connection.begin(requestBlock({ address, path, clusterId }, credentials), {
+    const head = requestBlock({ address, path, clusterId }, credentials, more);
+    this.stream = this.connection.begin(head, {
       onFields: (fields, last) => {
         const ended = endIn(fields, last);
         if (ended !== null) this.close(ended.status, ended.details, ended.refusal);
+        else if (valueOf(fields, 'content-type')?.startsWith('application/grpc')) this.onOpen();
+        else this.close(STATUS.UNIMPLEMENTED, 'its answer is not gRPC');
       },
       onData: (chunk, start, end, last) => {
         this.reader.read(chunk, start, end);
@@ -115,6 +139,43 @@ export class ClientCall extends EventEmitter {
     this.socket.on('timeout', () => this.onTimeout());
     if (isIP(target.host) === 0) this.socket.once('lookup', wait);
     else wait();
+  }
+
+  /** True until a machine has accepted the connection. */
+  get isConnecting(): boolean {
+    return this.socket.connecting;
+  }
+
+  /** When bytes last arrived, monotonic ms. */
+  get heardMs(): number {
+    return this.connection.heardMs;
+  }
+
+  /**
+   * True if messages may be late only because of the bytes ahead of them, in either direction. A
+   * ping waits behind the same bytes, so this is false once one has returned promptly, and also if
+   * nothing arrives for `pingMs`. Sends a ping if none is recent.
+   */
+  isBacklogged(now: number): boolean {
+    const { pingMs } = this.patience;
+    if (now - this.heardMs >= pingMs) return false;
+    if (now - this.pongMs >= FRESH_MS) this.ping();
+    return this.connection.isPinging || now - this.queuedPongMs < pingMs;
+  }
+
+  /** Sends a ping unless one is open. The call ends if the server stays silent. */
+  ping(): void {
+    if (this.connection.isPinging) return;
+    this.expectLife();
+    this.connection.ping();
+  }
+
+  /** While paused, nothing is read, and the server does not count as silent. */
+  setPaused(isPaused: boolean): void {
+    if (isPaused === this.isPaused) return;
+    this.isPaused = isPaused;
+    if (isPaused) this.stream.pause();
+    else this.stream.resume();
   }
 
   /** True if this process has refused the certificate of the server. */
@@ -205,7 +266,9 @@ export class ClientCall extends EventEmitter {
     this.close(STATUS.UNAVAILABLE, details);
   }
 
-  private onBegun(): void {
+  private onOpen(): void {
+    if (this.isOpen || this.isOver) return;
+    this.isOpen = true;
     this.openingMs = clock.now() - this.beganMs;
     this.socket.setTimeout(0);
     this.socket.once('close', () => this.stopPinger());
@@ -222,7 +285,9 @@ export class ClientCall extends EventEmitter {
     const now = clock.now();
     const { pingMs, answerMs } = this.patience;
     const { heardMs } = this.connection;
-    if (heardMs <= this.pingedMs) {
+    // The server would close a connection on which nothing arrives.
+    if (this.isPaused) this.connection.ping();
+    else if (heardMs <= this.pingedMs) {
       const isOver = now - this.pingedMs >= answerMs + 2 * this.openingMs;
       // The answer may have arrived already if only the event loop is late.
       clock.setImmediate(() => {

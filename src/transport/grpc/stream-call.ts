@@ -216,7 +216,8 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     return this.stream.write(frame, () => (this.unsentBytes -= frame.length));
   }
 
-  private begin(): void {
+  /** Sends the head of the answer, if that has not happened yet. */
+  begin(): void {
     if (!this.hasHead) this.stream.head(HEAD_BLOCK);
     this.hasHead = true;
   }

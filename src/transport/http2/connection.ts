@@ -32,6 +32,8 @@ const SENDING_BYTES = 1024 * 1024;
 const CLOGGED_BYTES = 4 * SENDING_BYTES;
 /** The peer's window of the connection is opened again after this number of bytes. */
 const CREDIT_BYTES = 256 * 1024;
+/** While a frame of our own client arrives slowly, the window is also opened at this interval. */
+const CREDIT_MS = 200;
 /** Time that a peer has to read why its connection ends. */
 const LINGER_MS = 1000;
 /** One connection is read for at most 5 ms at once; the clock is read every 4 frames. */
@@ -71,6 +73,7 @@ export abstract class Http2Connection implements FrameSink {
   private sendWindow = DEFAULT_WINDOW_BYTES;
   /** Bytes received since the peer's window of the connection was last opened. */
   private uncredited = 0;
+  private creditedMs = -Infinity;
   protected readonly decoder = new HpackDecoder();
   /** Streams with something to send that the peer or the socket does not accept. */
   private readonly blocked = new Set<Stream>();
@@ -130,6 +133,9 @@ export abstract class Http2Connection implements FrameSink {
   private read(chunk: Buffer): void {
     this.sinceMs = clock.now();
     const at = this.reader.read(chunk);
+    if (this.isDirect && this.reader.isInside && this.sinceMs - this.creditedMs >= CREDIT_MS) {
+      this.openWindow();
+    }
     // Done once for all window updates that arrived together.
     if (this.hasWindow) this.flushBlocked();
     this.hasWindow = false;
@@ -382,7 +388,12 @@ export abstract class Http2Connection implements FrameSink {
    */
   private credit(size: number): void {
     this.uncredited += size;
-    if (this.uncredited <= CREDIT_BYTES) return;
+    if (this.uncredited > CREDIT_BYTES) this.openWindow();
+  }
+
+  private openWindow(): void {
+    if (this.uncredited === 0) return;
+    this.creditedMs = this.sinceMs;
     this.writeFrame(windowUpdate(0, this.uncredited));
     this.uncredited = 0;
   }

@@ -6,7 +6,7 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { isAdmin, isExpired, type Users } from '../../core/view/access.js';
 import { isLoopback, parseAddress } from '../address.js';
-import { type HeaderFields, valueOf } from '../http2/hpack.js';
+import { type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import { refusalError } from '../grpc-errors.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { CertificateFiles, type Validity, type OnProblem } from './certificate-files.js';
@@ -32,6 +32,17 @@ export const USER_FIELD = 'kvs-user';
 export const ADDRESS_FIELD = 'kvs-address';
 /** Field with the hash of that user's token, because the server's view may be out of date. */
 export const TOKEN_FIELD = 'kvs-token-hash';
+
+/** Returns the fields with which a daemon makes a call in the name of its sender. */
+export function fieldsFor({ role, name, address, tokenHash }: Identity): HeaderField[] {
+  if (role !== Role.User) return [];
+  const fields: HeaderField[] = [
+    [USER_FIELD, name],
+    [ADDRESS_FIELD, address],
+  ];
+  return tokenHash === undefined ? fields : [...fields, [TOKEN_FIELD, tokenHash]];
+}
+
 /** Interval at which servers look for changed certificates, ms. */
 const RENEW_MS = 500;
 /** Time for a TLS handshake, ms. */

@@ -1,6 +1,7 @@
 import type { Buffer } from 'node:buffer';
 
-import { clock } from '../../runtime/clock.js';
+import { backoffMs } from '../../runtime/backoff.js';
+import { clock, type Timer } from '../../runtime/clock.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import type { ClientId, Epoch } from '../../core/common/ids.js';
 import type { Operation, Result } from '../../core/common/operation.js';
@@ -54,12 +55,28 @@ export interface Asker {
 export const MOST_IN_FRAME = 256;
 /** Answers of this size leave the server at once, because the client needs time to read them. */
 export const LARGE_BYTES = 40 * 1024;
+/** Pauses between the attempts of `probe`. */
+const PROBE_MS = { least: 25, most: 1000 } as const;
+/**
+ * Longest wait of operations for a connection: until a machine accepts it, and until a server does.
+ * Then they are given back, so that they can take another route, and the attempt continues.
+ */
+const WAIT_MS = { machine: 250, server: 750, step: 50, shareOfTimeout: 1 / 4 } as const;
 
 /**
  * The sending end of `KeyValueService.Exchange` to one server. Operations of one turn of the event
- * loop share a frame. No promise per operation.
+ * loop share a frame. No promise per operation. Nothing is sent before a server of the cluster has
+ * accepted the stream, so another program at the address receives no keys or values.
  */
 export class ExchangeClient {
+  /** Number of attempts in a row with which the address led to no server of the cluster. */
+  failures = 0;
+  /** When the last of them ended, monotonic ms. */
+  failedMs = -Infinity;
+  /** When a server of the cluster last refused this client, which shows that it can be reached. */
+  private refusedMs = -Infinity;
+  private probeMs = 0;
+  private waiter: Timer | null = null;
   /** The connection, or the attempt to make one. */
   private stream: ClientCall | null = null;
   private outflow: Outflow | null = null;
@@ -89,6 +106,26 @@ export class ExchangeClient {
   /** True if no operation waits to be sent or answered. */
   get isIdle(): boolean {
     return this.queue.length + this.waiting.size === 0;
+  }
+
+  get isOpen(): boolean {
+    return this.outflow !== null;
+  }
+
+  /** When bytes last arrived from a server of the cluster, monotonic ms. */
+  get heardMs(): number {
+    return this.isOpen ? this.stream!.heardMs : this.refusedMs;
+  }
+
+  /** See `ClientCall.isBacklogged`. */
+  isBacklogged(now: number): boolean {
+    return this.isOpen && this.stream!.isBacklogged(now);
+  }
+
+  /** Pings the server, or else connects, unless the last attempt has just failed. */
+  probe(): void {
+    if (this.isOpen) this.stream!.ping();
+    else if (this.stream === null && clock.now() >= this.probeMs) this.connect();
   }
 
   /** Part of the stream's limits that its operations take. From 1 on, further ones wait. */
@@ -126,7 +163,9 @@ export class ExchangeClient {
   private flush(): void {
     const { outflow } = this;
     if (outflow === null) {
+      if (this.queue.length === 0) return;
       this.connect();
+      if (this.patience.givesBack === true) this.waiter ??= this.giveBackLater(WAIT_MS.step);
       return;
     }
     if (this.isMixed) this.sortQueue();
@@ -134,10 +173,31 @@ export class ExchangeClient {
       this.writeFrame();
       // Operations of other clients need frames of their own, but leave in the same write.
       while (this.isMixed && this.queue.length > 0 && this.hasRoom) this.writeFrame();
+      const isLarge = this.out.at >= LARGE_BYTES;
       outflow.writeFrom(this.out);
+      // Its answer shows when the frame has arrived.
+      if (isLarge) this.stream?.ping();
     }
     this.sorted = this.queue.length;
     if (this.queue.length > 0) this.stream?.expectLife();
+  }
+
+  /** Waits in steps, so that the time in which the event loop is blocked does not count. */
+  private giveBackLater(waitedMs: number): Timer {
+    const { machine, server, step, shareOfTimeout } = WAIT_MS;
+    const look = (): void => {
+      const { stream, queue } = this;
+      this.waiter = null;
+      if (stream === null || this.isOpen || queue.length === 0) return;
+      const ownMs = Math.max(2 * step, queue[0]!.timeoutMs * shareOfTimeout);
+      if (waitedMs < Math.min(ownMs, stream.isConnecting ? machine : server)) {
+        this.waiter = this.giveBackLater(waitedMs + step);
+        return;
+      }
+      this.failures ||= 1;
+      this.breakAll({ why: 'no answer in time' });
+    };
+    return clock.setTimeout(look, step).unref();
   }
 
   /** Groups the operations that arrived since the last frames by client, behind older ones (U3). */
@@ -160,10 +220,11 @@ export class ExchangeClient {
    * Connects if needed. Nothing is written before, so an operation that cannot leave has no effect.
    */
   private connect(): void {
-    if (this.stream !== null || this.closed || this.queue.length === 0) return;
+    if (this.stream !== null || this.closed) return;
     const { address, patience, credentials, clusterId } = this;
     const { path } = KeyValueServiceService.exchange;
     const stream = new ClientCall(address, path, patience, credentials, clusterId);
+    stream.awaitsHead = true;
     this.stream = stream;
     const take = (result: Result, id: number): void => {
       const asker = this.waiting.get(id);
@@ -172,28 +233,31 @@ export class ExchangeClient {
       this.waitingBytes -= valueBytes(asker.operation);
       asker.onResult(result, address);
     };
-    let hasAnswered = false;
     const broken = (why: string, code = STATUS.UNAVAILABLE, refusal = ''): void => {
       if (this.stream !== stream) return;
+      const wasOpen = this.isOpen;
       this.stream = null;
       this.outflow = null;
       const isDenied = code === STATUS.UNAUTHENTICATED;
       const isIncompatible = refusal === CODES[Code.IncompatibleBuild].name;
       const isForeign = code === CODES[Code.WrongCluster].grpcStatus && !isIncompatible;
-      // What the server does not implement, or refuses at the beginning, has had no effect.
-      const isEarly = (isDenied || isForeign || isIncompatible) && !hasAnswered;
-      const isRefused = code === STATUS.UNIMPLEMENTED || isEarly;
-      this.breakAll(
-        {
-          why,
-          ...(isDenied && { isDenied }),
-          ...(isForeign && { isForeign }),
-          ...(isIncompatible && { isIncompatible }),
-        },
-        !isRefused,
-      );
+      if (!wasOpen) {
+        this.failedMs = clock.now();
+        this.probeMs = this.failedMs + backoffMs(this.failures, PROBE_MS);
+      }
+      if (isDenied || isIncompatible) {
+        this.failures = 0;
+        this.refusedMs = clock.now();
+      } else if (!wasOpen) this.failures += 1;
+      this.breakAll({
+        why,
+        ...(isDenied && { isDenied }),
+        ...(isForeign && { isForeign }),
+        ...(isIncompatible && { isIncompatible }),
+      });
     };
     stream.once('open', () => {
+      this.failures = 0;
       const frames: FrameStream = {
         write: (all, written, headroom) => stream.writeAll(all, written, headroom),
       };
@@ -203,7 +267,6 @@ export class ExchangeClient {
       this.flush();
     });
     stream.on('data', (frame: Buffer) => {
-      hasAnswered = true;
       // The server works on the next requests while large answers are decoded.
       if (frame.length >= LARGE_BYTES && this.queue.length * 2 >= this.waiting.size) this.flush();
       try {
@@ -255,15 +318,14 @@ export class ExchangeClient {
     this.queue = taken === queue.length ? [] : queue.slice(taken);
   }
 
-  /** `mayHaveEffect`: the server may have carried out what was sent. */
-  private breakAll(reason: Omit<LinkBroken, 'sent'>, mayHaveEffect = true): void {
+  private breakAll(reason: Omit<LinkBroken, 'sent'>): void {
     const sent = Array.from(this.waiting.entries(), ([, asker]) => asker);
     const unsent = this.queue;
     this.waiting.clear();
     this.waitingBytes = 0;
     this.queue = [];
     this.sorted = 0;
-    for (const asker of sent) asker.onBroken({ sent: mayHaveEffect, ...reason }, this.address);
+    for (const asker of sent) asker.onBroken({ sent: true, ...reason }, this.address);
     for (const asker of unsent) asker.onBroken({ sent: false, ...reason }, this.address);
   }
 }

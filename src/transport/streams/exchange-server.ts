@@ -100,6 +100,7 @@ export class ExchangeServer {
     };
     call.on('cancelled', close);
     call.on('error', close);
+    call.begin?.();
   }
 
   /** Counts answers that wait for room. */

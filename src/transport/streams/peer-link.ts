@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer';
 
 import { type sendUnaryData, status } from '@grpc/grpc-js';
 
+import { backoffMs } from '../../runtime/backoff.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import type { PeerMessage } from '../../core/protocol/messages.js';
 import { messageBytes } from '../../core/protocol/message-size.js';
@@ -148,9 +149,7 @@ export class PeerLink {
       this.stream = null;
       this.outflow = null;
       this.failures += 1;
-      const { least, most } = RECONNECT_MS;
-      const pause = Math.min(most, least * 2 ** Math.min(this.failures - 1, 8));
-      this.retryMs = now + pause * (0.5 + Math.random() / 2);
+      this.retryMs = now + backoffMs(this.failures - 1, RECONNECT_MS);
     });
     return stream;
   }

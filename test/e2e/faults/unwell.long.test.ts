@@ -74,12 +74,8 @@ test('addresses that are of no use, and what is there instead', async () => {
     [{ addresses: 'nowhere.invalid' }, /the name in nowhere.invalid:7400 was not found; correct/],
     [{ addresses: web }, new RegExp(`${web} is not a kvs process; .*the port of --listen`)],
     [{ gateways: leader }, new RegExp(`${leader} is a view leader, not a server; name it with`)],
+    [{ addresses: leader, gateways: leader }, /^$/, 'get'],
     // Known too late to be told at the connection.
-    [
-      { addresses: leader, gateways: leader },
-      new RegExp(`^UNAVAILABLE: .*${leader} is a view leader`),
-      'get',
-    ],
     [
       { addresses: leader, gateways: web },
       new RegExp(`^UNAVAILABLE: .*${web} is not a kvs process`),
@@ -97,7 +93,7 @@ test('addresses that are of no use, and what is there instead', async () => {
   expect(await status('--leader', nothing)).toMatch(/connection refused at 127.*start the process/);
   expect(await status('--leader', 'nowhere.invalid')).toMatch(/the name in .* was not found/);
   expect(await status('--leader', web)).toMatch(/is not a kvs process/);
-  expect(await status('--leader', leader, '--server', leader)).toMatch(/is a view leader, not a/);
+  expect(await status('--server', leader)).toMatch(/is a view leader, not a/);
 });
 
 test('a cluster without servers, with too few, and with one that is refused', async () => {

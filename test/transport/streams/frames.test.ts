@@ -12,7 +12,15 @@ import type { Beacon, PeerMessage } from '../../../src/core/protocol/messages.js
 import { Relay } from '../../../src/tools/harness/relay.js';
 import { PeerLink, servePeer } from '../../../src/transport/streams/peer-link.js';
 import { PEER_METHODS, type PeerHandlers } from '../../../src/transport/methods.js';
-import { Setting, settingsOf, windowUpdate } from '../../../src/transport/http2/frame.js';
+import {
+  Flag,
+  frameOf,
+  FrameType,
+  Setting,
+  settingsOf,
+  windowUpdate,
+} from '../../../src/transport/http2/frame.js';
+import { HEAD_BLOCK } from '../../../src/transport/grpc/status-fields.js';
 import { ClientConnection } from '../../../src/transport/http2/client-connection.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
@@ -376,6 +384,7 @@ test('a link that may not send more finds out that its server is dead', async ()
     socket.on('error', () => undefined);
     socket.write(settingsOf([[Setting.InitialWindowSize, 4 * outstandingBytes]]));
     socket.write(windowUpdate(0, 4 * outstandingBytes));
+    socket.write(frameOf(FrameType.Headers, Flag.EndHeaders, 1, HEAD_BLOCK));
     socket.on('data', (chunk) => {
       received += chunk.length;
       if (!isDead) socket.write(windowUpdate(0, 1));
