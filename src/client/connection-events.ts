@@ -11,8 +11,8 @@ const BACKOFF_MS = { least: 100, most: 300 } as const;
 const SILENT = 'no server answers';
 
 /**
- * Finds out whether the cluster can be reached, and emits the `ClientEvents`. It probes servers only
- * while there are listeners for them, or calls fail fast.
+ * Finds out whether the cluster can be reached, and emits the `ClientEvents`. It probes servers
+ * only while there are listeners for them, or calls fail fast.
  */
 export class ConnectionEvents extends EventEmitter {
   /** See `ConnectOptions.failFast`. */

@@ -35,7 +35,7 @@ import {
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
-import { Routes } from './routes.js';
+import { ServerRoutes } from './routes.js';
 import { closedError } from './signals.js';
 
 /** Time for the answer of a server, before others are tried. */
@@ -179,7 +179,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** All handles of a connection write under one client id. */
   readonly numbering = Numbering.take();
   readonly order = new CallOrder<Call>(this);
-  readonly routes: Routes;
+  readonly routes: ServerRoutes;
   private readonly links: Links;
   private readonly calls = new WindowMap<Call>();
   private lastCall = 0;
@@ -209,7 +209,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     credentials: Credentials = PLAIN,
   ) {
     this.links = new Links(credentials);
-    this.routes = new Routes(this.links, views, gateways);
+    this.routes = new ServerRoutes(this.links, views, gateways);
   }
 
   /**
@@ -508,7 +508,7 @@ export class Router implements CallKeeper, CallSender<Call> {
 
   /**
    * Answers may wait in the sockets if the application has blocked the event loop. They are read
-   * before calls are judged: for as long as bytes arrive, and at most for as long as it was blocked.
+   * before calls are judged: for as long as bytes arrive, but no longer than it was blocked.
    */
   private onTimer(): void {
     const firedMs = clock.now();

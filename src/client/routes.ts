@@ -5,10 +5,10 @@ import type { Links } from './links.js';
 
 /** A search for any server has at most 40 steps of 25 ms. Each probes four more addresses. */
 const SEARCH = { steps: 40, stepMs: 25, addresses: 4 } as const;
-/** One failure does not count in a search, because a load balancer may have chosen a dead server. */
-const FAILURES = 2;
+/** Failures after which a search gives an address up. A load balancer may choose a dead server. */
+const FAILURES = 3;
 
-/** What `Routes` needs of the source of views. */
+/** What `ServerRoutes` needs of the source of views. */
 interface Known {
   readonly view: View | null;
   readonly entries?: readonly string[];
@@ -26,10 +26,10 @@ export function addressesUp(view: View | null): string[] {
  * forwards operations, and so does an entry: an address that the user gave. The direct way is
  * probed while it is wanted, and is used again as soon as it works.
  */
-export class Routes {
+export class ServerRoutes {
   /** True once a server has been reached at its advertised address. */
   private isDirect = false;
-  /** True while entries serve instead. Advertised addresses are then probed before they are used. */
+  /** True while entries serve instead. Advertised addresses are then probed before their use. */
   private isDetoured = false;
 
   constructor(
@@ -39,7 +39,7 @@ export class Routes {
     private readonly gateways: readonly string[],
   ) {}
 
-  /** Returns where to send an attempt for the server at `wanted`. `last`: that of the one before. */
+  /** Returns where to send an attempt for the server at `wanted`. `last`: the previous address. */
   to(wanted: string, last: string): string {
     if (this.gateways.length > 0) return wanted;
     const link = this.linkTo(wanted);
@@ -67,8 +67,8 @@ export class Routes {
     links.sort((left, right) => Number(right.isOpen) - Number(left.isOpen));
     const atOnce = Math.max(SEARCH.addresses, Math.ceil((2 * links.length) / SEARCH.steps));
     for (let step = 1; step <= SEARCH.steps && isWanted(); step += 1) {
-      // An open link usually answers, and costs no connection.
-      const count = step === 1 && links[0]?.isOpen === true ? 1 : step * atOnce;
+      // The first one usually answers, so no further connections are needed.
+      const count = 1 + (step - 1) * atOnce;
       for (const link of links.slice(0, count)) link.probe();
       await sleep(SEARCH.stepMs, { ref: false });
       if (links.some(({ heardMs }) => heardMs >= beganMs)) return true;

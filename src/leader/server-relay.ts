@@ -8,7 +8,7 @@ import type { Resource, Shares } from '../core/common/shares.js';
 import { isUp } from '../core/view/view.js';
 import { ClientCall } from '../transport/grpc/client-call.js';
 import type { Ended } from '../transport/grpc/method.js';
-import { serviceError } from '../transport/grpc-errors.js';
+import { refusalError, serviceError } from '../transport/grpc-errors.js';
 import { NO_MEMORY, STREAM_LIMITS } from '../transport/limits.js';
 import { EXCHANGE } from '../transport/methods.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -105,13 +105,14 @@ class RelayedStream {
     server.once('open', () => {
       isOpen = true;
       server.expectLife();
-      call.begin?.();
+      call.accept?.();
       call.resume();
     });
     server.on('data', (frame: Buffer) => this.toClient(frame));
-    server.once('closed', ({ code, details }: Ended) => {
-      const isOfClient = code === status.UNAUTHENTICATED;
+    server.once('closed', ({ code, details, refusal = '' }: Ended) => {
+      const isOfClient = code === status.UNAUTHENTICATED && refusal !== '';
       if (!isOpen && !isOfClient) this.connect(next, details);
+      else if (refusal !== '') call.emit('error', refusalError(code, refusal, details) as Ended);
       else if (code !== status.OK) call.emit('error', { code, details });
       else {
         this.stop();

@@ -102,7 +102,8 @@ export function parseUrl(text: string, source: string): ClusterUrl {
   const [, secure, addresses, name, flag] = URL_FORM.exec(text.trim()) ?? [];
   if (addresses === undefined) {
     const hint =
-      'begin it with kvs:// or kvss://; pass a token and other settings as options, except for ?failFast=true';
+      'begin it with kvs:// or kvss://; pass a token and other settings as options, ' +
+      'except for ?failFast=true';
     throw KvsError.ofCode(Code.Invalid, `${source} is not like kvs://HOST:PORT/NAMESPACE`, hint);
   }
   const query = flag === undefined ? {} : { failFast: flag.toLowerCase() === 'true' };

@@ -47,7 +47,7 @@ export class Machines {
         this.attempts += 1;
         this.sent.push([asker, address]);
       };
-      return { submit, isOpen: true, isBacklogged: (_) => false } as ExchangeClient;
+      return { submit, isOpen: true, isBacklogged: () => false } as unknown as ExchangeClient;
     });
     // The clock of causal writes runs in the virtual time of the servers.
     const clock = new WriteClock();

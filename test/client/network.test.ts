@@ -44,7 +44,9 @@ const STRANGERS = {
   },
   'lead to another program': async () => {
     const server = createServer().on('stream', (stream, { ':path': path }) => {
-      stream.on('error', () => undefined).respond({ ':status': 200 });
+      stream
+        .on('error', () => undefined)
+        .respond({ ':status': 200, 'content-type': 'application/grpc' });
       if (path!.endsWith('/Exchange')) stream.on('data', ({ length }) => (leakedBytes += length));
     });
     afterTest(() => void server.close());

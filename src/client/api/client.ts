@@ -47,8 +47,8 @@ export interface ConnectOptions {
   readonly lazy?: boolean | undefined;
   /**
    * From the event `disconnect` to `connect`, calls on keys fail at once instead of waiting for the
-   * cluster: with `UNAVAILABLE`, or with `OUTCOME_UNKNOWN` for a write that was already sent. Watches,
-   * leases and locks that have begun continue. Default: that of the URL, or false.
+   * cluster: with `UNAVAILABLE`, or with `OUTCOME_UNKNOWN` for a write that was already sent.
+   * Watches, leases and locks that have begun continue. Default: that of the URL, or false.
    */
   readonly failFast?: boolean | undefined;
   /**

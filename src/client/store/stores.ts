@@ -1,5 +1,6 @@
 import { Code } from '../../core/common/codes.js';
 import { type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import { backoffMs } from '../../runtime/backoff.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions } from '../api/calls.js';
@@ -10,7 +11,7 @@ import { abortedError, assertNotAborted, onAbort, closedError } from '../signals
 import type { Store } from './store.js';
 
 /** Pause between two attempts to get the first view, ms. */
-const AGAIN_MS = 100;
+const AGAIN_MS = { least: 100, most: 200 } as const;
 
 /** A call that waits for its namespace. */
 interface Waiter {
@@ -104,7 +105,7 @@ export class Stores {
 
   private async serve(name: string, all: ReadonlySet<Waiter>): Promise<void> {
     const { views, events } = this.connection;
-    while (all.size > 0) {
+    for (let retries = 0; all.size > 0; retries += 1) {
       try {
         await views.current(0);
         const store = this.of(await views.namespace(name));
@@ -113,7 +114,7 @@ export class Stores {
         if (error instanceof KvsError && error.retryable) {
           this.failure = error;
           if (events.outage !== null) for (const waiter of all) waiter.fail(error);
-          await sleep(AGAIN_MS, { ref: false });
+          await sleep(backoffMs(retries, AGAIN_MS), { ref: false });
         } else for (const waiter of all) waiter.fail(error);
       }
     }

@@ -29,6 +29,8 @@ export const STATUS = Object.fromEntries(
 
 /** Field of a request that names the cluster for which it is meant (I1). It is optional. */
 export const CLUSTER_FIELD = 'kvs-cluster';
+/** Field with which a server accepts a stream of operations. No other program sends it. */
+export const ACCEPTED_FIELD = 'kvs-accepted';
 /** Field that carries the name of a refusal. */
 export const CODE_FIELD = 'kvs-code';
 /** Code of every refusal by a standby view leader. It proves that nothing was changed. */

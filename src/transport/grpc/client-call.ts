@@ -11,7 +11,7 @@ import { type HeaderField, valueOf } from '../http2/hpack.js';
 import type { Stream, OnWritten } from '../http2/stream.js';
 import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
-import { STATUS } from './call-error.js';
+import { ACCEPTED_FIELD, STATUS } from './call-error.js';
 import { frameFor, withRoom } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
 import type { Ended } from './method.js';
@@ -120,8 +120,8 @@ export class ClientCall extends EventEmitter {
       onFields: (fields, last) => {
         const ended = endIn(fields, last);
         if (ended !== null) this.close(ended.status, ended.details, ended.refusal);
-        else if (valueOf(fields, 'content-type')?.startsWith('application/grpc')) this.onOpen();
-        else this.close(STATUS.UNIMPLEMENTED, 'its answer is not gRPC');
+        else if (valueOf(fields, ACCEPTED_FIELD) !== undefined) this.onOpen();
+        else if (!this.isOpen) this.close(STATUS.UNIMPLEMENTED, 'the stream is not served here');
       },
       onData: (chunk, start, end, last) => {
         this.reader.read(chunk, start, end);

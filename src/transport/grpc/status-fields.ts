@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer';
 
 import { type ServiceError, status } from '@grpc/grpc-js';
 
+import { ACCEPTED_FIELD } from './call-error.js';
 import { encodeFields, type HeaderField } from '../http2/hpack.js';
 
 /** First fields of every gRPC answer. */
@@ -13,6 +14,7 @@ const HEAD: readonly HeaderField[] = [
 const TEXT_BYTES = 4096;
 
 export const HEAD_BLOCK = encodeFields(HEAD);
+export const ACCEPTED_BLOCK = encodeFields([...HEAD, [ACCEPTED_FIELD, '1']]);
 export const OK_BLOCK = encodeFields([['grpc-status', '0']]);
 
 /** Encodes the fields that end an answer. `isWhole`: the answer consists of these fields only. */

@@ -19,7 +19,7 @@ import { ENCODINGS, inflate } from './inflate.js';
 import { MessageReader } from './message-reader.js';
 import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { PartedMessage, sendParts } from './parted-message.js';
-import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
+import { ACCEPTED_BLOCK, HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 interface Received {
   readonly bytes: Buffer;
@@ -216,9 +216,13 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     return this.stream.write(frame, () => (this.unsentBytes -= frame.length));
   }
 
-  /** Sends the head of the answer, if that has not happened yet. */
-  begin(): void {
-    if (!this.hasHead) this.stream.head(HEAD_BLOCK);
+  /** See `FrameCall.accept`. */
+  accept(): void {
+    this.begin(ACCEPTED_BLOCK);
+  }
+
+  private begin(head = HEAD_BLOCK): void {
+    if (!this.hasHead) this.stream.head(head);
     this.hasHead = true;
   }
 

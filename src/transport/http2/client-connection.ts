@@ -53,8 +53,8 @@ export interface ConnectionCallbacks {
   /** The server takes no further requests. It still answers those that it has begun. */
   onGoAway?(): void;
   /**
-   * A ping was answered. `queuedMs`: its round trip if other bytes arrived meanwhile, so that it may
-   * have waited behind data; otherwise 0.
+   * A ping was answered. `queuedMs`: its round trip if other bytes arrived meanwhile, so that it
+   * may have waited behind data; otherwise 0.
    */
   onPong?(queuedMs: number): void;
   onClosed(why: string): void;

@@ -238,7 +238,8 @@ export class ExchangeClient {
       const wasOpen = this.isOpen;
       this.stream = null;
       this.outflow = null;
-      const isDenied = code === STATUS.UNAUTHENTICATED;
+      // Another program may send that status, too.
+      const isDenied = code === STATUS.UNAUTHENTICATED && refusal !== '';
       const isIncompatible = refusal === CODES[Code.IncompatibleBuild].name;
       const isForeign = code === CODES[Code.WrongCluster].grpcStatus && !isIncompatible;
       if (!wasOpen) {

@@ -100,7 +100,7 @@ export class ExchangeServer {
     };
     call.on('cancelled', close);
     call.on('error', close);
-    call.begin?.();
+    call.accept?.();
   }
 
   /** Counts answers that wait for room. */

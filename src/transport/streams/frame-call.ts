@@ -12,7 +12,7 @@ export interface FrameCall extends FrameStream {
   /** Ends the stream. */
   emit(event: 'error', why: Ended): boolean;
   /** Sends the head of the answer, which shows the client that the call is accepted. */
-  begin?(): void;
+  accept?(): void;
   end(): unknown;
   /** Delivers nothing until `resume`. `isHeld`: pings of our own clients are not answered. */
   pause(isHeld?: boolean): unknown;

@@ -20,7 +20,7 @@ import {
   settingsOf,
   windowUpdate,
 } from '../../../src/transport/http2/frame.js';
-import { HEAD_BLOCK } from '../../../src/transport/grpc/status-fields.js';
+import { ACCEPTED_BLOCK } from '../../../src/transport/grpc/status-fields.js';
 import { ClientConnection } from '../../../src/transport/http2/client-connection.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
@@ -384,7 +384,7 @@ test('a link that may not send more finds out that its server is dead', async ()
     socket.on('error', () => undefined);
     socket.write(settingsOf([[Setting.InitialWindowSize, 4 * outstandingBytes]]));
     socket.write(windowUpdate(0, 4 * outstandingBytes));
-    socket.write(frameOf(FrameType.Headers, Flag.EndHeaders, 1, HEAD_BLOCK));
+    socket.write(frameOf(FrameType.Headers, Flag.EndHeaders, 1, ACCEPTED_BLOCK));
     socket.on('data', (chunk) => {
       received += chunk.length;
       if (!isDead) socket.write(windowUpdate(0, 1));
