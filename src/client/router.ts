@@ -35,7 +35,7 @@ import {
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
-import { ServerRoutes } from './routes.js';
+import { ServerRoutes } from './server-routes.js';
 import { closedError } from './signals.js';
 
 /** Time for the answer of a server, before others are tried. */

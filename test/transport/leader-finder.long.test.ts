@@ -279,6 +279,19 @@ test.each(['directly', 'through a server'])(
   },
 );
 
+test('a client that reaches only a standby names the remedy', async () => {
+  const [first, second] = await pair();
+  first.address = '127.0.0.1:1';
+  second.known = [first, second];
+  const views = client([await balancer(second)]);
+  const remedy = {
+    message: expect.stringMatching(/is a standby, and the active view leader at 127.0.0.1:1 does/),
+    hint: expect.stringMatching(/forward the port of any server/),
+  };
+  await expect(views.current(0)).rejects.toMatchObject(remedy);
+  await expect(views.commands.status(2000)).rejects.toMatchObject(remedy);
+});
+
 test('of the calls that a view leader takes with it, only reads are repeated', async () => {
   const [first, second] = await pair();
   const admin = adminOf(client([first.address, second.address]));

@@ -12,7 +12,7 @@ import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../../wire/gen/kvs/v1/view.js';
 import { causeOf, standbyOf, unfounded } from '../causes.js';
-import { addressesUp } from '../routes.js';
+import { addressesUp } from '../server-routes.js';
 import type { Contacts } from './contacts.js';
 import type { ClusterIdentity } from './identity.js';
 import { anyOf } from './races.js';
