@@ -205,7 +205,7 @@ test.each(
     const views = client(await route(first, second));
     expect((await views.current()).epoch).toBe(1);
     await until(() => first.streams === 2 && epochs.length > 0);
-    await views.listLeaders();
+    await views.commands.listLeaders();
     fault(first);
     second.takeovers = 2;
     await until(() => {
@@ -278,6 +278,19 @@ test.each(['directly', 'through a server'])(
     expect(second.count('deleteNamespace')).toBe(1);
   },
 );
+
+test('a client that reaches only a standby names the remedy', async () => {
+  const [first, second] = await pair();
+  first.address = '127.0.0.1:1';
+  second.known = [first, second];
+  const views = client([await balancer(second)]);
+  const remedy = {
+    message: expect.stringMatching(/is a standby, and the active view leader at 127.0.0.1:1 does/),
+    hint: expect.stringMatching(/forward the port of any server/),
+  };
+  await expect(views.current(0)).rejects.toMatchObject(remedy);
+  await expect(views.commands.status(2000)).rejects.toMatchObject(remedy);
+});
 
 test('of the calls that a view leader takes with it, only reads are repeated', async () => {
   const [first, second] = await pair();

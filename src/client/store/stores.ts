@@ -1,17 +1,17 @@
 import { Code } from '../../core/common/codes.js';
 import { type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import { backoffMs } from '../../runtime/backoff.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions } from '../api/calls.js';
 import type { Connection } from '../connection.js';
 import { HashedStore } from './hashed-store.js';
 import { OrderedStore } from '../ordered/ordered-store.js';
-import { abortedError, assertNotAborted, onAbort } from '../signals.js';
+import { abortedError, assertNotAborted, onAbort, closedError } from '../signals.js';
 import type { Store } from './store.js';
-import { closedError } from '../view-source.js';
 
 /** Pause between two attempts to get the first view, ms. */
-const AGAIN_MS = 100;
+const AGAIN_MS = { least: 100, most: 200 } as const;
 
 /** A call that waits for its namespace. */
 interface Waiter {
@@ -31,7 +31,7 @@ export class Stores {
 
   constructor(readonly connection: Connection) {
     const { views, onClosed } = connection;
-    views.onReplaced = () => this.byNumber.forEach(endLeases);
+    views.identity.onReplaced = () => this.byNumber.forEach(endLeases);
     onClosed.add(() => {
       this.byNumber.forEach(endLeases);
       for (const all of this.waiters.values()) for (const one of all) one.fail(closedError());
@@ -68,6 +68,7 @@ export class Stores {
     use: (store: Store, leftMs: number) => Promise<T>,
   ): Promise<T> {
     assertNotAborted(signal);
+    const { events } = this.connection;
     const deadlineMs = clock.now() + timeoutMs;
     const isFirst = !this.waiters.has(name);
     const all = this.waiters.get(name) ?? new Set<Waiter>();
@@ -96,13 +97,15 @@ export class Stores {
       const timer = clock.setTimeout(() => waiter.fail(this.lateError(name)), timeoutMs);
       const stopListening = onAbort(signal, () => waiter.fail(abortedError(signal!)));
       this.waiters.set(name, all.add(waiter));
+      const { outage } = events;
+      if (outage !== null) clock.setImmediate(() => all.has(waiter) && waiter.fail(outage));
       if (isFirst) void this.serve(name, all);
     });
   }
 
   private async serve(name: string, all: ReadonlySet<Waiter>): Promise<void> {
-    const { views } = this.connection;
-    while (all.size > 0) {
+    const { views, events } = this.connection;
+    for (let retries = 0; all.size > 0; retries += 1) {
       try {
         await views.current(0);
         const store = this.of(await views.namespace(name));
@@ -110,7 +113,8 @@ export class Stores {
       } catch (error) {
         if (error instanceof KvsError && error.retryable) {
           this.failure = error;
-          await sleep(AGAIN_MS, { ref: false });
+          if (events.outage !== null) for (const waiter of all) waiter.fail(error);
+          await sleep(backoffMs(retries, AGAIN_MS), { ref: false });
         } else for (const waiter of all) waiter.fail(error);
       }
     }
