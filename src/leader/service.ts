@@ -481,6 +481,8 @@ function replyToWire(reply: LeaderReply): HeartbeatResponse {
       return updateToWire(reply);
     case 'refusal':
       return { message: { $case: 'refused', value: { code: reply.code, message: reply.message } } };
+    case 'clock':
+      return { message: { $case: 'clock', value: reply } };
     case 'notice':
       return { message: { $case: 'notice', value: { message: reply.message } } };
   }

@@ -36,6 +36,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         busy: message.isBusy,
         usages: message.usages.map((one) => ({ ...one })),
         lateMs: message.lateMs,
+        sentMs: message.sentMs ?? undefined,
         disk: message.disk ?? undefined,
         stall:
           stall === null
@@ -75,6 +76,7 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     isBusy: value.busy,
     usages: value.usages,
     lateMs: value.lateMs,
+    sentMs: value.sentMs ?? null,
     disk: value.disk ?? null,
     stall: value.stall ?? null,
   });

@@ -35,6 +35,7 @@ import type {
   SelfMessage,
   StateStore,
 } from '../../src/core/protocol/outbox.js';
+import { machineId, VIEW_LEADER } from '../../src/core/protocol/server-clocks.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import {
   DamagedBucket,
@@ -166,11 +167,12 @@ export class Node implements Outbox {
     }
     const { now } = cluster;
     cluster.starts += 1;
-    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
+    const machine = cluster.machines.get(ordinal) ?? '';
+    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const, machine };
     const recovered = recover(this.log, this.store, { self: ordinal });
     const { cacheBytes } = cluster;
     const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds, cacheBytes };
-    const wallMs = cluster.wallErrorsMs.get(ordinal) ?? 0;
+    const wallMs = cluster.wallOf(ordinal) - now;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
   }
@@ -203,6 +205,11 @@ export class Node implements Outbox {
 
   toLeader(message: LeaderMessage): void {
     this.toLeaderMessages.push(message);
+    const { cluster } = this;
+    if (message.type !== 'heartbeat' || message.sentMs === null || cluster.isLeaderDown) return;
+    const machine = machineId(cluster.machines.get(VIEW_LEADER) ?? '');
+    const reading = { sentMs: message.sentMs, wallMs: cluster.wallOf(VIEW_LEADER), machine };
+    this.work.push(() => this.machine.onLeaderClock(reading, cluster.now, this));
   }
 
   answer(request: number, result: Result): void {
@@ -356,6 +363,11 @@ export class Cluster {
   readonly forwards = new Map<number, { readonly node: Node; readonly request: number }>();
   /** What the wall clock of a server is wrong by, from its next start on. */
   readonly wallErrorsMs = new Map<Ordinal, number>();
+  /** Names of the machines, also for `VIEW_LEADER`; default: ''. */
+  readonly machines = new Map<Ordinal, string>();
+  /** True while the view leader does not report its clock. */
+  isLeaderDown = false;
+  private suspendedMs = 0;
   /** Operations that one server hands to another are lost between these two. */
   isCut: (from: Ordinal, to: Ordinal) => boolean = () => false;
   /** Packets that the network loses. */
@@ -382,6 +394,17 @@ export class Cluster {
   /** SIGKILL and start: only what was logged survives. */
   restart(ordinal: Ordinal, incarnation: number): void {
     this.nodes.set(ordinal, new Node(this, ordinal, incarnation, this.node(ordinal)));
+  }
+
+  wallOf(process: Ordinal): number {
+    return this.now + this.suspendedMs + (this.wallErrorsMs.get(process) ?? 0);
+  }
+
+  /** Lets time pass that only wall clocks count, or shows new `wallErrorsMs` to the servers. */
+  suspend(ms: number): void {
+    for (const { machine } of this.nodes.values()) machine.readWall(machine.wallMs, this.now);
+    this.suspendedMs += ms;
+    for (const [ordinal, { machine }] of this.nodes) machine.readWall(this.wallOf(ordinal), this.now);
   }
 
   /** The view leader answers the registration of servers that started again. */

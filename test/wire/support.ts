@@ -309,7 +309,6 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     epoch,
     upTo: whole,
     underWay: some(fc.tuple(small, whole)).map((list) => new Map(list)),
-    wallMs: epoch,
     asks: flag,
     isConfirmed: flag,
     starts,
@@ -374,7 +373,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     clockMs: whole,
   }),
   beacon: of('beacon', { epoch, sentMs, isLate: flag, isProbe: flag }),
-  beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag }),
+  beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag, wallMs: epoch, machine: within(RANGES.BeaconAnswer.machine) }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
   sizeReport: of('sizeReport', {

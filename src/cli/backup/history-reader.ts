@@ -128,7 +128,8 @@ export class HistoryReader {
   /** Yields the parts in order. Throws BrokenHistory or SnapshotGone. */
   async *parts(): AsyncGenerator<BackupHistory> {
     const { namespace, oldest } = this;
-    const empty = { namespace, oldest, keys: [], changes: [], leases: [], last: false };
+    const readMs = this.snapshot.takenMs;
+    const empty = { namespace, oldest, keys: [], changes: [], leases: [], last: false, readMs };
     for await (const keys of batchesOf(this.keys(), (key) => key.loggedBytes)) {
       const whole = await this.completer(keys);
       yield { ...empty, keys: keys.flatMap(whole) };
@@ -219,9 +220,13 @@ export class HistoryReader {
   }
 
   private async *leases(): AsyncGenerator<RestoredLease> {
+    const { clockMs } = this.snapshot.partOf(this.bucket);
     for await (const { name, value } of this.rows(Row.lease)) {
-      const { ttlMs, owner, endsWithKeys } = unpackLease(value);
-      if (ttlMs > 0) yield { lease: String(leaseIn(name)), ttlMs, owner, endsWithKeys };
+      const { ttlMs, owner, endsWithKeys, endMs } = unpackLease(value);
+      if (ttlMs === 0) continue;
+      // Other leases begin again, so that their holders can renew them after a restore.
+      const leftMs = endsWithKeys && endMs > 0 ? Math.min(ttlMs, Math.max(0, endMs - clockMs)) : undefined;
+      yield { lease: String(leaseIn(name)), ttlMs, owner, endsWithKeys, leftMs };
     }
   }
 

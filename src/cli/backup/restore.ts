@@ -312,7 +312,10 @@ export function partOf(history: BackupHistory, backup: number): RestorePart {
     const change = { revision, versions, previous };
     return deleted.length === 0 ? change : { ...change, deleted: deleted.map(deletedFromWire) };
   });
-  const leases = history.leases.map((one) => ({ ...one, lease: int64Of(one.lease) }));
+  const passedMs = Math.max(0, Date.now() - history.readMs);
+  const leases = history.leases.map(({ lease, leftMs, ...rest }) => {
+    return { ...rest, lease: int64Of(lease), leftMs: leftMs && Math.max(0, leftMs - passedMs) };
+  });
   return { backup, oldest, keys, changes, leases, isLast };
 }
 

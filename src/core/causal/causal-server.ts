@@ -31,7 +31,6 @@ import type { PlaceId, ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
-import { ServerClocks } from './server-clocks.js';
 import {
   covers,
   joined,
@@ -82,7 +81,8 @@ export class CausalServer {
   readonly mending: Mending;
   private readonly operations: CausalOperations;
   private readonly writes: CausalWrites;
-  private readonly clocks: ServerClocks;
+  /** The servers from which this process has received a mark. */
+  private readonly marked = new Set<Ordinal>();
   private readonly clock: CausalClock;
   private readonly reads: CausalReads;
   private readonly graves: Tombstones;
@@ -110,8 +110,7 @@ export class CausalServer {
   ) {
     this.buckets = recovered.buckets;
     this.intake = new Intake(host);
-    this.clocks = new ServerClocks(host);
-    this.clock = new CausalClock(this.clocks, recovered.clock);
+    this.clock = new CausalClock(host.clocks, recovered.clock);
     this.starts = new PeerStarts(host, secret, (server) => this.onStarted(server));
     this.probes = new Probes(host, this.starts);
     const ask = (bucket: CausalBucket, to: Ordinal): void =>
@@ -125,7 +124,7 @@ export class CausalServer {
       const mayBeLost = this.writes.isSkipped(number) && !this.confirmation.isComplete;
       return number <= this.writes.number && !mayBeLost;
     });
-    this.operations = new CausalOperations(host, this.clocks, this.clock, recovered.number, {
+    this.operations = new CausalOperations(host, this.clock, recovered.number, {
       bucket: (id) => this.bucket(id),
       known: (id) => this.known(id),
       knownByOthers: (id) => this.gossip.knownByOthers(id),
@@ -279,9 +278,7 @@ export class CausalServer {
   }
 
   private onMark(from: Ordinal, mark: CausalMark): void {
-    if (mark.wallMs > 0 && !isGivenUp(this.host.view, from)) {
-      this.clocks.onReading(from, mark.wallMs);
-    }
+    this.marked.add(from);
     if (mark.asks) this.gossip.markSoon(from);
     this.proofs.onKey(from, mark.key);
     this.proofs.onNumber(from, mark.upTo);
@@ -291,8 +288,8 @@ export class CausalServer {
   }
 
   private markFor(to: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark {
-    const { view, wallMs } = this.host;
-    const asks = !this.clocks.hasReadingOf(to);
+    const { view } = this.host;
+    const asks = !this.marked.has(to);
     const { isComplete } = this.confirmation;
     const [starts, used] = [this.starts.to(to), this.proofs.usedBy(to)];
     return {
@@ -300,7 +297,6 @@ export class CausalServer {
       epoch: view.epoch,
       upTo,
       underWay,
-      wallMs,
       asks,
       isConfirmed: isComplete,
       starts,
@@ -343,6 +339,11 @@ export class CausalServer {
     return this.gossip.lagsMs();
   }
 
+  /** Call when the clock of another process is new or was set. */
+  onClock(): void {
+    if (hasCausal(this.host.view)) this.operations.onClock();
+  }
+
   /** Call when all writes up to `number` are durable here. */
   onDurable(number: number): void {
     this.writes.onDurable(number);
@@ -369,7 +370,6 @@ export class CausalServer {
   tick(): void {
     const { now } = this.host;
     this.intake.tick();
-    this.clocks.settle();
     this.clock.tick();
     this.operations.resume();
     this.confirmation.tick();
@@ -405,7 +405,6 @@ export class CausalServer {
     this.reads.onAdopting();
     if (view.namespaces !== before.namespaces) {
       for (const id of this.buckets.keys()) this.graves.search(id);
-      if (!hasCausal(before)) this.clocks.begin();
     }
     const [wasCausal, isCausal] = [hasCausal(before), hasCausal(view)];
     // Once for all buckets, because each horizon advances the clock.
@@ -466,7 +465,6 @@ export class CausalServer {
     if (newest === this.givenUp) return;
     this.givenUp = newest;
     this.gossip.onGivenUp();
-    this.clocks.onGivenUp();
     for (const bucket of this.buckets.values()) {
       this.antiEntropy.suspect(bucket.id);
       this.graves.reconsider(bucket.id);

@@ -1,6 +1,6 @@
 import { type CausalRecord, isLive, soundClock } from '../protocol/causal-record.js';
 import { type Context, STEPS } from '../common/session-context.js';
-import type { ServerClocks } from './server-clocks.js';
+import type { ServerClocks } from '../protocol/server-clocks.js';
 import { including, joined } from '../common/version-vector.js';
 
 /** How far the clock of a write may be ahead of this server's time. */
@@ -42,6 +42,18 @@ export class CausalClock {
 
   get time(): number {
     return Math.floor(this.servers.wallMs * STEPS);
+  }
+
+  /** Returns the time from which the time to live of a new value counts. */
+  startFor(context: Context): number {
+    return this.timeFor(context) + Math.ceil(this.servers.doubtMs * STEPS);
+  }
+
+  /** True if the value has expired only by a clock that no other one confirms. */
+  isInDoubt(record: CausalRecord, context: Context): boolean {
+    if (record.expires === 0 || this.isConfirmed) return false;
+    const certain = Math.max(this.servers.certainMs * STEPS, this.soundEnd(context.ended));
+    return isLive(record, certain) && !isLive(record, this.timeFor(context));
   }
 
   /** Returns the clock of a write for which the client chose none. */

@@ -12,7 +12,6 @@ import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import type { ServerClocks } from './server-clocks.js';
 import { hasCausal } from '../view/namespace.js';
 import type { Vector } from '../common/version-vector.js';
 import { type LogRow, isUp } from '../view/view.js';
@@ -51,7 +50,6 @@ export class CausalOperations {
 
   constructor(
     private readonly host: ServerContext,
-    private readonly clocks: ServerClocks,
     private readonly clock: CausalClock,
     /** Number of the last write that this server accepted. */
     number: number,
@@ -137,8 +135,9 @@ export class CausalOperations {
       this.pass(request, operation, bucket, row);
       return;
     }
-    if (this.isWaiting && !this.clocks.isKnown) {
-      const why = 'this server has just started, and waits for the clock of another one';
+    if (!host.clocks.isKnown) {
+      this.isWaiting = true;
+      const why = 'this server has just started or woken, and waits for the clock of another one';
       host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
@@ -159,10 +158,17 @@ export class CausalOperations {
 
   /** Call with each tick. Retries what waited, once the time of the servers is known. */
   resume(): void {
-    if (this.clocks.isKnown && hasCausal(this.host.view)) this.skipNumbers();
-    if (!this.isWaiting || !this.clocks.isKnown) return;
+    const { view, clocks } = this.host;
+    if (!hasCausal(view) || !clocks.isKnown) return;
+    this.skipNumbers();
+    if (!this.isWaiting) return;
     this.isWaiting = false;
     for (const id of this.host.view.rows.keys()) this.host.parking.retry(id);
+  }
+
+  onClock(): void {
+    this.isWaiting = true;
+    this.resume();
   }
 
   private skipNumbers(): void {

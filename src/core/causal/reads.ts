@@ -146,6 +146,10 @@ export class CausalReads {
       return;
     }
     if (isLost(record)) throw new DamagedBucket(causalHalf(bucket.id), LOST, key);
+    if (this.clock.isInDoubt(record, context)) {
+      this.awaitClock(request, operation, bucket.id);
+      return;
+    }
     const time = this.clock.timeFor(context);
     const found = isLive(record, time);
     const { value, clock: version, expires } = record;
@@ -192,6 +196,10 @@ export class CausalReads {
           records.push(damageMark(record.key));
           continue;
         }
+        if (this.clock.isInDoubt(record, context)) {
+          this.awaitClock(request, operation, id);
+          return;
+        }
         next = this.clock.contextWith(next, record);
         if (!isLive(record, time)) continue;
         const { key, value, clock: version, expires } = record;
@@ -234,15 +242,31 @@ export class CausalReads {
     const { host } = this;
     const { bucket } = operation;
     const time = this.clock.timeFor(context);
-    const isCounted = (record: StoredRecord): boolean => isLive(fromStored(record), time);
+    let isInDoubt = false;
+    const isCounted = (stored: StoredRecord): boolean => {
+      const record = fromStored(stored);
+      isInDoubt ||= this.clock.isInDoubt(record, context);
+      return isLive(record, time);
+    };
     countStep(host, causalHalves(row.buckets), operation, isCounted, (step) => {
       if (step === null) host.onDamaged(request, operation, bucket);
       else if (!this.servesAll(row.buckets)) host.route(request, operation);
+      else if (isInDoubt) this.awaitClock(request, operation, bucket);
       else {
         const found = { ...NOTHING, ...step, found: true, log: row.log };
         this.callbacks.answer(request, bucket, found, context);
       }
     });
+  }
+
+  /** Parks a read that has met a value which only this server's clock shows as expired (TTL). */
+  private awaitClock(request: number, operation: Operation, id: BucketId): void {
+    const { clocks, parking } = this.host;
+    const why =
+      'a value may have expired, but this server has reached no other clock since it started or ' +
+      'woke; connect it to the view leader or to another server';
+    if (clocks.isConfirmed) this.host.route(request, operation);
+    else parking.add(request, operation, id, Code.Unavailable, why);
   }
 
   /** A bucket that has left this server during a read may have been read as empty. */

@@ -206,7 +206,7 @@ export class CausalWrites {
     assert(this.first !== null, 'a process skips the numbers of earlier ones before it writes');
     assert(order.clock > context.clock, 'a write is later than all that its session has seen');
     assert(latest !== null || order.clock >= bucket.horizon, 'no write revives a removed record');
-    const time = this.clock.timeFor(context);
+    const time = this.clock.startFor(context);
     this.number += 1;
     const { number } = this;
     const past = new Map(context.seen);

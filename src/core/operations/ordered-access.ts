@@ -61,6 +61,10 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.clockMs;
   }
 
+  get skippedMs(): number {
+    return this.primary.skippedMs;
+  }
+
   get commitPoint(): Sequence {
     return this.primary.state.commitPoint;
   }
@@ -107,6 +111,10 @@ export class OrderedAccess implements OrderedLog {
       return [{ bucket, prefix, historyMs: history.ms, historyBytes: history.bytes }];
     });
     return this.known;
+  }
+
+  expiryIn(ms: number): number {
+    return this.primary.expiryIn(ms);
   }
 
   keepTime(): void {

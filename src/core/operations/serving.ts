@@ -136,7 +136,7 @@ export class Serving {
   /** `bucket`: the bucket of the operation. */
   submit(request: number, operation: Operation, bucket: BucketId): void {
     if (!this.primary.ready) {
-      this.park(request, operation, 'the new primary is taking over');
+      this.park(request, operation, 'the primary is taking over, or compares clocks after a stop');
       return;
     }
     const isBehind = operation.after !== null && operation.kind === OperationKind.Get;
@@ -623,8 +623,17 @@ export class Serving {
   }
 
   /** Logs an entry that changes no record. */
-  note(kind: EntryKind, version: Version = this.primary.state.version, request = NO_REQUEST): void {
-    this.log(kind, version, 0, request, '', null, null);
+  note(
+    kind: EntryKind,
+    version: Version = this.primary.state.version,
+    request = NO_REQUEST,
+    value: Uint8Array | null = null,
+  ): void {
+    this.log(kind, version, 0, request, '', value, null);
+  }
+
+  onTimeSkipped(): void {
+    this.ordered.onTimeSkipped();
   }
 
   current(key: Key): Current {

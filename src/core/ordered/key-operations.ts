@@ -34,7 +34,7 @@ export class KeyOperations {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly former: FormerVersions,
-    private readonly leases: Pick<Leases, 'timeLeft'>,
+    private readonly leases: Pick<Leases, 'timeLeft' | 'awaitsOverdue'>,
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
@@ -44,9 +44,11 @@ export class KeyOperations {
       this.host.answer(request, Result.from(this.host, space.bucket));
       return;
     }
+    const { lease } = version;
+    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, lease)) return;
     const value = operation.keysOnly ? NO_BYTES : version.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
-    if (version.lease !== 0) result.ttlMs = this.leases.timeLeft(space, version.lease);
+    if (lease !== 0) result.ttlMs = this.leases.timeLeft(space, lease);
     result.lineage = version;
     this.host.answer(request, result);
   }
@@ -66,6 +68,8 @@ export class KeyOperations {
     const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
+    const lease = former?.lease ?? 0;
+    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, lease)) return;
     const exists = former !== null && former.created > 0;
     const isLost = isUnknown(former, state);
     // Throws, because a condition needs the row.

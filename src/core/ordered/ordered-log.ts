@@ -17,6 +17,8 @@ export interface OrderedLog {
   readonly spaces: readonly KeptSpace[];
   /** Clock of the log, ms. */
   readonly clockMs: number;
+  /** The part of `clockMs` in which the replicas were stopped or suspended, ms. */
+  readonly skippedMs: number;
   readonly commitPoint: Sequence;
   /** The newest logged version. No revision of a namespace of the log is higher. */
   readonly version: Version;
@@ -30,6 +32,8 @@ export interface OrderedLog {
   readonly servedMs: number;
   /** Returns null if the role has ended. */
   segmentsOf(space: Space): KeySegments | null;
+  /** Returns the clock of the log after `ms`, as the end of a lease. May log an entry. */
+  expiryIn(ms: number): number;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
   /** Returns false if the write was answered, refused, or waits. */

@@ -198,9 +198,11 @@ export class OrderedSpaces implements SpaceWriter {
   ): void {
     switch (ordered.type) {
       case 'read':
+        if (this.awaitsOverdue(request, operation, space)) return;
         this.reads.read(request, operation, space, ordered);
         break;
       case 'transact':
+        if (this.awaitsOverdue(request, operation, space)) return;
         this.transactions.submit(request, operation, space, ordered);
         break;
       case 'changes':
@@ -237,6 +239,16 @@ export class OrderedSpaces implements SpaceWriter {
         this.host.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
         break;
     }
+  }
+
+  /** A transaction with a read set does not wait, because the end of a lease may wait for it. */
+  private awaitsOverdue(request: number, operation: Operation, space: Space): boolean {
+    if (this.readSets.has(space, request) || this.restores.isUnderWay(space)) return false;
+    return this.leases.awaitsOverdue(request, operation, space);
+  }
+
+  onTimeSkipped(): void {
+    this.leases.onTimeSkipped();
   }
 
   /** Call when the entry is committed, before its waiting requests are answered. */

@@ -68,6 +68,10 @@ export class ReadSets {
     return true;
   }
 
+  has({ prefix }: Space, request: number): boolean {
+    return this.open.get(prefix)?.has(request) === true;
+  }
+
   onLogged(prefix: Key, change: Change): void {
     if (this.open.size === 0) return;
     for (const set of this.open.get(prefix)?.values() ?? []) {

@@ -13,6 +13,7 @@ import {
 } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { checkpointIn } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
   backupRow,
@@ -198,7 +199,7 @@ export class Restores {
     const leases = part.leases.filter(({ lease }) => !rows.isLost(space, leaseRow(lease)));
     const written = leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      const endMs = leftMs === undefined ? 0 : this.log.clockMs + leftMs + 1;
+      const endMs = leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
       return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
     });
     let state = rows.stateOf(space, false);

@@ -261,7 +261,7 @@ export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revisi
 
 export interface LeaseRow {
   readonly ttlMs: number;
-  /** Checkpoint: the end by the clock of the log. 0 while renewals are not logged. */
+  /** Checkpoint: see `checkpointIn`. 0 while renewals are not logged. */
   readonly endMs: number;
   /** Upper bound of the bytes of an entry that lists its keys. */
   readonly heldBytes: number;

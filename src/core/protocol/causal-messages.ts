@@ -55,9 +55,7 @@ export interface CausalMark {
   readonly epoch: Epoch;
   readonly upTo: number;
   readonly underWay: ReadonlyMap<BucketId, number>;
-  /** The sender's wall clock: see `ServerClocks`. */
-  readonly wallMs: number;
-  /** The sender does not know the receiver's wall clock, and requests a mark. */
+  /** The sender has no mark of the receiver, and requests one. */
   readonly asks: boolean;
   /** False if some writes of the sender may be provisional: see `Confirmation`. */
   readonly isConfirmed: boolean;

@@ -111,10 +111,18 @@ export interface Beacon {
   readonly isProbe: boolean;
 }
 
-export interface BeaconAnswer {
+/** The wall clock of a process when it answered a request: see `ServerClocks`. */
+export interface ClockReading {
+  /** When the request was sent, by the monotonic clock of its sender, ms. */
+  readonly sentMs: number;
+  readonly wallMs: number;
+  /** See `machineId`. */
+  readonly machine: number;
+}
+
+export interface BeaconAnswer extends ClockReading {
   readonly type: 'beaconAnswer';
   readonly epoch: Epoch;
-  readonly sentMs: number;
   /** The sender's disk has no room for more data. */
   readonly isFull: boolean;
 }
@@ -578,6 +586,8 @@ export class Heartbeat {
   readonly stall: CommitStall | null = null;
   /** Time by which its own CPU or disk delayed this heartbeat, ms. */
   readonly lateMs: number = 0;
+  /** Requests a `ClockReading`: the monotonic clock of the server, ms. Mostly null. */
+  readonly sentMs: number | null = null;
   /** Null until it is measured. */
   readonly disk: DiskUse | null = null;
 

@@ -3,6 +3,7 @@ import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
+import type { ServerClocks } from './server-clocks.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -106,6 +107,7 @@ export interface ServerContext {
   readonly now: number;
   /** The wall clock of this machine, which may be wrong, ms since 1970: see `ServerClocks`. */
   readonly wallMs: number;
+  readonly clocks: ServerClocks;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
   /** Sends to a server, this one included. */

@@ -10,7 +10,7 @@ interface Log {
  * The monotonic clock of the primary drives it. Every other replica counts on from the last entry
  * that it received, on its own monotonic clock. So a new primary continues from the present moment,
  * and a value never ends early: each replica has the entry that wrote it, and counts only time that
- * has passed since. Wall clocks play no part.
+ * has passed since. `StoppedTime` adds the time in which no replica counted.
  */
 export class LogClock {
   /** Clock of the log minus this server's monotonic clock. Unused while `heardMs` is set. */

@@ -1,7 +1,7 @@
 import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { CatchUpSender } from './catch-up-sender.js';
-import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
+import { type Entry, entryBytes, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { FollowerProgress } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
@@ -26,13 +26,14 @@ import {
 import { LOST_REQUESTS } from '../protocol/request-results.js';
 import { versionAfterLoss } from '../view/version-floor.js';
 import type { LogOperations } from './log-operations.js';
+import { StoppedTime } from './stopped-time.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
 
 const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
-/** If all replicas stop at the same time, the clock of the log loses at most this, ms. */
+/** Most running time that the clock of the log loses in a stop that no clocks confirm, ms. */
 const TIME_EVERY_MS = 5000;
 /** A gap reported within this time after a rewind belongs to a message sent before it. */
 const GAP_PAUSE_MS = 20;
@@ -47,6 +48,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   readonly followers = new Map<Ordinal, FollowerProgress>();
   readonly serving: Operations;
   readonly catchUp: CatchUpSender;
+  private readonly time: StoppedTime;
   /** Last entry that is durable on this server. */
   private durable: Sequence;
   /** Operations are served only after this entry is committed. */
@@ -88,6 +90,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.durable = state.commitPoint;
     this.logged = state.commitPoint;
     this.persisted = state.last;
+    this.time = new StoppedTime(state, host, {
+      logAnchor: (anchor) => this.logTime(state.version, anchor),
+      onSkipped: () => this.serving.onTimeSkipped(),
+    });
     this.serving = makeOperations(this);
     this.catchUp = new CatchUpSender(this, host);
     this.inherited = endOf(state);
@@ -96,7 +102,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.confirmDurable();
   }
 
-  /** True when inherited entries are committed and no former primary can hold a lease. */
+  /**
+   * True when inherited entries are committed, no former primary can hold a lease, and the clock
+   * has the time of a stop.
+   */
   get ready(): boolean {
     return this.begun;
   }
@@ -185,6 +194,24 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.state.clock.at(this.host.now);
   }
 
+  /** The part of `clockMs` that only wall clocks have counted. */
+  get skippedMs(): number {
+    return this.time.skippedMs;
+  }
+
+  /** Returns the clock of the log after `ms`, as the expiry time of a value or a lease. */
+  expiryIn(ms: number): number {
+    this.time.beforeExpiry();
+    return this.clockMs + ms;
+  }
+
+  /** Call when a wall clock is new or was set. `hasSlept`: it is that of this machine. */
+  onClock(hasSlept: boolean): void {
+    if (hasSlept) this.time.reopen();
+    if (this.begun && !this.time.count() && hasSlept) this.begun = false;
+    if (!this.begun) this.host.markDirty(this);
+  }
+
   /**
    * Adopts a view. A new bucket epoch brings a new ballot. `takeover` is set if views were skipped,
    * because another server may have been primary in between (V2).
@@ -201,6 +228,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.state.promised = this.ballot;
     this.takeover = takeover ?? this.takeover;
     if (takeover !== null) this.inherited = endOf(this.state);
+    if (takeover !== null) this.time.reopen();
     this.settleThrough = takeover === null ? this.state.last : this.logBegin();
     this.logged = this.state.commitPoint;
     this.begun = false;
@@ -245,13 +273,14 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (this.state.version < versionFloor) this.logTime(versionFloor);
   }
 
-  /** Logs an entry that only carries the clock. */
-  logTime(version = this.state.version): void {
-    if (!this.state.ended) this.serving.note(EntryKind.Begin, version);
+  /** Logs an entry that only carries the clock, and maybe a `TimeAnchor`. */
+  logTime(version = this.state.version, anchor: Uint8Array | null = null): void {
+    if (!this.state.ended) this.serving.note(EntryKind.Begin, version, NO_REQUEST, anchor);
   }
 
   /** Logs the clock, unless a recent entry has it. Call while values or leases wait to end. */
   keepTime(): void {
+    this.time.keep();
     if (this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
   }
 
@@ -552,6 +581,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const isSettled = this.state.commitPoint >= this.inherited.last;
     assert(isSettled, 'a new primary serves only when the inherited entries are committed');
     this.takeover = null;
+    if (!this.time.count()) return;
     this.begun = true;
     this.serving.begin();
   }

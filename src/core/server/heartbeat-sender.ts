@@ -136,6 +136,7 @@ export class HeartbeatSender {
         isBusy: host.isBusy,
         disk,
         stall,
+        sentMs: host.clocks.askLeader(),
         usages: this.nearlyFull(primaries),
         lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
       }),
@@ -218,6 +219,7 @@ export class HeartbeatSender {
   /** Call after the machine slept. Silence from before does not mean that a link is broken. */
   slept(): void {
     this.peers.clear();
+    this.hurry();
   }
 
   /**

@@ -24,6 +24,7 @@ import { PrimaryLease, UNNOTICED } from '../replication/primary-lease.js';
 import { PaceMonitor } from '../replication/pace-monitor.js';
 import type { CatchUpReceiver } from '../replication/catch-up-receiver.js';
 import {
+  type ClockReading,
   type ReplicaMeta,
   type PeerMessage,
   Prepare,
@@ -53,6 +54,7 @@ import { ChangeHistory } from '../operations/change-history.js';
 import { LogSnapshots } from '../operations/log-snapshots.js';
 import { SnapshotReads } from '../operations/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
+import { machineId, ServerClocks, VIEW_LEADER } from '../protocol/server-clocks.js';
 import { Slices } from '../protocol/slices.js';
 import { isWatch, OpenOperations } from './open-operations.js';
 import type { Shares, Usage } from '../common/shares.js';
@@ -91,6 +93,8 @@ export interface ProcessIdentity {
   readonly incarnation: number;
   /** Random, and new with each start. The first word is not 0. */
   readonly secret: HashKey;
+  /** Name of the machine. Default: ''. */
+  readonly machine?: string;
 }
 
 /**
@@ -103,6 +107,7 @@ export interface ProcessIdentity {
 export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
   readonly lease: PrimaryLease;
+  readonly clocks: ServerClocks;
   readonly room = new FullDisks();
   readonly quotas = new Quotas(this);
   /** Set it to true while this process has no processor time left. */
@@ -176,6 +181,7 @@ export class StorageServer implements ReplicationContext {
     this.self = identity.ordinal;
     this.incarnation = identity.incarnation;
     this.now = now;
+    this.clocks = new ServerClocks(this, machineId(identity.machine ?? ''));
     this.ticks = new TickSchedule(this);
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.
@@ -243,12 +249,29 @@ export class StorageServer implements ReplicationContext {
    * because a sleep of the machine ends all leases, but may not show in the monotonic clock.
    */
   readWall(wallMs: number, now: number): void {
+    const hasSlept = this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED);
+    this.now = now;
+    if (hasSlept) this.clocks.slept();
     this.wallOffsetMs = wallMs - now;
-    if (!this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED)) return;
+    if (!hasSlept) return;
     this.ticks.onActivity();
     this.lease.slept();
     this.beacons.hasten();
     this.reporter.slept();
+    for (const primary of this.primaries) primary.onClock(true);
+  }
+
+  /** Handles the answer of the view leader to `Heartbeat.sentMs`. */
+  onLeaderClock(reading: ClockReading, now: number, outbox: Outbox): void {
+    this.enter(now, outbox);
+    if (this.clocks.hasAsked(reading.sentMs)) this.onClock(VIEW_LEADER, reading);
+    this.leave();
+  }
+
+  private onClock(from: Ordinal, reading: ClockReading): void {
+    if (!this.clocks.onReading(from, reading)) return;
+    for (const primary of this.primaries) primary.onClock(false);
+    this.causal.onClock();
   }
 
   /** Takes up the roles of the recovered view. Call once, before anything else. */
@@ -325,6 +348,7 @@ export class StorageServer implements ReplicationContext {
   /** Call at `ticks.dueMs`. */
   tick(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.clocks.refresh();
     this.throttle.tick(now, this.view);
     const { earlyMs } = this.ticks;
     this.beacons.tick(this.replicas.primaries, earlyMs);
@@ -664,6 +688,7 @@ export class StorageServer implements ReplicationContext {
       case 'beaconAnswer':
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
         this.lease.heard(from, this.now);
+        if (this.lease.hasSent(message.sentMs)) this.onClock(from, message);
         for (const { serving } of this.replicas.primaries) serving.onBeaconAnswer();
         this.room.note(from, message.isFull);
         this.views.onEpoch(from, message.epoch);
@@ -788,6 +813,7 @@ export class StorageServer implements ReplicationContext {
     if (view.epoch <= this.view.epoch) return;
     const before = this.view;
     this.view = view;
+    this.clocks.refresh();
     this.scrub.onUse();
     this.revocations.onView(before.users);
     this.lease.adopted(view.epoch);

@@ -15,6 +15,7 @@ import {
   type Reconfigure,
   type ViewUpdate,
 } from '../protocol/messages.js';
+import { machineId } from '../protocol/server-clocks.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
 import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
@@ -79,6 +80,8 @@ export interface LeaderSettings extends DetectorSettings, FloorSettings {
   readonly handoverWindowMs: number;
   /** Time after the start before a cluster is founded, ms: see `FoundingGuard`. Default: 0. */
   readonly foundingDelayMs?: number;
+  /** Name of the machine. Default: ''. */
+  readonly machine?: string;
 }
 
 /** The servers as they are, for a preview of other settings. */
@@ -101,6 +104,8 @@ export class ViewLeader {
   private readonly detector: FailureDetector;
   private readonly deaths: Deaths;
   private readonly reports = new Map<Ordinal, Heartbeat>();
+  /** `Heartbeat.sentMs` by server. The flush answers, because it has the present wall clock. */
+  private readonly clockRequests = new Map<Ordinal, number>();
   private readonly starts = new Map<Ordinal, number>();
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
@@ -373,6 +378,11 @@ export class ViewLeader {
   flush(now: number, wallMs: number, outbox: LeaderOutbox): void {
     this.wallOffsetMs = wallMs - now;
     this.flushedMs = now;
+    for (const [server, sentMs] of this.clockRequests) {
+      const machine = machineId(this.settings.machine ?? '');
+      outbox.send(server, { type: 'clock', sentMs, wallMs, machine });
+    }
+    this.clockRequests.clear();
     for (const { ordinal, address } of [...this.deaths.due(now), ...this.reachability.due(now)]) {
       outbox.tryConnect(ordinal, address);
     }
@@ -430,6 +440,7 @@ export class ViewLeader {
     }
     const before = this.reports.get(from);
     this.reports.set(from, beat);
+    if (beat.sentMs !== null) this.clockRequests.set(from, beat.sentMs);
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat.lateMs, now);
     for (const count of beat.census) this.census.set(count.bucket, count);

@@ -20,7 +20,7 @@ import type { Codec } from './codec.js';
 import { LEADER_NODE, type Network, type Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import type { ServerProcess } from './server-process.js';
-import type { Settings } from './settings.js';
+import { locationOf, type Settings } from './settings.js';
 import { HEALTHY, SimulatedViewStore } from './view-store.js';
 import type { Watch } from './watch.js';
 
@@ -293,7 +293,8 @@ export class LeaderProcess implements ElectionOutbox {
       for (const command of leaders.commands) this.repeat(command);
     });
     const now = this.processClock.monotonicMs();
-    return new ViewLeader(leaderSettings, view, clusterId, now, isTakeover);
+    const { machine } = locationOf(this.world.settings, this.node);
+    return new ViewLeader({ ...leaderSettings, machine }, view, clusterId, now, isTakeover);
   }
 
   end(): void {
@@ -336,6 +337,9 @@ export class LeaderProcess implements ElectionOutbox {
     if (message.type === 'refusal' && message.code === 'REGISTER_AGAIN') {
       this.world.tellToRegister(this.node, to);
       return;
+    }
+    if (message.type === 'clock') {
+      this.world.toServer(this.node, to, message.type, (process) => process.receiveClock(message));
     }
     if (message.type !== 'viewUpdate') return;
     const arriving = this.world.codec.peer(message);

@@ -138,6 +138,11 @@ function drawLocations(random: Prng): FailureDomains[] {
   });
 }
 
+/** Returns where the process of a host or a view leader runs. */
+export function locationOf({ locations }: Settings, node: number): FailureDomains {
+  return locations[Math.abs(node) % locations.length]!;
+}
+
 function drawAll(random: Prng, early: boolean): Settings {
   const servers = random.whole(1, 5);
   const leaseMs = random.pick([60, 160, 400]);

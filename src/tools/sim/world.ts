@@ -20,7 +20,7 @@ import { type LeaderProcess, Leaders, type LeaderWorld } from './leader-process.
 import { CLIENTS, FORGER_NODE, LEADER_NODE, Network, type Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import { type ProcessSabotage, ServerProcess, type ServerWorld } from './server-process.js';
-import { leaderSettingsOf, type Settings } from './settings.js';
+import { locationOf, leaderSettingsOf, type Settings } from './settings.js';
 import { Trace } from './trace.js';
 
 const REGISTER_AGAIN_MS = 150;
@@ -179,11 +179,10 @@ export class Host {
   private register(life: number, to: Node): void {
     const { world, disk, node } = this;
     const { clusterId = '', epoch = 0, atMs } = this.process?.machine.view ?? {};
-    const { locations } = world.settings;
     const request = {
       id: disk.id,
       address: `host${node}:7000`,
-      ...locations[node % locations.length]!,
+      ...locationOf(world.settings, node),
       weight: this.weight,
       incarnation: disk.incarnation,
       start: disk.starts,

@@ -411,6 +411,7 @@ export const FIELDS = {
     changes: [4, 'BackupChange', 'repeated'],
     leases: [5, 'RestoredLease', 'repeated'],
     last: [6, 'bool'],
+    readMs: [7, 'uint64'],
   },
   BackupVersion: {
     version: [1, 'KeyVersion'],
@@ -988,6 +989,7 @@ export const FIELDS = {
     heard: [21, 'uint32', 'repeated'],
     busy: [22, 'bool'],
     lateMs: [29, 'uint32'],
+    sentMs: [54, 'double'],
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],
     sizes: [50, 'LogSize', 'repeated'],
@@ -1059,6 +1061,12 @@ export const FIELDS = {
     update: [2, 'ViewUpdate'],
     refused: [3, 'Refused'],
     notice: [25, 'Notice'],
+    clock: [26, 'ClockReading'],
+  },
+  ClockReading: {
+    sentMs: [1, 'double'],
+    wallMs: [2, 'double'],
+    machine: [3, 'uint32'],
   },
   Notice: {
     message: [1, 'string'],
@@ -1327,6 +1335,8 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
     isFull: [3, 'bool'],
+    wallMs: [4, 'double'],
+    machine: [5, 'uint32'],
   },
   Pulse: {
     sentMs: [1, 'double'],
@@ -1540,7 +1550,6 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     upTo: [2, 'uint64'],
     underWay: [3, 'UnderWay', 'repeated'],
-    wallMs: [60, 'double'],
     asks: [61, 'bool'],
     isConfirmed: [4, 'bool'],
     starts: [5, 'Starts'],

@@ -18,6 +18,7 @@ import { Shares } from '../../common/shares.js';
 import type { Entry, EntryWrite } from '../../protocol/entry.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import { mayRead, type Users } from '../../view/access.js';
+import { checkpointIn, leftOf } from './checkpoints.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from '../ordered-log.js';
@@ -47,6 +48,8 @@ const LISTED = 4;
 const SWEEP_WAIT_MS = 100;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
+/** After a longer time without a tick, the process was stopped, and leases may be overdue, ms. */
+const STALL_MS = 250;
 
 type TimeToLive = Extract<OrderedRequest, { type: 'timeToLive' }>;
 
@@ -79,6 +82,16 @@ interface Table {
   readonly ending: Map<LeaseId, Ending>;
   /** Set if damage has stopped the loading of leases after this row. */
   stoppedAfter: string | null;
+  /** Passes over the stored leases that are under way. */
+  loads: number;
+  /** The last tick or pass, monotonic ms. */
+  tickedMs: number;
+  /** Time of a takeover or a stop, until the leases that were over then have ended; or null. */
+  behindMs: number | null;
+  /** The last entry that ended a lease with keys. */
+  endedAt: Sequence;
+  /** The value of `endedAt` when no lease was overdue any more; Infinity until then. */
+  caughtUpAt: Sequence;
 }
 
 /**
@@ -177,7 +190,7 @@ export class Leases {
   provide(space: Space, grant: LeaseGrant, owner: string): void {
     const { lease, ttlMs } = grant;
     const row = this.spaces.rows.leaseOf(space, lease) ?? { ...ENDED_LEASE, ttlMs, owner };
-    this.create(null, space, lease, { ...row, endMs: this.checkpointIn(row.ttlMs) });
+    this.create(null, space, lease, { ...row, endMs: checkpointIn(this.log, row, row.ttlMs) });
     this.tableOf(space).unlogged.delete(lease);
   }
 
@@ -198,7 +211,7 @@ export class Leases {
     const timer = this.tableOf(space).timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
     const row = this.spaces.rows.intactLeaseOf(space, lease);
-    return row === undefined ? 0 : Math.max(1, Math.round(this.leftOf(row ?? ENDED_LEASE)));
+    return row === undefined ? 0 : Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE)));
   }
 
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
@@ -312,7 +325,7 @@ export class Leases {
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
-      changed.push([lease, { ...row, endMs: this.checkpointIn(leftMs) }]);
+      changed.push([lease, { ...row, endMs: checkpointIn(this.log, row, leftMs) }]);
     }
     this.logLeases(space, changed);
   }
@@ -327,16 +340,6 @@ export class Leases {
       last = this.spaces.logRows(null, space, part, answer).sequence;
     }
     return last;
-  }
-
-  /** Returns the clock of the log after `ms`, rounded up. The clock itself is rounded, too. */
-  private checkpointIn(ms: number): number {
-    return this.log.clockMs + Math.ceil(ms) + 1;
-  }
-
-  /** Returns the time that a stored lease has left. Joining logs may set their clock back. */
-  private leftOf({ ttlMs, endMs }: LeaseRow): number {
-    return endMs === 0 ? ttlMs : Math.min(ttlMs, endMs - this.log.clockMs);
   }
 
   /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
@@ -411,7 +414,7 @@ export class Leases {
     const { now } = this.host;
     const stored = unpackLease(row);
     const { ttlMs, keys } = stored;
-    const { endMs = now + this.leftOf(stored) } = this.tableOf(space).timers.get(lease) ?? {};
+    const { endMs = now + leftOf(this.log, stored) } = this.tableOf(space).timers.get(lease) ?? {};
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
@@ -496,8 +499,59 @@ export class Leases {
     return Array.from(this.tables.values()).some(({ timers }) => timers.any);
   }
 
+  /**
+   * Parks a request until the leases that were over at a takeover or after a stop have ended, so
+   * that it meets no expired key (TTL). `lease`: the only one that matters. True if it waits.
+   */
+  awaitsOverdue(request: number, operation: Operation, space: Space, lease?: LeaseId): boolean {
+    const table = this.tableOf(space);
+    if (!this.isBehind(table)) return false;
+    if (lease !== undefined && this.timeLeft(space, lease) > 1) return false;
+    const why = 'keys that have expired during a stop or a failover are being deleted';
+    this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
+    return true;
+  }
+
+  private isBehind(table: Table): boolean {
+    const { timers, ending } = table;
+    if (this.host.now - table.tickedMs > STALL_MS && timers.any) this.fallBehind(table);
+    if (table.behindMs === null) return false;
+    const { servedMs, commitPoint } = this.log;
+    if (table.caughtUpAt === Infinity) {
+      if (table.loads > 0 || ending.size > 0) return true;
+      if (timers.any && (servedMs < table.behindMs || timers.due(servedMs) !== null)) return true;
+      table.caughtUpAt = table.endedAt;
+    }
+    if (table.caughtUpAt > commitPoint) return true;
+    table.behindMs = null;
+    return false;
+  }
+
+  private fallBehind(table: Table): void {
+    table.behindMs = table.tickedMs = this.host.now;
+    table.caughtUpAt = Infinity;
+  }
+
+  /** Ends overdue leases as fast as the log commits, and then retries the waiting requests. */
+  private catchUp(table: Table): void {
+    const { space } = table;
+    if (table.behindMs === null && !this.isBehind(table)) return;
+    this.host.guarded(() => this.endNext(space, table));
+    if (!this.isBehind(table)) this.host.parking.retry(this.log.id, [space.prefix]);
+  }
+
+  /** Call when the clock of the log has skipped a sleep, which the timers have not counted. */
+  onTimeSkipped(): void {
+    for (const table of this.tables.values()) {
+      this.fallBehind(table);
+      this.load(table.space, table, Row.lease);
+    }
+  }
+
   tick(space: Space): void {
     const table = this.tableOf(space);
+    this.catchUp(table);
+    table.tickedMs = this.host.now;
     if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
     this.endNext(space, table);
     this.setCheckpoints(table);
@@ -516,6 +570,7 @@ export class Leases {
     const table = this.tables.get(prefix);
     // The next end may have waited for this entry.
     if (table !== undefined && table.ending.size > 0) this.endNext(table.space, table);
+    if (table !== undefined && table.behindMs !== null) this.catchUp(table);
   }
 
   /** Stops the timers of a namespace. Its next use loads them from the store. */
@@ -552,32 +607,44 @@ export class Leases {
       clearedAt: 0,
       ending: new Map(),
       stoppedAfter: null,
+      loads: 0,
+      tickedMs: this.host.now,
+      behindMs: this.host.now,
+      endedAt: 0,
+      caughtUpAt: Infinity,
     };
     this.tables.set(space.prefix, table);
     this.load(table.space, table, Row.lease);
     return table;
   }
 
-  /** Starts the timers of the leases that earlier primaries granted. */
+  /** Starts the timers of the leases that earlier primaries granted, and corrects those of keys. */
   private load(space: Space, table: Table, after: string): void {
     table.stoppedAfter = null;
+    table.loads += 1;
     this.reader.names(space, after, (rows, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
+      table.loads -= 1;
       if (rows === null) table.stoppedAfter = after;
-      for (const { name } of rows ?? []) {
-        if (!name.startsWith(Row.lease)) return;
-        const lease = leaseIn(name);
-        // It may have ended since the page was read. A lost one stays until it is revoked.
-        const row = this.spaces.rows.intactLeaseOf(space, lease) ?? null;
-        if (row === null || table.timers.has(lease)) continue;
-        this.start(space, lease, row.ttlMs, this.leftOf(row));
-        // At once, so that primaries that fail in quick succession do not prolong the lease.
-        if (row.endMs === 0) table.unlogged.start(lease, 0, this.host.now);
+      const names = (rows ?? []).map(({ name }) => name).filter((one) => one.startsWith(Row.lease));
+      for (const name of names) this.resume(table, leaseIn(name));
+      if (hasMore && names.length > 0 && names.length === rows?.length) {
+        this.load(space, table, names.at(-1)!);
       }
-      const last = rows?.at(-1);
-      if (hasMore && last !== undefined) this.load(space, table, last.name);
+      this.catchUp(table);
     });
+  }
+
+  private resume({ space, timers, unlogged }: Table, lease: LeaseId): void {
+    // It may have ended since the page was read. A lost one stays until it is revoked.
+    const row = this.spaces.rows.intactLeaseOf(space, lease) ?? null;
+    const timer = timers.get(lease);
+    if (row === null || timer?.ttlMs === 0) return;
+    if (timer !== undefined && !(row.endsWithKeys && row.endMs > 0)) return;
+    this.start(space, lease, row.ttlMs, leftOf(this.log, row));
+    // At once, so that primaries that fail in quick succession do not prolong the lease.
+    if (row.endMs === 0) unlogged.start(lease, 0, this.host.now);
   }
 
   private endNext(space: Space, table: Table): void {
@@ -725,7 +792,7 @@ export class Leases {
   private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
     const row = this.spaces.rows.intactLeaseOf(space, lease);
     if (row === undefined || row === null) timers.delete(lease);
-    else this.start(space, lease, row.ttlMs, this.leftOf(row));
+    else this.start(space, lease, row.ttlMs, leftOf(this.log, row));
   }
 
   private onEnded(
@@ -734,10 +801,11 @@ export class Leases {
     deleted: readonly KeyVersion[],
     { user, isExpiry }: { readonly user: string; readonly isExpiry: boolean },
   ): void {
-    const { timers, unlogged } = this.tableOf(space);
-    timers.delete(lease);
-    unlogged.delete(lease);
+    const table = this.tableOf(space);
+    table.timers.delete(lease);
+    table.unlogged.delete(lease);
     if (deleted.length === 0) return;
+    table.endedAt = this.spaces.rows.pendingIn(space);
     const keys = deleted.map(({ key }) => space.prefix + key);
     const cause = isExpiry ? 'ExpireLease' : 'RevokeLease';
     this.host.outbox.deleted({ cause, user, keys, revision: deleted[0]!.modified, lease });

@@ -5,7 +5,7 @@ import { STEPS } from '../../../core/common/session-context.js';
 import { RecordComparison } from '../../../core/causal/record-comparison.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
-import { ServerClocks } from '../../../core/causal/server-clocks.js';
+import { ServerClocks } from '../../../core/protocol/server-clocks.js';
 import { loneServer } from '../clients/lone-writer.js';
 import { delayCausalRequests } from '../faults/link-faults.js';
 import { dayAheadForGood } from '../faults/wrong-day.js';
@@ -82,9 +82,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     faults: [dayAheadForGood],
     causal: CLIENTS,
     install: () =>
-      wrap(ServerClocks.prototype, 'settle', (_, clocks) => {
-        clocks['offsetMs'] = clocks['host'].wallMs - clocks['host'].now;
-      }),
+      wrapGetter(ServerClocks.prototype, 'wallMs', (_, clocks) => clocks['host'].wallMs),
   },
   {
     name: 'expires-by-order',

@@ -70,6 +70,8 @@ export interface BackupHistory {
   leases: RestoredLease[];
   /** The last part has no keys, changes or leases. */
   last: boolean;
+  /** The time from which `left_ms` of the leases counts, in milliseconds since 1970. */
+  readMs: number;
 }
 
 export interface BackupVersion {
@@ -463,7 +465,7 @@ export const BackupRecord: MessageFns<BackupRecord> = {
 };
 
 function createBaseBackupHistory(): BackupHistory {
-  return { namespace: 0, oldest: 0, keys: [], changes: [], leases: [], last: false };
+  return { namespace: 0, oldest: 0, keys: [], changes: [], leases: [], last: false, readMs: 0 };
 }
 
 export const BackupHistory: MessageFns<BackupHistory> = {
@@ -485,6 +487,9 @@ export const BackupHistory: MessageFns<BackupHistory> = {
     }
     if (message.last !== false) {
       writer.uint32(48).bool(message.last);
+    }
+    if (message.readMs !== 0) {
+      writer.uint32(56).uint64(message.readMs);
     }
     return writer;
   },
@@ -550,6 +555,14 @@ export const BackupHistory: MessageFns<BackupHistory> = {
             message.last = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.readMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -573,6 +586,7 @@ export const BackupHistory: MessageFns<BackupHistory> = {
     message.changes = object.changes?.map((e) => BackupChange.fromPartial(e)) || [];
     message.leases = object.leases?.map((e) => RestoredLease.fromPartial(e)) || [];
     message.last = object.last ?? false;
+    message.readMs = object.readMs ?? 0;
     return message;
   },
 };

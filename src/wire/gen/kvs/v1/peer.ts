@@ -237,6 +237,10 @@ export interface BeaconAnswer {
   sentMs: number;
   /** The sender's disk is nearly full. */
   isFull: boolean;
+  /** The sender's wall clock, in milliseconds since 1970. */
+  wallMs: number;
+  /** Hash of the name of the sender's machine, whose processes share a clock. */
+  machine: number;
 }
 
 /** Measures how long a commit waits for the receiver. */
@@ -571,12 +575,7 @@ export interface CausalMark {
   epoch: number;
   upTo: number;
   underWay: UnderWay[];
-  /**
-   * The sender's wall clock, in milliseconds since 1970. Values expire by the median of these
-   * clocks.
-   */
-  wallMs: number;
-  /** Requests a CausalMark in return, because the sender lacks the receiver's wall clock. */
+  /** Requests a CausalMark in return, because the sender has received none. */
   asks: boolean;
   /** False while the sender has not confirmed that it has all its own earlier writes. */
   isConfirmed: boolean;
@@ -2742,7 +2741,7 @@ export const Beacon: MessageFns<Beacon> = {
 };
 
 function createBaseBeaconAnswer(): BeaconAnswer {
-  return { epoch: 0, sentMs: 0, isFull: false };
+  return { epoch: 0, sentMs: 0, isFull: false, wallMs: 0, machine: 0 };
 }
 
 export const BeaconAnswer: MessageFns<BeaconAnswer> = {
@@ -2755,6 +2754,12 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     }
     if (message.isFull !== false) {
       writer.uint32(24).bool(message.isFull);
+    }
+    if (message.wallMs !== 0) {
+      writer.uint32(33).double(message.wallMs);
+    }
+    if (message.machine !== 0) {
+      writer.uint32(40).uint32(message.machine);
     }
     return writer;
   },
@@ -2796,6 +2801,22 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
             message.isFull = reader.bool();
             continue;
           }
+          case 4: {
+            if (tag !== 33) {
+              break;
+            }
+
+            message.wallMs = reader.double();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.machine = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2816,6 +2837,8 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.isFull = object.isFull ?? false;
+    message.wallMs = object.wallMs ?? 0;
+    message.machine = object.machine ?? 0;
     return message;
   },
 };
@@ -6054,7 +6077,6 @@ function createBaseCausalMark(): CausalMark {
     epoch: 0,
     upTo: 0,
     underWay: [],
-    wallMs: 0,
     asks: false,
     isConfirmed: false,
     starts: undefined,
@@ -6074,9 +6096,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     }
     for (const v of message.underWay) {
       UnderWay.encode(v!, writer.uint32(26).fork()).join();
-    }
-    if (message.wallMs !== 0) {
-      writer.uint32(481).double(message.wallMs);
     }
     if (message.asks !== false) {
       writer.uint32(488).bool(message.asks);
@@ -6134,14 +6153,6 @@ export const CausalMark: MessageFns<CausalMark> = {
             }
 
             message.underWay.push(UnderWay.decode(reader, reader.uint32()));
-            continue;
-          }
-          case 60: {
-            if (tag !== 481) {
-              break;
-            }
-
-            message.wallMs = reader.double();
             continue;
           }
           case 61: {
@@ -6212,7 +6223,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.epoch = object.epoch ?? 0;
     message.upTo = object.upTo ?? 0;
     message.underWay = object.underWay?.map((e) => UnderWay.fromPartial(e)) || [];
-    message.wallMs = object.wallMs ?? 0;
     message.asks = object.asks ?? false;
     message.isConfirmed = object.isConfirmed ?? false;
     message.starts = (object.starts !== undefined && object.starts !== null)

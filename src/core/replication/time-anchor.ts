@@ -1,0 +1,46 @@
+import type { Ordinal } from '../common/ids.js';
+
+const NUMBER_BYTES = 8;
+const PAIR_BYTES = 2 * NUMBER_BYTES;
+
+/** Relates the clock of a log to wall clocks. It is the value of a Begin entry. */
+export interface TimeAnchor {
+  /** See `ServerClocks.isOneMachine`. It is stored because a boot renames the machine. */
+  readonly isOneMachine: boolean;
+  /** Sum of the stops that the clock of the log has skipped, ms. Leases do not count them. */
+  readonly skippedMs: number;
+  /** Upper bound of the wall clock of each process minus the clock of the log, ms. */
+  readonly offsetsMs: ReadonlyMap<Ordinal, number>;
+}
+
+/** Layout, in doubles: `isOneMachine` and `skippedMs`, then pairs of a process and its offset. */
+export function packAnchor({ isOneMachine, skippedMs, offsetsMs }: TimeAnchor): Uint8Array {
+  const numbers = [Number(isOneMachine), skippedMs, ...Array.from(offsetsMs).flat()];
+  const view = new DataView(new ArrayBuffer(numbers.length * NUMBER_BYTES));
+  for (const [at, number] of numbers.entries()) view.setFloat64(at * NUMBER_BYTES, number);
+  return new Uint8Array(view.buffer);
+}
+
+export function unpackAnchor(bytes: Uint8Array): TimeAnchor {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  const numberAt = (at: number): number => {
+    const number = at + NUMBER_BYTES <= bytes.length ? view.getFloat64(at) : 0;
+    return Number.isSafeInteger(number) ? number : 0;
+  };
+  const offsetsMs = new Map<Ordinal, number>();
+  for (let at = PAIR_BYTES; at + PAIR_BYTES <= bytes.length; at += PAIR_BYTES) {
+    offsetsMs.set(numberAt(at), numberAt(at + NUMBER_BYTES));
+  }
+  return { isOneMachine: numberAt(0) === 1, skippedMs: numberAt(NUMBER_BYTES), offsetsMs };
+}
+
+/** Returns an anchor that advances the clock of a joined log no further than each of these. */
+export function joinedAnchor(anchors: readonly TimeAnchor[]): TimeAnchor {
+  const offsetsMs = new Map<Ordinal, number>();
+  for (const process of anchors[0]!.offsetsMs.keys()) {
+    const offsetMs = Math.max(...anchors.map((one) => one.offsetsMs.get(process) ?? Infinity));
+    if (offsetMs < Infinity) offsetsMs.set(process, offsetMs);
+  }
+  const isOneMachine = anchors.every((one) => one.isOneMachine);
+  return { isOneMachine, skippedMs: Math.max(...anchors.map((one) => one.skippedMs)), offsetsMs };
+}
