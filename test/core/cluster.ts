@@ -454,6 +454,7 @@ export class Cluster {
   settle(): void {
     for (let round = 0; round < 10_000; round += 1) {
       this.step();
+      this.endBatch();
       const busy = Array.from(this.nodes.values()).some((node) => node.busy);
       if (this.packets.length === 0 && !busy) return;
     }

@@ -142,6 +142,7 @@ export class CausalOperations {
       return;
     }
     if (this.buckets.confirmation.isAwaited(bucket)) {
+      this.isWaiting = true;
       const why = 'this server has just started, and compares its writes with the other replicas';
       host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;

@@ -73,7 +73,7 @@ export function votesOf(
  */
 export class ServerClocks {
   private readonly readings = new Map<Ordinal, Reading>();
-  /** Time of the last start or sleep. */
+  /** Time of the last start or sleep, or at which two clocks began to differ. */
   private sinceMs: number;
   /** Times of the heartbeats that have requested a reading since the last one arrived. */
   private asked: number[] = [];
@@ -109,12 +109,12 @@ export class ServerClocks {
 
   /** True when a second independent clock was read, or the cluster has none that runs. */
   get isConfirmed(): boolean {
-    return this.votes.length > 1 || (this.readings.has(VIEW_LEADER) && this.hasAllServers);
+    return this.votes.length > 1 || this.hasAll;
   }
 
   /** False while causal requests wait for readings. */
   get isKnown(): boolean {
-    if (this.host.now - this.sinceMs >= WAIT_MS || this.hasAllServers) return true;
+    if (this.host.now - this.sinceMs >= WAIT_MS || this.hasAll) return true;
     return this.votes.length > 1 && this.doubtMs === 0;
   }
 
@@ -126,12 +126,13 @@ export class ServerClocks {
     return members.every(({ machine }) => machine === members[0]!.machine);
   }
 
-  private get hasAllServers(): boolean {
+  /** True if the clocks of the view leader and of all servers that are up are known. */
+  private get hasAll(): boolean {
     const { view, self } = this.host;
     for (const one of view.members.keys()) {
       if (one !== self && isUp(view, one) && !this.readings.has(one)) return false;
     }
-    return true;
+    return this.readings.has(VIEW_LEADER);
   }
 
   private get votes(): readonly number[] {
@@ -195,6 +196,7 @@ export class ServerClocks {
     if (isWorse && now - known!.atMs < WINDOW_MS) return false;
     this.readings.set(from, { machine, leastMs, mostMs, atMs: now, atWallMs: ownMs });
     this.refresh();
+    if (!isSame && this.doubtMs > 0) this.sinceMs = now;
     return !isSame;
   }
 

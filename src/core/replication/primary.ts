@@ -92,7 +92,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.persisted = state.last;
     this.time = new StoppedTime(state, host, {
       logAnchor: (anchor) => this.logTime(state.version, anchor),
-      onSkipped: () => this.serving.onTimeSkipped(),
+      onSkipped: (ms) => this.onSkipped(ms),
     });
     this.serving = makeOperations(this);
     this.catchUp = new CatchUpSender(this, host);
@@ -210,6 +210,16 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (hasSlept) this.time.reopen();
     if (this.begun && !this.time.count() && hasSlept) this.begun = false;
     if (!this.begun) this.host.markDirty(this);
+  }
+
+  private onSkipped(ms: number): void {
+    const { state } = this;
+    if (state.newestAnchor !== null) this.serving.onTimeSkipped();
+    if (!state.dedup.lacksResults(this.clockMs - ms)) return;
+    // The loss may be more recent than the stop, and its clients may still retry (D4).
+    this.serving.note(EntryKind.Begin, state.version, LOST_REQUESTS);
+    this.settleThrough = state.last;
+    this.begun = false;
   }
 
   /**
@@ -581,7 +591,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const isSettled = this.state.commitPoint >= this.inherited.last;
     assert(isSettled, 'a new primary serves only when the inherited entries are committed');
     this.takeover = null;
-    if (!this.time.count()) return;
+    if (!this.time.count() || this.state.commitPoint < this.settleThrough) return;
     this.begun = true;
     this.serving.begin();
   }

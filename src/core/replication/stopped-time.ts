@@ -21,8 +21,8 @@ const MOST_CLOCKS = 16;
 /** The primary, as far as the time of stops uses it. */
 interface TimeCallbacks {
   logAnchor(value: Uint8Array): void;
-  /** The clock of the log has skipped more than `AGREE_MS`. */
-  onSkipped(): void;
+  /** The clock of the log has skipped this time, which is more than `AGREE_MS`. */
+  onSkipped(ms: number): void;
 }
 
 /**
@@ -68,13 +68,13 @@ export class StoppedTime {
    */
   count(): boolean {
     const { state, host } = this;
-    if (state.ended) return true;
     this.reviewedMs = host.now;
     if (this.sinceMs === null) {
       this.sinceMs = host.now;
       const bytes = state.newestAnchor;
       this.anchor = bytes && unpackAnchor(bytes);
     }
+    if (state.ended) return true;
     const { anchor } = this;
     if (anchor === null) this.followWall();
     else if (this.isOpen) return this.countBy(anchor) || host.now - this.sinceMs >= WAIT_MS;
@@ -87,7 +87,9 @@ export class StoppedTime {
     const { clocks, now } = this.host;
     const [clockMs, wallMs] = [this.state.clock.at(now), Math.floor(clocks.wallMs)];
     const isUnset = clockMs < wallMs / 2;
-    if (wallMs > clockMs && (isUnset || clocks.isConfirmed)) this.state.clock.set(wallMs, now);
+    if (wallMs <= clockMs || !(isUnset || clocks.isConfirmed)) return;
+    this.state.clock.set(wallMs, now);
+    if (wallMs - clockMs > AGREE_MS) this.callbacks.onSkipped(wallMs - clockMs);
   }
 
   /** Returns false if a clock that is not read yet may change the result. */
@@ -117,7 +119,7 @@ export class StoppedTime {
     const isDecided = isAgreed || votes.length >= ENOUGH_CLOCKS || unread.length === 0;
     if (isDecided || (isCalm && clocks.isConfirmed)) this.log();
     else if (skipMs > 0) this.callbacks.logAnchor(packAnchor(this.anchor));
-    if (skipMs > AGREE_MS) this.callbacks.onSkipped();
+    if (skipMs > AGREE_MS) this.callbacks.onSkipped(skipMs);
     return isDecided || isCalm || unread.every((one) => one !== VIEW_LEADER && !isUp(view, one));
   }
 

@@ -209,7 +209,10 @@ export class Replicas {
   adopt(before: View): void {
     const { view } = this.host;
     if (view.namespaces !== before.namespaces) {
-      for (const primary of this.primaries) primary.serving.expiry.wake();
+      for (const primary of this.primaries) {
+        primary.serving.expiry.wake();
+        this.wake(primary);
+      }
     }
     const skipped = view.epoch > before.epoch + 1;
     this.awaitPlan(skipped);

@@ -405,6 +405,8 @@ export class StorageServer implements ReplicationContext {
   /** Call when the view leader answered the registration of this process with that epoch. */
   registered(epoch: Epoch): void {
     this.registeredEpoch = Math.min(this.registeredEpoch, epoch);
+    // The answer brings the view leader's clock.
+    this.reporter.hurry();
   }
 
   /** Newest view received, for addresses. It may not be adopted yet. */

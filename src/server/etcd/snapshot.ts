@@ -53,7 +53,7 @@ export async function sendSnapshot(call: EtcdCall, send: Send<SnapshotResponse>)
   });
   const empty = { namespace: call.served.space.number, oldest, keys: [], changes: [], leases: [] };
   const write = (part: Partial<BackupHistory>): Promise<void> =>
-    writer.write({ history: { ...empty, last: false, ...part } });
+    writer.write({ history: { ...empty, last: false, readMs: 0, ...part } });
 
   await writer.write({ header: headerOf(call, oldest) });
   let records = 0;

@@ -26,6 +26,10 @@ export class OrderedLeases {
   readonly granted: LeaseId[] = [];
   /** Leases that `LeaseProber` judges, because it grants them again after their end. */
   readonly probed = new Set<LeaseId>();
+  /** True if several wall clocks were wrong, so that the time to live of a key may end early. */
+  areClocksWrong = (): boolean => false;
+  /** Leases that are the time to live of a key. */
+  private readonly ofKeys = new Set<LeaseId>();
   private readonly known = new Map<LeaseId, Known>();
   /** When each revision was first seen. */
   private readonly seen: { readonly revision: Revision; readonly atMs: number }[] = [];
@@ -40,6 +44,7 @@ export class OrderedLeases {
     for (const step of stepsOf(request)) {
       if (step.type !== 'add' || step.ifNew === undefined) continue;
       const { lease, ttlMs } = step.ifNew;
+      this.ofKeys.add(lease);
       this.known.set(lease, { ttlMs, renewedMs: begunMs, isRevoked: false, endedAt: 0 });
     }
     if (request.type === 'grant') {
@@ -126,7 +131,7 @@ export class OrderedLeases {
   private checkEnd(lease: LeaseId, atMs: number): void {
     const { ttlMs = 0, renewedMs = 0, isRevoked = true } = this.known.get(lease) ?? {};
     const earlyMs = renewedMs + ttlMs / this.drift - atMs;
-    if (isRevoked || earlyMs <= 0) return;
+    if (isRevoked || earlyMs <= 0 || (this.ofKeys.has(lease) && this.areClocksWrong())) return;
     this.violated(`lease ${lease} of ${ttlMs} ms ended ${earlyMs.toFixed(0)} ms too early`);
   }
 }

@@ -14,8 +14,15 @@ export class Clock {
   now = 0;
   /** True if the wall clock of any process was ever set: see `ProcessClock.stepWall`. */
   wallsWereSet = false;
+  /** The wall clocks that were ever wrong, each by its `wallOffsetMs`. */
+  readonly wrongWalls = new Set<number>();
   private readonly heap: Event[] = [];
   private scheduled = 0;
+
+  /** True once two wall clocks were wrong. That looks like a stop, so values may end early. */
+  get areSeveralWrong(): boolean {
+    return this.wrongWalls.size > 1;
+  }
 
   after(delayMs: number, action: () => void): void {
     const event = { atMs: this.now + Math.max(0, delayMs), order: this.scheduled++, action };
@@ -101,6 +108,7 @@ export class ProcessClock {
   }
 
   wallMs(): number {
+    if (this.wallErrorMs !== 0) this.clock.wrongWalls.add(this.wallOffsetMs);
     return Math.floor(this.clock.now + this.wallOffsetMs + this.wallErrorMs);
   }
 

@@ -46,7 +46,7 @@ export interface LeaderWorld {
   readonly clusterId: string;
   readonly leaders: Leaders;
   wanted: readonly SettingsChange[];
-  newClock(random: Prng): ProcessClock;
+  newClock(random: Prng, node: Node, wallErrorMs: number): ProcessClock;
   noteLogs(view: View): void;
   host(ordinal: Ordinal): { node: Node; up: boolean; refuses: boolean } | undefined;
   toServer(from: Node, to: Ordinal, kind: string, deliver: (process: ServerProcess) => void): void;
@@ -73,7 +73,7 @@ export class LeaderProcess implements ElectionOutbox {
   constructor(
     private readonly world: LeaderWorld,
     private readonly self: Candidate,
-    private readonly processClock: ProcessClock,
+    readonly processClock: ProcessClock,
     private readonly random: Prng,
   ) {
     const { leader, viewLeaders = 1 } = world.settings;
@@ -415,6 +415,7 @@ export class Leaders {
   /** Commands that the operator repeats with each new tenure, until they are acknowledged. */
   commands: readonly Command[] = [];
   private starts = 0;
+  private wallErrorMs = 0;
 
   constructor(
     private readonly world: LeaderWorld,
@@ -456,6 +457,12 @@ export class Leaders {
     if (!dead.alive && this.on(dead.node) === dead) this.start(dead.node);
   }
 
+  /** Sets the error of the wall clocks, also for later starts. */
+  setWall(errorMs: number): void {
+    this.wallErrorMs = errorMs;
+    for (const { processClock } of this.all) processClock.wallErrorMs = errorMs;
+  }
+
   /** Ends all faults of the view leaders and their store. */
   heal(): void {
     this.store.weather = HEALTHY;
@@ -477,7 +484,8 @@ export class Leaders {
     const { world, random } = this;
     this.starts += 1;
     const self = { id: `start ${this.starts}`, address: String(node) };
-    const clock = world.newClock(this.clockRandom);
+    // For expiry all view leaders count as one clock.
+    const clock = world.newClock(this.clockRandom, LEADER_NODE, this.wallErrorMs);
     this.all[LEADER_NODE - node] = new LeaderProcess(world, self, clock, random);
   }
 }

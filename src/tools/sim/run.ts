@@ -66,6 +66,7 @@ import {
 import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
 import { Contention } from './contention.js';
 import { LongMove } from './long-move.js';
+import { Stops } from './stops.js';
 import { World } from './world.js';
 
 /** Clients continue for this time after the last fault, ms. */
@@ -91,6 +92,8 @@ const WITH_BACKUPS = 0.3;
 const WITH_LONG_MOVE = 0.1;
 /** Share of the runs that end with contending transactions in a second cluster. */
 const WITH_CONTENTION = 0.05;
+/** Share of the runs that end with stops of a whole second cluster. */
+const WITH_STOPS = 0.1;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -210,6 +213,7 @@ class Run {
       this.judge();
       this.moveLong();
       this.contend();
+      this.stopAll();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.violations.push({ promise: 'bug', what, keys: [] });
@@ -250,7 +254,7 @@ class Run {
     const { ordered = 0, watchers = 0 } = this.limits;
     const impossible = ordered + watchers > 0 ? LYING_DISK_KINDS : [];
     coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
-    coverage.expect('fault long move', 'fault contention');
+    coverage.expect('fault long move', 'fault contention', 'fault stops');
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
   }
@@ -399,6 +403,14 @@ class Run {
     const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
     if (isDrawn) this.world.coverage.count('fault long move');
     if (isDrawn || sabotage.longMove) violations.push(...new LongMove(random, sabotage).run());
+  }
+
+  private stopAll(): void {
+    const { sabotage, violations } = this;
+    const random = this.random.fork('stops');
+    const isDrawn = sabotage === HONEST && random.chance(WITH_STOPS);
+    if (isDrawn) this.world.coverage.count('fault stops');
+    if (isDrawn || sabotage.stops) violations.push(...new Stops(random, sabotage).run());
   }
 
   private contend(): void {

@@ -30,7 +30,7 @@ const CLOSE_MS = 0.5;
 /** Wall-clock time at which a run begins. */
 const START_MS = 1_700_000_000_000;
 /** Error of wall clocks without a fault. */
-const WALL_ERROR_MS = 1000;
+export const WALL_ERROR_MS = 1000;
 /** A server whose clock is behind may rightly refuse a session this far ahead: docs/limits.md. */
 const FAR_AHEAD_MS = 12 * 3_600_000;
 
@@ -147,7 +147,7 @@ export class Host {
 
   private run(): void {
     const { world, random } = this;
-    const clock = world.newClock(random, this.wallErrorMs);
+    const clock = world.newClock(random, this.node, this.wallErrorMs);
     this.process = new ServerProcess(world, this.node, this.disk, clock, random);
   }
 
@@ -227,6 +227,7 @@ export class World implements ServerWorld, LeaderWorld {
   readonly coverage = new Coverage();
   readonly hosts: Host[] = [];
   readonly nodes = new Map<Ordinal, Node>();
+  private readonly wallOffsetsMs = new Map<Node, number>();
   readonly clusterId = 'simulated';
   readonly leaderSettings: LeaderSettings;
   readonly leaders: Leaders;
@@ -280,10 +281,12 @@ export class World implements ServerWorld, LeaderWorld {
     this.lookAgain();
   }
 
-  /** `wallErrorMs`: error of the machine's wall clock. */
-  newClock(random: Prng, wallErrorMs = 0): ProcessClock {
+  /** `wallErrorMs`: error of the machine's wall clock. Its usual difference outlasts restarts. */
+  newClock(random: Prng, node: Node, wallErrorMs: number): ProcessClock {
     const { drift } = this.settings;
-    const wallOffsetMs = START_MS + random.between(-WALL_ERROR_MS, WALL_ERROR_MS);
+    const drawnMs = START_MS + random.between(-WALL_ERROR_MS, WALL_ERROR_MS);
+    const wallOffsetMs = this.wallOffsetsMs.get(node) ?? drawnMs;
+    this.wallOffsetsMs.set(node, wallOffsetMs);
     return new ProcessClock(this.clock, random.between(1, drift), wallOffsetMs, wallErrorMs);
   }
 

@@ -122,9 +122,13 @@ export class Session {
     return this.send(at, this.write(key, null));
   }
 
+  /** Not sent yet. */
+  read(key: string): Operation {
+    return this.operation(OperationKind.Get, key, null, 0, null);
+  }
+
   ask(at: Ordinal, key: string): Result | undefined {
-    const read = this.operation(OperationKind.Get, key, null, 0, null);
-    return this.take(this.carts.cluster.run(at, read));
+    return this.take(this.carts.cluster.run(at, this.read(key)));
   }
 
   /** The value; null where there is none, or no answer. */

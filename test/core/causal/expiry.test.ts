@@ -2,6 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { stamped } from '../../../src/core/common/operation.js';
+import { VIEW_LEADER } from '../../../src/core/protocol/server-clocks.js';
 import { Carts, Session } from './carts.js';
 
 const DAY_MS = 24 * 3_600_000;
@@ -32,12 +33,14 @@ describe('causal values with a time to live, when a clock is wrong', () => {
 
   test('end in time once the clock is right again, also where there is one server', () => {
     const carts = new Carts([1]);
+    carts.cluster.wallErrorsMs.set(VIEW_LEADER, DAY_MS);
     restart(carts, 1, 2, DAY_MS);
     const anna = new Session(carts, 'anna');
     expect(anna.set(1, 'ahead', 'A')?.code).toBe(Code.Ok);
     // The writes of that day have late clocks; what comes after them has later ones.
     const late = anna.write('k', 'A', 0, DAY_MS * 1024 + carts.cluster.now * 1024);
     expect(anna.send(1, late)?.code).toBe(Code.Ok);
+    carts.cluster.wallErrorsMs.delete(VIEW_LEADER);
     restart(carts, 1, 3, 0);
     expect(anna.set(1, 'k', 'B', 1000)?.code).toBe(Code.Ok);
     expect(anna.get(1, 'k')).toBe('B');

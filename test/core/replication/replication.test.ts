@@ -238,13 +238,14 @@ describe('retries (D4)', () => {
     const cluster = threeServers();
     cluster.run(1, cluster.set('k', 'a', 1));
     cluster.pass(1000);
+    cluster.wallErrorsMs.set(1, 3_600_000);
     cluster.restart(1, 2);
     cluster.pass(2000);
     cluster.run(1, cluster.set('k', 'b', 2));
     const stamps = entriesIn(cluster.node(1).log).map(({ atMs }) => atMs);
     expect(stamps[0]).toBeGreaterThanOrEqual(0);
     expect(stamps.at(-1)).toBeGreaterThanOrEqual(stamps[0] ?? 0);
-    expect(stamps.at(-1)).toBeLessThan(10_000);
+    expect(stamps.at(-1)).toBeLessThanOrEqual(cluster.now);
   });
 });
 

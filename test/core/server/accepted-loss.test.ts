@@ -44,6 +44,15 @@ describe.each([
   ['an older copy', 2, 3],
   ['nothing', 4, 5],
 ])('a log that continues from %s', (_, first, second) => {
+  test('refuses writes without an epoch, although its clock skips a stop before the loss', () => {
+    const cluster = ordered();
+    leaveAlone(cluster);
+    cluster.now += 3_600_000;
+    for (const server of [2, 3]) cluster.restart(server, 2);
+    lose(cluster, 1, first, 4);
+    expect(cluster.run(first, sentIn(0, cluster.add('n', 1)))?.code).toBe(Code.StaleEpoch);
+  });
+
   test('answers a retry with its result, or refuses it', () => {
     const cluster = ordered();
     const kept = sentIn(2, cluster.add('n', 1));

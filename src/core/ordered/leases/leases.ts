@@ -208,7 +208,9 @@ export class Leases {
 
   /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if lost. */
   timeLeft(space: Space, lease: LeaseId): number {
-    const timer = this.tableOf(space).timers.get(lease);
+    const table = this.tableOf(space);
+    if (table.loads > 0) this.resume(table, lease);
+    const timer = table.timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
     const row = this.spaces.rows.intactLeaseOf(space, lease);
     return row === undefined ? 0 : Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE)));

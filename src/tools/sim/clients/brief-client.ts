@@ -122,7 +122,7 @@ export class BriefClient {
       this.over = last.value;
       const earlyMs = last.begunMs + last.ttlMs / world.settings.drift - now;
       // An unanswered write may have replaced it and expired.
-      if (earlyMs > 0 && this.doubts.length === 0) {
+      if (earlyMs > 0 && this.doubts.length === 0 && !world.clock.areSeveralWrong) {
         this.violated(`${last.value} was gone ${earlyMs} ms too early`);
       }
       return;

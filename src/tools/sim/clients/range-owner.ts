@@ -112,7 +112,7 @@ export class RangeOwner extends Owner {
     if (found && !read.found) this.violated(`an expire brought ${key} back`);
     // The clock of a log is rounded to whole ms.
     const isEarly = clock.now - begunMs < (ttlMs - 1) / settings.drift;
-    if (!found && isEarly) this.violated(`${key} expired early`);
+    if (!found && isEarly && !clock.areSeveralWrong) this.violated(`${key} expired early`);
     if (found) this.keys.set(key, { ...held, hasTtl: false });
     else this.keys.delete(key);
   }

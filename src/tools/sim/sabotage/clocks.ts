@@ -1,9 +1,16 @@
 import { Primary } from '../../../core/replication/primary.js';
+import { StoppedTime } from '../../../core/replication/stopped-time.js';
+import { Leases } from '../../../core/ordered/leases/leases.js';
+import { ServerClocks } from '../../../core/protocol/server-clocks.js';
 import { SleepDetector } from '../../../core/common/sleep-detector.js';
 import { sleepServer } from '../faults/clock-faults.js';
 import { RESTARTS } from '../faults/faults.js';
-import { wrap } from './patch.js';
+import { during, together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
+
+function ignoreStops(): Undo {
+  return wrap(StoppedTime.prototype, 'countBy', () => true);
+}
 
 /** Sabotages of the servers' clocks. */
 export const CLOCKS: readonly Sabotage[] = [
@@ -14,10 +21,38 @@ export const CLOCKS: readonly Sabotage[] = [
     settings: stormy(() => ({ clients: 1, thinkMs: 60 })),
     faults: RESTARTS,
     install: () =>
-      wrap(Primary.prototype, 'logBegin', (original, self) => {
-        self.state.clock.set(self.state.clockMs, self['host'].now);
-        return original();
+      together(
+        ignoreStops(),
+        wrap(Primary.prototype, 'logBegin', (original, self) => {
+          self.state.clock.set(self.state.clockMs, self['host'].now);
+          return original();
+        }),
+      ),
+  },
+  {
+    name: 'stops-uncounted',
+    breaks: 'TTL: the time in which a cluster was stopped or suspended does not count',
+    stops: true,
+    install: ignoreStops,
+  },
+  {
+    name: 'one-clock-confirms',
+    breaks: 'TTL: a primary takes the length of a stop from its own clock',
+    stops: true,
+    install: () =>
+      wrap(StoppedTime.prototype, 'countBy', (original, self, args) => {
+        const ownEverywhere = wrap(ServerClocks.prototype, 'all', (all) => {
+          const own = all().get(self['host'].self)!;
+          return new Map(Array.from(all(), ([one, { machine }]) => [one, { ...own, machine }]));
+        });
+        return during(ownEverywhere, () => original(...args));
       }),
+  },
+  {
+    name: 'overdue-keys-served',
+    breaks: 'TTL: an ordered namespace answers before it has deleted what expired during a stop',
+    stops: true,
+    install: () => wrap(Leases.prototype, 'awaitsOverdue', () => false),
   },
   {
     name: 'sleep-unnoticed',

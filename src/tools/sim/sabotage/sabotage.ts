@@ -37,6 +37,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly longMove?: boolean;
   /** True if a `Contention` is needed. Other sabotages run without it. */
   readonly contention?: boolean;
+  /** True if `Stops` are needed. Other sabotages run without them. */
+  readonly stops?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

@@ -1,0 +1,198 @@
+import { Code } from '../../core/common/codes.js';
+import type { Key } from '../../core/common/ids.js';
+import { Operation, OperationKind, type Result } from '../../core/common/operation.js';
+import { only, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
+import { NO_CONTEXT } from '../../core/common/session-context.js';
+import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
+import { FIRST_ORDERED, isOrdered, keyIn, Mode, namespaceOf, plainKey } from '../../core/view/namespace.js';
+import { toBytes, type Violation } from '../checkers/history.js';
+import { Lifetimes } from '../checkers/lifetimes.js';
+import type { Prng } from '../checkers/prng.js';
+import { calmSettings } from './long-move.js';
+import { CLIENTS, LEADER_NODE, type Node } from './network.js';
+import type { ProcessSabotage } from './server-process.js';
+import { locationOf } from './settings.js';
+import { WALL_ERROR_MS, World } from './world.js';
+
+const CAUSAL = 1;
+const ROUNDS = 4;
+const DAY_MS = 24 * 3_600_000;
+const HISTORY = { ms: 600_000, bytes: 1e6 };
+const TIMEOUT_MS = 10_000;
+/** Most that a value may outlive its time: ticks, and the round trips that read the clocks. */
+const LATE_MS = 400;
+/** Processes that start read each other's clocks within this time. */
+const MEET_MS = 1000;
+
+/**
+ * A whole cluster is stopped, suspended or paused again and again, while one process or machine may
+ * have a wrong wall clock. Values of every kind of namespace must end on time, also for reads that
+ * arrive with the first messages afterwards (TTL).
+ */
+export class Stops {
+  private readonly world: World;
+  private readonly lifetimes = new Lifetimes();
+  /** The processes whose clock may be wrong. */
+  private readonly wrong: readonly Node[];
+  private sequence = 0;
+  private open = 0;
+  private answers = 0;
+  /** Until then a server may not reach enough clocks to outvote one that is behind. */
+  private misledUntilMs = 0;
+  private errorMs = 0;
+
+  constructor(
+    private readonly random: Prng,
+    sabotage: ProcessSabotage,
+  ) {
+    const calm = calmSettings(random.fork('settings'));
+    const machines = random.pick([1, 2, 8]);
+    const replicaCount = random.whole(1, 3);
+    const settings = {
+      ...calm,
+      servers: random.whole(1, 4),
+      joinsLater: 0,
+      drift: 1,
+      locations: Array.from({ length: machines }, (_, at) => ({ zone: '', machine: `m${at}` })),
+      view: { ...calm.view, bucketCount: 4, replicaCount, minInSync: 1, rebalanceRateBytes: 0 },
+      server: DEFAULT_SERVER_SETTINGS,
+    };
+    this.world = new World(settings, random.fork('world'), sabotage);
+    const nodes = [LEADER_NODE, ...this.world.hosts.map(({ node }) => node)];
+    const machineOf = (node: Node): string => locationOf(settings, node).machine;
+    const isOneMachine = new Set(nodes.map(machineOf)).size === 1;
+    const clockOf = (node: Node): unknown => (isOneMachine ? node : machineOf(node));
+    const chosen = clockOf(random.pick(nodes));
+    this.wrong = random.chance(0.3) ? [] : nodes.filter((node) => clockOf(node) === chosen);
+    // With two clocks, nothing shows which one is wrong.
+    const isOutvoted = this.wrong.length === 0 || new Set(nodes.map(clockOf)).size > 2;
+    if (isOutvoted) this.lifetimes.lateMs = LATE_MS;
+  }
+
+  run(): Violation[] {
+    const { world, random } = this;
+    for (const host of world.hosts) host.start();
+    this.pass(4000);
+    world.leader.createNamespace('causal', Mode.Causal, 0, 0);
+    world.leader.createNamespace('ordered', Mode.Strong, 0, 0, HISTORY);
+    this.pass(3000);
+    for (let round = 0; round < ROUNDS; round += 1) {
+      const forMs = random.pick([800, 5000, 20_000]);
+      for (const ttlMs of [forMs / 2, forMs + 1000, 600_000]) {
+        for (const space of [0, CAUSAL, FIRST_ORDERED]) this.write(space, ttlMs);
+      }
+      this.awaitAnswers();
+      // Causal writes reach all replicas meanwhile, because the reads have no session.
+      this.pass(random.pick([100, 400]));
+      if (random.chance(0.5)) this.stop(forMs);
+      else this.suspend(forMs);
+      for (let left = 6; left > 0; left -= 1) this.readAll(random.pick([10, 300, 1000]));
+      this.awaitAnswers();
+    }
+    const { violations } = this.lifetimes;
+    if (this.answers === 0) violations.push({ promise: 'TTL', what: 'nothing was read', keys: [] });
+    return [...violations, ...world.watch.violations];
+  }
+
+  /** Kills all processes. Those with the wrong clock start first, and are asked at once. */
+  private stop(forMs: number): void {
+    const { world, random, wrong } = this;
+    for (const host of world.hosts) host.crash();
+    world.leader.crash();
+    this.pass(forMs);
+    this.setWrongClock();
+    const start = (isWrong: boolean): void => {
+      if (wrong.includes(LEADER_NODE) === isWrong) world.restartLeader();
+      for (const host of world.hosts) if (wrong.includes(host.node) === isWrong) host.start();
+    };
+    const aloneMs = random.pick([0, 200, 1500]);
+    if (this.errorMs < 0) this.misledUntilMs = world.clock.now + aloneMs + MEET_MS;
+    start(true);
+    this.readAll(aloneMs);
+    start(false);
+  }
+
+  /** Lets all machines sleep, or pauses all processes. Reads wait in their sockets. */
+  private suspend(forMs: number): void {
+    const { world, random } = this;
+    const isAsleep = random.chance(0.7);
+    for (const process of [world.leader, ...world.running]) {
+      const ownMs = forMs + random.between(0, 200);
+      if (isAsleep) process.sleep(ownMs);
+      else process.pause(ownMs);
+    }
+    this.pass(forMs - 10);
+    this.setWrongClock();
+    this.readAll(0);
+  }
+
+  private setWrongClock(): void {
+    const { world, wrong } = this;
+    const errorMs = wrong.length === 0 ? 0 : this.random.pick([-DAY_MS, 0, DAY_MS]);
+    this.errorMs = errorMs;
+    if (wrong.includes(LEADER_NODE)) world.leaders.setWall(errorMs);
+    for (const host of world.hosts) if (wrong.includes(host.node)) host.setWall(errorMs);
+  }
+
+  private write(space: number, ttlMs: number): void {
+    const { clock } = this.world;
+    const number = ++this.sequence;
+    const [key, value, sentMs] = [keyIn(space, `k${number}`), toBytes('v'), clock.now];
+    const put = { type: 'put', key: plainKey(key), value, lease: number, ttlMs } as const;
+    const fields = isOrdered(key)
+      ? orderedFields(key, { type: 'transact', conditions: [], success: [put], failure: [] })
+      : { kind: OperationKind.Set, key, value, ttlMs };
+    // Causal values expire by the clocks themselves, and others by the time that has passed.
+    const skewMs = space === CAUSAL ? 2 * WALL_ERROR_MS : 0;
+    this.send({ ...fields, client: 'stops'.padEnd(16, '.'), clientSequence: number }, () => {
+      this.lifetimes.written(key, { ttlMs, sentMs, acknowledgedMs: clock.now, skewMs });
+    });
+  }
+
+  private readAll(thenMs: number): void {
+    const { world, random, lifetimes } = this;
+    const sentMs = world.clock.now;
+    for (const key of lifetimes.keys) {
+      const isRange = isOrdered(key) && random.chance(0.5);
+      const read = { type: 'read', range: only(plainKey(key)), options: PLAIN_READ } as const;
+      this.send(isRange ? orderedFields(key, read) : { kind: OperationKind.Get, key }, (result) => {
+        const isFound = isRange ? result.ordered!.results[0]!.versions.length > 0 : result.found;
+        this.answers += 1;
+        // The known failure "Causal values and a clock that is behind".
+        const isMisled = lifetimes.lateMs === Infinity || sentMs < this.misledUntilMs;
+        if (isFound && isMisled && namespaceOf(key) === CAUSAL) return;
+        lifetimes.seen(key, { sentMs, answeredMs: world.clock.now, isFound, leftMs: result.ttlMs });
+      });
+    }
+    this.pass(thenMs);
+  }
+
+  /** Sends an operation once to any server. `onSuccess` is not called if it fails. */
+  private send(fields: Parameters<typeof Operation.of>[0], onSuccess: (result: Result) => void): void {
+    const { world, random } = this;
+    const { epoch } = world.view;
+    const context = namespaceOf(fields.key) === 0 ? null : { ...NO_CONTEXT, epoch };
+    const operation = Operation.of({ ...fields, context, firstEpoch: epoch, timeoutMs: TIMEOUT_MS });
+    const { up, disk } = random.pick(world.hosts);
+    if (!up) return;
+    this.open += 1;
+    world.operate(CLIENTS, disk.ordinal, operation, (result) => {
+      this.open -= 1;
+      if (result.code === Code.Ok) onSuccess(result);
+    });
+  }
+
+  private awaitAnswers(): void {
+    for (let left = TIMEOUT_MS; left > 0 && this.open > 0; left -= 20) this.pass(20);
+  }
+
+  private pass(ms: number): void {
+    const { clock } = this.world;
+    clock.run(clock.now + ms);
+  }
+}
+
+function orderedFields(key: Key, ordered: OrderedRequest) {
+  const kind = ordered.type === 'read' ? OperationKind.OrderedRead : OperationKind.OrderedWrite;
+  return { kind, key: keyIn(namespaceOf(key), ''), ordered };
+}

@@ -1,0 +1,216 @@
+// Time in which all servers were stopped or suspended, with at most one wrong clock (TTL).
+import { describe, expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import type { Ordinal } from '../../../src/core/common/ids.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { VIEW_LEADER } from '../../../src/core/protocol/server-clocks.js';
+import { joinedAnchor, packAnchor, unpackAnchor } from '../../../src/core/replication/time-anchor.js';
+import { toBytes } from '../../../src/tools/checkers/history.js';
+import { Carts, Session } from '../causal/carts.js';
+import { Cluster, threeServers } from '../cluster.js';
+import { asked, keysOf, ordered, PREFIX, put, read, transaction } from '../ordered/namespace.js';
+import { as } from '../users.js';
+import { rowOf, viewOf } from '../views.js';
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+
+/** `machines`: one letter for the view leader, then one for each server. */
+function clusterOn(machines: string, replicas?: readonly Ordinal[]): Cluster {
+  const servers = Array.from(machines.slice(1), (_, at) => at + 1);
+  const cluster = new Cluster(servers);
+  for (const [process, name] of Array.from(machines).entries()) cluster.machines.set(process, name);
+  for (const server of servers) cluster.restart(server, 1);
+  const view = viewOf(1, rowOf(1, replicas ?? servers), servers);
+  const members = Array.from(view.members, ([ordinal, member]) => {
+    return [ordinal, { ...member, machine: machines[ordinal]! }] as const;
+  });
+  cluster.adopt({ ...view, members: new Map(members) });
+  cluster.pass(1000);
+  return cluster;
+}
+
+function write(cluster: Cluster, key: string, ttlMs: number): void {
+  expect(cluster.run(1, as('', cluster.set(key, 'v'), { ttlMs }))?.code).toBe(Code.Ok);
+}
+
+/** Returns the minutes that each key has left, or null. The reads are sent before time passes. */
+function minutesLeft(cluster: Cluster, keys: readonly string[], server = 1): (number | null)[] {
+  const fields = { timeoutMs: 10_000, context: { ...NO_CONTEXT, epoch: 1 } };
+  const requests = keys.map((key) => cluster.submit(server, as('', cluster.get(key), fields)));
+  for (let left = 500; left > 0 && !requests.every((one) => cluster.results.has(one)); left -= 1) {
+    cluster.pass(20);
+  }
+  return requests.map((request) => {
+    const { code, found, ttlMs } = cluster.results.get(request)!;
+    expect(code).toBe(Code.Ok);
+    return found ? Math.round(ttlMs / 60_000) : null;
+  });
+}
+
+function stop(cluster: Cluster, ms: number): void {
+  cluster.now += ms;
+  for (const server of cluster.nodes.keys()) cluster.restart(server, cluster.starts);
+  cluster.register();
+}
+
+function sleep(cluster: Cluster, ms: number): void {
+  cluster.suspend(ms);
+}
+
+describe.each([stop, sleep])('%p', (interrupt) => {
+  function afterAnHour(cluster: Cluster, errorsMs: readonly number[] = []): (number | null)[] {
+    write(cluster, 'short', HOUR_MS / 2);
+    write(cluster, 'long', 3 * HOUR_MS);
+    for (const [process, errorMs] of errorsMs.entries()) cluster.wallErrorsMs.set(process, errorMs);
+    interrupt(cluster, HOUR_MS);
+    return minutesLeft(cluster, ['short', 'long']);
+  }
+
+  test.each(['aa', 'ab', 'aaa', 'aab', 'aaaa', 'abcd'])('counts at once on machines %s', (on) => {
+    expect(afterAnHour(clusterOn(on))).toEqual([null, 120]);
+  });
+
+  test.each(['aaa', 'abc', 'aaaa', 'abcd'])('counts despite any wrong clock of %s', (on) => {
+    for (const wrong of Array.from(on).keys()) {
+      for (const errorMs of [DAY_MS, -DAY_MS, -2 * HOUR_MS / 3]) {
+        const errorsMs = Array.from(on, (_, process) => (process === wrong ? errorMs : 0));
+        expect(afterAnHour(clusterOn(on), errorsMs)).toEqual([null, 120]);
+      }
+    }
+  });
+
+  test.each<[string, number[]]>([
+    ['aa', [DAY_MS, 0]],
+    ['aa', [0, DAY_MS]],
+    ['aab', [DAY_MS, DAY_MS, 0]],
+    ['aaab', [DAY_MS, DAY_MS, DAY_MS, 0]],
+  ])('of two clocks on %s, the one that is ahead ends nothing', (on, errorsMs) => {
+    expect(afterAnHour(clusterOn(on), errorsMs)).toEqual([null, 120]);
+  });
+
+  test('counts for a log with one replica, by the clocks of other machines', () => {
+    expect(afterAnHour(clusterOn('aaaab', [1]))).toEqual([null, 120]);
+  });
+
+  test('counts while the view leader is down', () => {
+    const cluster = threeServers();
+    cluster.isLeaderDown = true;
+    expect(afterAnHour(cluster)).toEqual([null, 120]);
+  });
+
+  test('counts once a second clock confirms it, and ends nothing before', () => {
+    const cluster = clusterOn('ab');
+    write(cluster, 'k', 3 * HOUR_MS);
+    cluster.isLeaderDown = true;
+    interrupt(cluster, HOUR_MS);
+    expect(minutesLeft(cluster, ['k'])).toEqual([180]);
+    cluster.isLeaderDown = false;
+    cluster.pass(500);
+    expect(minutesLeft(cluster, ['k'])).toEqual([120]);
+  });
+
+  test('does not count for a value that is written before it is confirmed', () => {
+    const cluster = clusterOn('ab');
+    write(cluster, 'old', 3 * HOUR_MS);
+    cluster.isLeaderDown = true;
+    interrupt(cluster, HOUR_MS);
+    cluster.pass(5000);
+    write(cluster, 'new', HOUR_MS / 2);
+    cluster.isLeaderDown = false;
+    cluster.pass(500);
+    expect(minutesLeft(cluster, ['new'])).toEqual([30]);
+  });
+
+  test('brings no value back when all clocks are set back, and later stops count', () => {
+    const cluster = clusterOn('aa');
+    expect(afterAnHour(cluster)).toEqual([null, 120]);
+    for (const process of [VIEW_LEADER, 1]) cluster.wallErrorsMs.set(process, -HOUR_MS);
+    interrupt(cluster, 0);
+    expect(minutesLeft(cluster, ['short', 'long'])).toEqual([null, 120]);
+    interrupt(cluster, HOUR_MS);
+    expect(minutesLeft(cluster, ['long'])).toEqual([60]);
+  });
+
+  test('ends the keys of an ordered namespace before any read, but no other lease (L1)', () => {
+    const cluster = ordered();
+    const value = toBytes('v');
+    const brief = (key: string, lease: number, ttlMs: number) => {
+      return asked(transaction([{ type: 'put', key, value, lease, ttlMs }]));
+    };
+    // More than end in one step, and than one page of leases has.
+    for (let lease = 1; lease <= 1100; lease += 1) cluster.submit(1, brief(`k${lease}`, lease, 60_000));
+    cluster.run(1, brief('long', 2000, 3 * HOUR_MS));
+    cluster.run(1, asked({ type: 'grant', lease: 3000, ttlMs: 60_000 }));
+    cluster.run(1, asked(transaction([put('lock', 'v', 3000)])));
+    cluster.pass(6000);
+    interrupt(cluster, HOUR_MS);
+    const range = cluster.submit(1, asked(read()));
+    expect(minutesLeft(cluster, ['k1100', 'long', 'lock'].map((key) => PREFIX + key))).toEqual([null, 120, 1]);
+    cluster.pass(200);
+    expect(keysOf(cluster.results.get(range))).toEqual(['lock', 'long']);
+  });
+
+  test('ends a causal value, but not by the only clock that a server knows', () => {
+    const carts = new Carts([1, 2, 3]);
+    const { cluster } = carts;
+    const anna = new Session(carts, 'anna');
+    anna.set(1, 'short', 'A', HOUR_MS / 2);
+    anna.set(1, 'long', 'A', 3 * HOUR_MS);
+    cluster.pass(300);
+    carts.cut(1);
+    cluster.isLeaderDown = true;
+    cluster.wallErrorsMs.set(1, DAY_MS);
+    interrupt(cluster, HOUR_MS);
+    cluster.pass(1100);
+    const alone = cluster.submit(1, new Session(carts, 'ben').read('long'));
+    cluster.pass(100);
+    expect(cluster.results.has(alone)).toBe(false);
+    carts.reconnect(1);
+    cluster.pass(400);
+    expect(cluster.results.get(alone)?.found).toBe(true);
+    expect([...carts.held('short'), ...carts.held('long')]).toEqual([null, null, null, 'A', 'A', 'A']);
+  });
+});
+
+test('runs that are shorter than any interval add up, and so do the stops between them', () => {
+  const cluster = clusterOn('aa');
+  write(cluster, 'k', HOUR_MS);
+  for (let left = 60; left > 0; left -= 2) {
+    expect(minutesLeft(cluster, ['k'])).toEqual([left]);
+    stop(cluster, 119_000);
+  }
+});
+
+test('a secondary that takes over after a stop counts it', () => {
+  const cluster = clusterOn('abcd');
+  write(cluster, 'k', 3 * HOUR_MS);
+  cluster.suspend(HOUR_MS);
+  const { members } = cluster.node(1).machine.view;
+  cluster.nodes.delete(1);
+  cluster.adopt({ ...viewOf(2, rowOf(2, [2, 3]), [1, 2, 3]), members });
+  expect(minutesLeft(cluster, ['k'], 2)).toEqual([120]);
+});
+
+test('clocks that are set one after the other do not look like a stop', () => {
+  const cluster = clusterOn('abcd');
+  write(cluster, 'k', HOUR_MS);
+  for (const process of [2, 1, 3, VIEW_LEADER]) {
+    cluster.wallErrorsMs.set(process, DAY_MS);
+    cluster.suspend(0);
+    cluster.pass(6000);
+  }
+  stop(cluster, 0);
+  expect(minutesLeft(cluster, ['k'])).toEqual([60]);
+});
+
+test('a joined log advances no further than any former one, and any bytes are an anchor', () => {
+  const one = { isOneMachine: true, skippedMs: 7, offsetsMs: new Map([[0, -5], [1, 10], [2, 10]]) };
+  const other = { isOneMachine: false, skippedMs: 9, offsetsMs: new Map([[0, -8], [1, 20]]) };
+  const joined = { ...other, offsetsMs: new Map([[0, -5], [1, 20]]) };
+  expect(unpackAnchor(packAnchor(joinedAnchor([one, other])))).toEqual(joined);
+  for (const length of [0, 7, 17, 40]) {
+    expect(unpackAnchor(new Uint8Array(length).fill(255)).skippedMs).toBe(0);
+  }
+});

@@ -1,0 +1,115 @@
+// Values expire while a store is closed, a cluster is stopped, or a backup waits in a file (TTL).
+import { renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { expect, jest, test } from '@jest/globals';
+
+import type { KvsClient } from '../../../src/client/index.js';
+import { open } from '../../../src/embedded/index.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { run } from '../backup/support.js';
+import {
+  afterTest,
+  clientOf,
+  OwnCluster,
+  startCluster,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from '../support.js';
+
+jest.setTimeout(120_000);
+
+const HOUR_MS = 3_600_000;
+const SHIFTED = new URL('shifted-clock.js', import.meta.url).href;
+
+function spacesOf(kvs: KvsClient) {
+  return [kvs, kvs.namespace('ordered'), kvs.namespace('causal')];
+}
+
+async function fill(kvs: KvsClient, ttlsMs: Record<string, number>): Promise<void> {
+  for (const kind of ['ordered', 'causal'] as const) {
+    await kvs.admin.namespaces.create(kind, { kind });
+  }
+  for (const [key, ttlMs] of Object.entries(ttlsMs)) {
+    for (const space of spacesOf(kvs)) await space.set(key, 'v', { ttlMs });
+  }
+}
+
+/** Returns, for each kind of namespace, the hours that each key has left, and the number of keys. */
+function hoursLeft(kvs: KvsClient, keys: readonly string[]): Promise<(number | null)[][]> {
+  return Promise.all(
+    spacesOf(kvs).map(async (space) => {
+      const [count, ...leftMs] = await Promise.all([space.count(), ...keys.map((key) => space.ttl(key))]);
+      return [...leftMs.map((ms) => ms && Math.round(ms / HOUR_MS)), count];
+    }),
+  );
+}
+
+function inEach(expected: readonly (number | null)[]): unknown[] {
+  return [expected, expected, expected];
+}
+
+async function untilOver(ttlMs: number): Promise<void> {
+  const endMs = Date.now() + ttlMs;
+  await waitFor('the time to live to pass', 2 * ttlMs + 10_000, () => Date.now() > endMs + 200);
+}
+
+test('the first read of an embedded store does not find what expired while it was closed', async () => {
+  const dataDir = join(temporaryDirectory(), 'state');
+  const first = await open({ dataDir, timeoutMs: THROUGH_FAULTS_MS });
+  await fill(first, { long: HOUR_MS, code: 2000 }).finally(() => first.close());
+  await untilOver(2000);
+  const kvs = await open({ dataDir, timeoutMs: THROUGH_FAULTS_MS });
+  afterTest(() => kvs.close());
+  expect(await hoursLeft(kvs, ['code', 'long'])).toEqual(inEach([null, 1, 1]));
+});
+
+test('the time in a backup file counts', async () => {
+  const [lost, fresh] = await Promise.all([startCluster(1), startCluster(1)]);
+  const file = join(temporaryDirectory(), 'backup');
+  await fill(await clientOf(lost, THROUGH_FAULTS_MS), { long: HOUR_MS, code: 2000 });
+  const over = untilOver(2000);
+  await run(lost, 'backup', file);
+  await over;
+  await run(fresh, 'restore', file);
+  const kvs = await clientOf(fresh, THROUGH_FAULTS_MS);
+  expect(await hoursLeft(kvs, ['code', 'long'])).toEqual(inEach([null, 1, 1]));
+});
+
+test('a cluster counts a sleep and a stop, and the wrong clock that starts first ends nothing', async () => {
+  const directory = temporaryDirectory();
+  const fileOf = (name: string): string => join(directory, `${name}.shift`);
+  const shift = (name: string, hours: number): void => {
+    writeFileSync(fileOf('next'), String(hours * HOUR_MS));
+    renameSync(fileOf('next'), fileOf(name));
+  };
+  const cluster = new OwnCluster({
+    directory,
+    place(name) {
+      shift(name, 0);
+      const prefix = ['env', `SHIFT_FILE=${fileOf(name)}`, `NODE_OPTIONS=--import ${SHIFTED}`];
+      return { prefix, host: '127.0.0.1' };
+    },
+  });
+  afterTest(() => cluster.killAll());
+  await cluster.start(3);
+  await cluster.settled(3);
+  const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await fill(kvs, { a: HOUR_MS, b: 3 * HOUR_MS, c: 10 * HOUR_MS });
+  const keys = ['a', 'b', 'c'];
+
+  for (const daemon of cluster.daemons) daemon.signal('SIGSTOP');
+  for (const { name } of cluster.daemons) shift(name, name === 'server-1' ? -100 : 2);
+  const first = hoursLeft(kvs, keys);
+  for (const daemon of cluster.daemons) daemon.signal('SIGCONT');
+  expect(await first).toEqual(inEach([null, 1, 8, 2]));
+
+  await cluster.killAll();
+  const [wrong, ...others] = cluster.servers;
+  for (const { name } of cluster.daemons) shift(name, name === wrong!.name ? 100 : 4);
+  wrong!.spawn();
+  await cluster.restartLeader(cluster.leader);
+  const second = hoursLeft(kvs, keys);
+  for (const server of others) server.spawn();
+  expect(await second).toEqual(inEach([null, null, 6, 1]));
+});
