@@ -16,7 +16,7 @@ const WINDOW_MS = 1000;
 const LEADER_EVERY_MS = 5000;
 /** A clock was set if a reading differs from the former one by more than this. */
 const STEP_MS = 20;
-/** Of two clocks that differ by more than this, one is wrong. */
+/** Right clocks differ by at most this. */
 const SKEW_MS = 2000;
 
 /** What is known of the wall clock of a process at present, ms since 1970. */
@@ -205,7 +205,7 @@ export class ServerClocks {
     this.cached = null;
   }
 
-  /** Call when the machine has slept or its clock was set, before the host has the new wall time. */
+  /** Call when the machine has slept or its clock was set, before `host.wallMs` changes. */
   slept(): void {
     if (this.isConfirmed) this.formerMs = lowerMedian(this.votes);
     this.readings.clear();
