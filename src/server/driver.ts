@@ -3,7 +3,12 @@ import { performance } from 'node:perf_hooks';
 import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
-import type { ClockReading, LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
+import type {
+  ClockReading,
+  LeaderMessage,
+  PeerMessage,
+  ViewUpdate,
+} from '../core/protocol/messages.js';
 import {
   isOfLog,
   isRead,

@@ -272,7 +272,8 @@ export class ServerProcess {
         };
         joining = join().catch(this.fail);
       },
-      (update) => ('type' in update ? this.driver?.receiveView(update) : this.driver?.receiveClock(update)),
+      (update) =>
+        'type' in update ? this.driver?.receiveView(update) : this.driver?.receiveClock(update),
       (refused) => {
         settle(refused);
         this.fail(refused);
@@ -328,7 +329,12 @@ export class ServerProcess {
     const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs, cacheBytes };
     const { storage, fail } = this;
     const driver: Driver = new Driver(
-      { ordinal, incarnation, secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)], machine: this.options.machine },
+      {
+        ordinal,
+        incarnation,
+        secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)],
+        machine: this.options.machine,
+      },
       settings,
       recovered,
       storage,

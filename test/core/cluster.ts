@@ -404,7 +404,8 @@ export class Cluster {
   suspend(ms: number): void {
     for (const { machine } of this.nodes.values()) machine.readWall(machine.wallMs, this.now);
     this.suspendedMs += ms;
-    for (const [ordinal, { machine }] of this.nodes) machine.readWall(this.wallOf(ordinal), this.now);
+    for (const [ordinal, { machine }] of this.nodes)
+      machine.readWall(this.wallOf(ordinal), this.now);
   }
 
   /** The view leader answers the registration of servers that started again. */

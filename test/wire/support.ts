@@ -373,7 +373,13 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     clockMs: whole,
   }),
   beacon: of('beacon', { epoch, sentMs, isLate: flag, isProbe: flag }),
-  beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag, wallMs: epoch, machine: within(RANGES.BeaconAnswer.machine) }),
+  beaconAnswer: of('beaconAnswer', {
+    epoch,
+    sentMs,
+    isFull: flag,
+    wallMs: epoch,
+    machine: within(RANGES.BeaconAnswer.machine),
+  }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
   sizeReport: of('sizeReport', {

@@ -225,7 +225,8 @@ export class HistoryReader {
       const { ttlMs, owner, endsWithKeys, endMs } = unpackLease(value);
       if (ttlMs === 0) continue;
       // Other leases begin again, so that their holders can renew them after a restore.
-      const leftMs = endsWithKeys && endMs > 0 ? Math.min(ttlMs, Math.max(0, endMs - clockMs)) : undefined;
+      const leftMs =
+        endsWithKeys && endMs > 0 ? Math.min(ttlMs, Math.max(0, endMs - clockMs)) : undefined;
       yield { lease: String(leaseIn(name)), ttlMs, owner, endsWithKeys, leftMs };
     }
   }

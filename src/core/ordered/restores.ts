@@ -199,7 +199,8 @@ export class Restores {
     const leases = part.leases.filter(({ lease }) => !rows.isLost(space, leaseRow(lease)));
     const written = leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      const endMs = leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
+      const endMs =
+        leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
       return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
     });
     let state = rows.stateOf(space, false);

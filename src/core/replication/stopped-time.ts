@@ -149,7 +149,11 @@ export class StoppedTime {
     const offsets = all.map(([process, { mostMs }]) => {
       return [process, Math.ceil(mostMs) + ROUNDING_MS - clockMs] as const;
     });
-    return { isOneMachine: clocks.isOneMachine, skippedMs: this.skippedMs, offsetsMs: new Map(offsets) };
+    return {
+      isOneMachine: clocks.isOneMachine,
+      skippedMs: this.skippedMs,
+      offsetsMs: new Map(offsets),
+    };
   }
 }
 

@@ -4,7 +4,14 @@ import { Operation, OperationKind, type Result } from '../../core/common/operati
 import { only, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
-import { FIRST_ORDERED, isOrdered, keyIn, Mode, namespaceOf, plainKey } from '../../core/view/namespace.js';
+import {
+  FIRST_ORDERED,
+  isOrdered,
+  keyIn,
+  Mode,
+  namespaceOf,
+  plainKey,
+} from '../../core/view/namespace.js';
 import { toBytes, type Violation } from '../checkers/history.js';
 import { Lifetimes } from '../checkers/lifetimes.js';
 import type { Prng } from '../checkers/prng.js';
@@ -168,11 +175,19 @@ export class Stops {
   }
 
   /** Sends an operation once to any server. `onSuccess` is not called if it fails. */
-  private send(fields: Parameters<typeof Operation.of>[0], onSuccess: (result: Result) => void): void {
+  private send(
+    fields: Parameters<typeof Operation.of>[0],
+    onSuccess: (result: Result) => void,
+  ): void {
     const { world, random } = this;
     const { epoch } = world.view;
     const context = namespaceOf(fields.key) === 0 ? null : { ...NO_CONTEXT, epoch };
-    const operation = Operation.of({ ...fields, context, firstEpoch: epoch, timeoutMs: TIMEOUT_MS });
+    const operation = Operation.of({
+      ...fields,
+      context,
+      firstEpoch: epoch,
+      timeoutMs: TIMEOUT_MS,
+    });
     const { up, disk } = random.pick(world.hosts);
     if (!up) return;
     this.open += 1;

@@ -5,7 +5,11 @@ import { Code } from '../../../src/core/common/codes.js';
 import type { Ordinal } from '../../../src/core/common/ids.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { VIEW_LEADER } from '../../../src/core/protocol/server-clocks.js';
-import { joinedAnchor, packAnchor, unpackAnchor } from '../../../src/core/replication/time-anchor.js';
+import {
+  joinedAnchor,
+  packAnchor,
+  unpackAnchor,
+} from '../../../src/core/replication/time-anchor.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import { Carts, Session } from '../causal/carts.js';
 import { Cluster, threeServers } from '../cluster.js';
@@ -74,7 +78,7 @@ describe.each([stop, sleep])('%p', (interrupt) => {
 
   test.each(['aaa', 'abc', 'aaaa', 'abcd'])('counts despite any wrong clock of %s', (on) => {
     for (const wrong of Array.from(on).keys()) {
-      for (const errorMs of [DAY_MS, -DAY_MS, -2 * HOUR_MS / 3]) {
+      for (const errorMs of [DAY_MS, -DAY_MS, (-2 * HOUR_MS) / 3]) {
         const errorsMs = Array.from(on, (_, process) => (process === wrong ? errorMs : 0));
         expect(afterAnHour(clusterOn(on), errorsMs)).toEqual([null, 120]);
       }
@@ -140,14 +144,20 @@ describe.each([stop, sleep])('%p', (interrupt) => {
       return asked(transaction([{ type: 'put', key, value, lease, ttlMs }]));
     };
     // More than end in one step, and than one page of leases has.
-    for (let lease = 1; lease <= 1100; lease += 1) cluster.submit(1, brief(`k${lease}`, lease, 60_000));
+    for (let lease = 1; lease <= 1100; lease += 1)
+      cluster.submit(1, brief(`k${lease}`, lease, 60_000));
     cluster.run(1, brief('long', 2000, 3 * HOUR_MS));
     cluster.run(1, asked({ type: 'grant', lease: 3000, ttlMs: 60_000 }));
     cluster.run(1, asked(transaction([put('lock', 'v', 3000)])));
     cluster.pass(6000);
     interrupt(cluster, HOUR_MS);
     const range = cluster.submit(1, asked(read()));
-    expect(minutesLeft(cluster, ['k1100', 'long', 'lock'].map((key) => PREFIX + key))).toEqual([null, 120, 1]);
+    expect(
+      minutesLeft(
+        cluster,
+        ['k1100', 'long', 'lock'].map((key) => PREFIX + key),
+      ),
+    ).toEqual([null, 120, 1]);
     cluster.pass(200);
     expect(keysOf(cluster.results.get(range))).toEqual(['lock', 'long']);
   });
@@ -170,7 +180,14 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     carts.reconnect(1);
     cluster.pass(400);
     expect(cluster.results.get(alone)?.found).toBe(true);
-    expect([...carts.held('short'), ...carts.held('long')]).toEqual([null, null, null, 'A', 'A', 'A']);
+    expect([...carts.held('short'), ...carts.held('long')]).toEqual([
+      null,
+      null,
+      null,
+      'A',
+      'A',
+      'A',
+    ]);
   });
 });
 
@@ -206,9 +223,30 @@ test('clocks that are set one after the other do not look like a stop', () => {
 });
 
 test('a joined log advances no further than any former one, and any bytes are an anchor', () => {
-  const one = { isOneMachine: true, skippedMs: 7, offsetsMs: new Map([[0, -5], [1, 10], [2, 10]]) };
-  const other = { isOneMachine: false, skippedMs: 9, offsetsMs: new Map([[0, -8], [1, 20]]) };
-  const joined = { ...other, offsetsMs: new Map([[0, -5], [1, 20]]) };
+  const one = {
+    isOneMachine: true,
+    skippedMs: 7,
+    offsetsMs: new Map([
+      [0, -5],
+      [1, 10],
+      [2, 10],
+    ]),
+  };
+  const other = {
+    isOneMachine: false,
+    skippedMs: 9,
+    offsetsMs: new Map([
+      [0, -8],
+      [1, 20],
+    ]),
+  };
+  const joined = {
+    ...other,
+    offsetsMs: new Map([
+      [0, -5],
+      [1, 20],
+    ]),
+  };
   expect(unpackAnchor(packAnchor(joinedAnchor([one, other])))).toEqual(joined);
   for (const length of [0, 7, 17, 40]) {
     expect(unpackAnchor(new Uint8Array(length).fill(255)).skippedMs).toBe(0);

@@ -39,7 +39,10 @@ async function fill(kvs: KvsClient, ttlsMs: Record<string, number>): Promise<voi
 function hoursLeft(kvs: KvsClient, keys: readonly string[]): Promise<(number | null)[][]> {
   return Promise.all(
     spacesOf(kvs).map(async (space) => {
-      const [count, ...leftMs] = await Promise.all([space.count(), ...keys.map((key) => space.ttl(key))]);
+      const [count, ...leftMs] = await Promise.all([
+        space.count(),
+        ...keys.map((key) => space.ttl(key)),
+      ]);
       return [...leftMs.map((ms) => ms && Math.round(ms / HOUR_MS)), count];
     }),
   );
