@@ -11,6 +11,7 @@ import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { separateServers } from '../faults/link-faults.js';
 import { CALM, Network } from '../network.js';
 import { crashAlone, crashSeveral, drainWriter, loseDisk } from '../faults/faults.js';
+import { ignoreStops } from './clocks.js';
 import { together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 import { Result } from '../../../core/common/operation.js';
@@ -145,6 +146,8 @@ export const CAUSAL: readonly Sabotage[] = [
     faults: [crashSeveral],
     install: () =>
       together(
+        // The value returns only if the clock of the log goes back, as after an unconfirmed stop.
+        ignoreStops(),
         wrap(Serving.prototype, 'sweep', () => false),
         wrap(Serving.prototype, 'awaitsEnd', (_, self, [request, , records]) => {
           if (!records.some((record) => self['expiry'].isDue(record))) return false;

@@ -8,7 +8,7 @@ import { RESTARTS } from '../faults/faults.js';
 import { during, together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
-function ignoreStops(): Undo {
+export function ignoreStops(): Undo {
   return wrap(StoppedTime.prototype, 'countBy', () => true);
 }
 
