@@ -20,7 +20,7 @@ import { type LeaderProcess, Leaders, type LeaderWorld } from './leader-process.
 import { CLIENTS, FORGER_NODE, LEADER_NODE, Network, type Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import { type ProcessSabotage, ServerProcess, type ServerWorld } from './server-process.js';
-import { leaderSettingsOf, type Settings } from './settings.js';
+import { locationOf, leaderSettingsOf, type Settings } from './settings.js';
 import { Trace } from './trace.js';
 
 const REGISTER_AGAIN_MS = 150;
@@ -30,7 +30,7 @@ const CLOSE_MS = 0.5;
 /** Wall-clock time at which a run begins. */
 const START_MS = 1_700_000_000_000;
 /** Error of wall clocks without a fault. */
-const WALL_ERROR_MS = 1000;
+export const WALL_ERROR_MS = 1000;
 /** A server whose clock is behind may rightly refuse a session this far ahead: docs/limits.md. */
 const FAR_AHEAD_MS = 12 * 3_600_000;
 
@@ -147,7 +147,7 @@ export class Host {
 
   private run(): void {
     const { world, random } = this;
-    const clock = world.newClock(random, this.wallErrorMs);
+    const clock = world.newClock(random, this.node, this.wallErrorMs);
     this.process = new ServerProcess(world, this.node, this.disk, clock, random);
   }
 
@@ -179,11 +179,10 @@ export class Host {
   private register(life: number, to: Node): void {
     const { world, disk, node } = this;
     const { clusterId = '', epoch = 0, atMs } = this.process?.machine.view ?? {};
-    const { locations } = world.settings;
     const request = {
       id: disk.id,
       address: `host${node}:7000`,
-      ...locations[node % locations.length]!,
+      ...locationOf(world.settings, node),
       weight: this.weight,
       incarnation: disk.incarnation,
       start: disk.starts,
@@ -228,6 +227,7 @@ export class World implements ServerWorld, LeaderWorld {
   readonly coverage = new Coverage();
   readonly hosts: Host[] = [];
   readonly nodes = new Map<Ordinal, Node>();
+  private readonly wallOffsetsMs = new Map<Node, number>();
   readonly clusterId = 'simulated';
   readonly leaderSettings: LeaderSettings;
   readonly leaders: Leaders;
@@ -281,10 +281,12 @@ export class World implements ServerWorld, LeaderWorld {
     this.lookAgain();
   }
 
-  /** `wallErrorMs`: error of the machine's wall clock. */
-  newClock(random: Prng, wallErrorMs = 0): ProcessClock {
+  /** `wallErrorMs`: error of the machine's wall clock. Its usual difference outlasts restarts. */
+  newClock(random: Prng, node: Node, wallErrorMs: number): ProcessClock {
     const { drift } = this.settings;
-    const wallOffsetMs = START_MS + random.between(-WALL_ERROR_MS, WALL_ERROR_MS);
+    const drawnMs = START_MS + random.between(-WALL_ERROR_MS, WALL_ERROR_MS);
+    const wallOffsetMs = this.wallOffsetsMs.get(node) ?? drawnMs;
+    this.wallOffsetsMs.set(node, wallOffsetMs);
     return new ProcessClock(this.clock, random.between(1, drift), wallOffsetMs, wallErrorMs);
   }
 
