@@ -486,3 +486,13 @@ test('a queued get is not sent again while it waits, because it would take a sec
   await until(() => arrived.length >= 3);
   expect(arrived.slice(0, 3)).toEqual([true, false, false]);
 });
+
+test('a recorded abort ends a setr, although its repetition is unanswered', async () => {
+  const answers: ((result: Result) => void)[] = [];
+  const address = await serverOf((_, answer) => {
+    if (answers.push(answer) === 2) answers[0]!(resultOf(Code.ConditionNotMet));
+  });
+  const writes = [{ key: 'k', value: new Uint8Array(1), condition: 1, ifVersion: 0 }] as const;
+  const setr = Operation.of({ ...write, kind: OperationKind.SetR, key: '', value: null, writes });
+  expect((await ask(routerOf(address).router, setr)).code).toBe(Code.ConditionNotMet);
+});
