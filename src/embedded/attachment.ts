@@ -1,5 +1,5 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, statSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -37,6 +37,9 @@ export const NODE_VARIABLES = { NODE_V8_COVERAGE: '', ELECTRON_RUN_AS_NODE: '1' 
 const IF_IN_USE =
   'stop the process that serves it; containers can share a store if their TMPDIR is the same ' +
   'path on a shared volume';
+
+/** The owners that this thread is starting, by directory. Hot reloads can leave many users. */
+const starting = new Map<string, Promise<unknown>>();
 
 /** One connection to an owner. It does not keep the process alive. */
 class OwnerLink {
@@ -144,6 +147,10 @@ export class Attachment {
     let refusedMs = Infinity;
     for (;;) {
       if (await this.use(this.connect())) return;
+      if (starting.has(this.order.dataDir)) {
+        await starting.get(this.order.dataDir);
+        continue;
+      }
       try {
         if (await this.use(this.start())) return;
       } catch (error) {
@@ -195,7 +202,7 @@ export class Attachment {
     const owner = readOwner(dataDir);
     // A takeover must not create an empty store.
     if (owner === null && this.address !== '') throw this.replaced();
-    if (owner === null) return null;
+    if (!owner?.hasSockets) return null;
     const socket = connect(join(owner.sockets, USERS_SOCKET));
     const link = new OwnerLink(socket, socket, [socket]);
     socket.on('close', () => link.end());
@@ -227,6 +234,8 @@ export class Attachment {
       link.end();
     });
     child.unref();
+    const started = link.serving.promise.then(() => starting.delete(dataDir));
+    starting.set(dataDir, started);
     return link;
   }
 
@@ -260,11 +269,14 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   }
 }
 
-/** Files that root would create in the store of another user would lock that user out. */
+/**
+ * Files that root would create in the directory of another user would lock that user out, and that
+ * user's symbolic links could make root overwrite any file.
+ */
 function userOf(dataDir: string): { uid?: number; gid?: number } {
-  const server = join(dataDir, 'server');
-  if (process.geteuid?.() !== 0 || !existsSync(server)) return {};
-  const { uid, gid } = statSync(server);
+  if (process.geteuid?.() !== 0 || !existsSync(`${dataDir}/`)) return {};
+  const server = lstatSync(join(dataDir, 'server'), { throwIfNoEntry: false });
+  const { uid, gid } = server !== undefined && server.uid !== 0 ? server : statSync(dataDir);
   return uid === 0 ? {} : { uid, gid };
 }
 

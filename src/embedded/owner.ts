@@ -46,18 +46,20 @@ export function socketsPrefix(dataDir: string): string {
 
 /**
  * Returns the last owner of the directory, which may have ended. Returns null if there was none, or
- * if the file was copied from another directory. Never throws.
+ * if the file was copied from another directory. Without `hasSockets`, their directory is missing,
+ * and one that appears later may belong to any user. Never throws.
  */
-export function readOwner(dataDir: string): Owner | null {
+export function readOwner(dataDir: string): (Owner & { readonly hasSockets: boolean }) | null {
   try {
     const file = join(dataDir, OWNER_FILE);
     const owner = JSON.parse(readFileSync(file, 'utf8')) as Owner;
     if (!basename(owner.sockets).startsWith(socketsPrefix(dataDir))) return null;
     // Any user of the machine can take the name of a temporary directory that was removed.
     const found = lstatSync(owner.sockets, { throwIfNoEntry: false });
-    if (found === undefined) return owner;
+    if (found === undefined) return { ...owner, hasSockets: false };
     const isTrusted = found.uid === process.geteuid?.() || found.uid === statSync(file).uid;
-    return isTrusted && found.isDirectory() && (found.mode & 0o077) === 0 ? owner : null;
+    const isPrivate = found.isDirectory() && (found.mode & 0o077) === 0;
+    return isTrusted && isPrivate ? { ...owner, hasSockets: true } : null;
   } catch {
     return null;
   }

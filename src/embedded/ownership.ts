@@ -25,6 +25,7 @@ import {
 export const [LEADER, SERVER, LOCK] = ['leader', 'server', 'lock'] as const;
 const NEW_OWNER_FILE = `${OWNER_FILE}.new`;
 const OWN_NAMES = new Set([LEADER, SERVER, LOCK, OWNER_FILE, NEW_OWNER_FILE, 'lost+found']);
+const SOCKETS = [USERS_SOCKET, LEADER, SERVER];
 const OWNER_ONLY = { recursive: true, mode: 0o700 } as const;
 /** Longest path of the temporary directory. macOS allows 103 bytes for that of a socket. */
 const MOST_TMPDIR_BYTES = 56;
@@ -69,10 +70,11 @@ export class Ownership {
     renameSync(join(directory, NEW_OWNER_FILE), join(directory, OWNER_FILE));
   }
 
-  /** False if another program has removed the sockets, or has emptied the directory. */
+  /** False if another program has removed a socket, or has emptied the directory. */
   isIntact(directory: string): boolean {
     const { sockets } = this;
-    return readOwner(directory)?.sockets === sockets && existsSync(join(sockets, USERS_SOCKET));
+    const hasAll = SOCKETS.every((name) => existsSync(join(sockets, name)));
+    return hasAll && readOwner(directory)?.sockets === sockets;
   }
 
   /** Returns the address of the Unix socket for a daemon. */
@@ -148,11 +150,10 @@ function makeSockets(directory: string): string {
   const usual = tmpdir();
   const fits = Buffer.byteLength(usual) <= MOST_TMPDIR_BYTES && /^\/[\w./-]*$/.test(usual);
   const fresh = join(fits ? usual : '/tmp', socketsPrefix(directory));
-  const former = readOwner(directory)?.sockets ?? '';
+  const { sockets: former = '', hasSockets = false } = readOwner(directory) ?? {};
   try {
-    if (existsSync(former)) {
-      for (const name of [USERS_SOCKET, LEADER, SERVER])
-        rmSync(join(former, name), { force: true });
+    if (hasSockets) {
+      for (const name of SOCKETS) rmSync(join(former, name), { force: true });
       return former;
     }
     if (dirname(former) === dirname(fresh)) {
@@ -162,7 +163,12 @@ function makeSockets(directory: string): string {
   } catch {
     // It belongs to another user.
   }
-  return mkdtempSync(fresh);
+  try {
+    return mkdtempSync(fresh);
+  } catch (error) {
+    const what = `the store cannot create its sockets: ${(error as Error).message}`;
+    throw KvsError.ofProcess('FAILED', what, 'set TMPDIR to a directory that can be written');
+  }
 }
 
 /** Resolves to the real path. Throws if the directory holds anything but a store. */

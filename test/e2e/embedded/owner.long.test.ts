@@ -1,6 +1,15 @@
 // Owners of an embedded directory that are of another kind, stopped, unreachable or broken.
 import { spawnSync } from 'node:child_process';
-import { chownSync, existsSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  chownSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -74,6 +83,8 @@ test('a store whose sockets were removed returns, and one that keeps crashing do
   await kvs.add('n');
   rmSync(readOwner(dataDir)!.sockets, { recursive: true });
   await (await opened(dataDir)).close();
+  rmSync(join(readOwner(dataDir)!.sockets, 'leader'));
+  await (await opened(dataDir)).close();
   expect((await kvs.add('n')).value).toBe(2);
 
   let [isClosed, killed] = [false, 0];
@@ -86,6 +97,28 @@ test('a store whose sockets were removed returns, and one that keeps crashing do
   const message = expect.stringContaining('5 times, last with SIGALRM');
   await expect(kvs.get('n')).rejects.toMatchObject({ code: 'FAILED', message });
   expect((await (await opened(dataDir)).add('n')).value).toBe(3);
+});
+
+test('many users in one process start one owner, also in a takeover', async () => {
+  const dataDir = temporaryDirectory();
+  const code = `const { subscribe } = await import('node:diagnostics_channel');
+    const { readFileSync } = await import('node:fs');
+    await kvs.close();
+    let started = 0;
+    subscribe('child_process', () => started++);
+    const all = await Promise.all(Array.from({ length: 20 }, () => open({ dataDir: '${dataDir}' })));
+    console.log(started);
+    process.kill(JSON.parse(readFileSync('${dataDir}/owner.json')).pid, 'SIGKILL');
+    await Promise.all(all.map((one) => one.add('n')));
+    console.log(started, (await all[0].add('n')).value);
+    await Promise.all(all.map((one) => one.close()));`;
+  const { ended } = start(application(dataDir, code));
+  expect(await ended).toEqual({ code: 0, stdout: '1\n2 21\n', stderr: '' });
+});
+
+test('a temporary directory that cannot be written is reported with the remedy', async () => {
+  const { ended } = start(application(temporaryDirectory(), ''), { TMPDIR: '/dev/null' });
+  expect((await ended).stderr).toContain('set TMPDIR');
 });
 
 test('a store whose directory is removed ends, and its client reports that', async () => {
@@ -133,3 +166,16 @@ function canChangeUser(): boolean {
   await kvs.close();
   expect(files().filter((file) => statSync(file).uid !== OTHER)).toEqual([]);
 });
+
+(canChangeUser() ? test : test.skip)(
+  "root follows no link in another user's directory",
+  async () => {
+    const [dataDir, file] = [temporaryDirectory(), join(temporaryDirectory(), 'of-root')];
+    writeFileSync(file, 'kept');
+    chownSync(dataDir, OTHER, OTHER);
+    symlinkSync(file, join(dataDir, 'owner.json.new'));
+    await expect(opened(dataDir)).rejects.toMatchObject({ code: 'FAILED' });
+    expect(readFileSync(file, 'utf8')).toBe('kept');
+    expect(statSync(join(dataDir, 'server')).uid).toBe(OTHER);
+  },
+);

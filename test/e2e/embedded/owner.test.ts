@@ -80,7 +80,8 @@ test('the store gets no hook and no signal of its application, and ends with it'
 test('a directory for sockets that other users can enter is not used', async () => {
   const dataDir = temporaryDirectory();
   await (await opened(dataDir)).close();
-  const { sockets } = readOwner(dataDir)!;
+  const { sockets, hasSockets } = readOwner(dataDir)!;
+  expect(hasSockets).toBe(false);
   mkdirSync(sockets);
   chmodSync(sockets, 0o777);
   afterTest(() => rmSync(sockets, { recursive: true }));
