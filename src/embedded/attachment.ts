@@ -180,13 +180,15 @@ export class Attachment {
       throw this.replaced();
     }
     this.link = link;
-    void link.ended.promise.then((failure) => {
-      this.link = null;
-      if (this.releasing !== null) return;
-      if (failure !== null) this.onFailure(failure);
-      else this.takeover = this.takeOver();
-    });
+    void link.ended.promise.then((failure) => this.onEnded(failure));
     return true;
+  }
+
+  private onEnded(failure: KvsError | null): void {
+    this.link = null;
+    if (this.releasing !== null) return;
+    if (failure !== null) this.onFailure(failure);
+    else this.takeover = this.takeOver();
   }
 
   private takeOver(): Promise<void> {
