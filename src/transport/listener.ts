@@ -24,7 +24,7 @@ import { Memory } from './http2/memory.js';
 import type { RequestHead } from './http2/request-head.js';
 import { ServerConnection } from './http2/server-connection.js';
 import type { CallStream, ServeCall, StreamOwner } from './http2/stream.js';
-import type { ServiceHost } from './methods.js';
+import { EXCHANGE, type ServiceHost } from './methods.js';
 import { type AcceptedConnection, NewConnection } from './new-connection.js';
 import { Places } from './places.js';
 import { addReflection } from './reflection.js';
@@ -344,10 +344,13 @@ export class Listener implements ServiceHost {
       return refuse(stream, misdirected);
     }
     const sender = guard.identityOf(peer, fields);
+    // A view leader relays each stream of operations on a connection of its own (R2).
+    const isRelayed = peer.role === Role.Server && sender !== peer && path === EXCHANGE.path;
+    if (isRelayed) this.dismiss(socket);
     // A client with a token is known from its first request on.
     if (sender.role !== Role.Unknown && !this.known.has(socket)) {
-      // A server's connection is not that of the user whose call it relays.
-      const first = peer.role === Role.Server ? peer : sender;
+      // Other connections of a server are not those of the user whose call it relays.
+      const first = peer.role === Role.Server && !isRelayed ? peer : sender;
       this.admit(socket, first);
       stream.memory.assign(ownerOf(first));
     }

@@ -16,6 +16,7 @@ import { Operation, OperationKind, type Result } from '../../src/core/common/ope
 import type { View } from '../../src/core/view/view.js';
 import { leaderRelay, RELAYED } from '../../src/server/leader-relay.js';
 import { Channel } from '../../src/transport/grpc/channel.js';
+import { ClientCall } from '../../src/transport/grpc/client-call.js';
 import { PeerNetwork } from '../../src/server/peer-network.js';
 import { parseAddress } from '../../src/transport/address.js';
 import { HttpListener } from '../../src/transport/http-listener.js';
@@ -23,12 +24,14 @@ import { Flag } from '../../src/transport/http2/frame.js';
 import { Memory } from '../../src/transport/http2/memory.js';
 import { CALL_BYTES, CLIENT_PATIENCE, STREAM_LIMITS } from '../../src/transport/limits.js';
 import { Listener, type ListenerOptions } from '../../src/transport/listener.js';
+import { EXCHANGE, KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
 import { ClientLimits } from '../../src/transport/security/client-limits.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
-import { TlsGuard } from '../../src/transport/security/guard.js';
-import { STRANGERS, userCalled } from '../../src/transport/security/identity.js';
+import { fieldsFor, TlsGuard } from '../../src/transport/security/guard.js';
+import { type Identity, STRANGERS, userCalled } from '../../src/transport/security/identity.js';
 import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
+import type { FrameCall } from '../../src/transport/streams/frame-call.js';
 import { ScanQueue } from '../../src/transport/streams/scan-queue.js';
 import { KVService } from '../../src/wire/gen/etcd/rpc.js';
 import { data, headers, message, rawClient, requestFields, reset } from './raw-client.js';
@@ -157,6 +160,27 @@ test('connections: the user with the most gives up busy ones, and takes none of 
   }
   await fill();
   expect(lost).toEqual([]);
+});
+
+test('a stream that a view leader relays counts for its user, and ends with its certificate', async () => {
+  const memory = new Memory(16 * MiB);
+  const listener = new Listener([], { guard: guard(), memory });
+  undo.push(() => listener.stop(0));
+  const senders: Identity[] = [];
+  listener.addService(KEY_VALUE_METHODS, {
+    exchange: (call: FrameCall) => void senders.push(call.sender),
+  });
+  const address = await listener.listen('127.0.0.1:0');
+  const fields = fieldsFor({ ...userCalled('eve', '10.0.0.1'), endsMs: 12_345 });
+  const { credentials } = guard();
+  const call = new ClientCall(address, EXCHANGE.path, CLIENT_PATIENCE, credentials, '', fields);
+  undo.push(() => call.cancel());
+  await until(() => senders.length > 0);
+  expect(memory.accounts.get('eve')?.connections).toBe(1);
+  expect(listener.usages(0)).toContainEqual(
+    expect.objectContaining({ resource: 'connections of a port', user: 'eve' }),
+  );
+  expect(senders).toMatchObject([{ name: 'eve', endsMs: 12_345 }]);
 });
 
 test('forwarding: a user that fills its stream to another server delays no other user or connection', async () => {

@@ -32,15 +32,19 @@ export const USER_FIELD = 'kvs-user';
 export const ADDRESS_FIELD = 'kvs-address';
 /** Field with the hash of that user's token, because the server's view may be out of date. */
 export const TOKEN_FIELD = 'kvs-token-hash';
+/** Field with the end of that user's certificate, ms since 1970. */
+const ENDS_FIELD = 'kvs-ends';
 
 /** Returns the fields with which a daemon makes a call in the name of its sender. */
-export function fieldsFor({ role, name, address, tokenHash }: Identity): HeaderField[] {
+export function fieldsFor({ role, name, address, tokenHash, endsMs }: Identity): HeaderField[] {
   if (role !== Role.User) return [];
   const fields: HeaderField[] = [
     [USER_FIELD, name],
     [ADDRESS_FIELD, address],
   ];
-  return tokenHash === undefined ? fields : [...fields, [TOKEN_FIELD, tokenHash]];
+  if (tokenHash !== undefined) fields.push([TOKEN_FIELD, tokenHash]);
+  else if (endsMs !== undefined) fields.push([ENDS_FIELD, String(endsMs)]);
+  return fields;
 }
 
 /** Interval at which servers look for changed certificates, ms. */
@@ -187,7 +191,10 @@ export class TlsGuard implements Guard {
       const address = valueOf(fields, ADDRESS_FIELD) ?? peer.address;
       if (name === undefined) return peer;
       const hash = valueOf(fields, TOKEN_FIELD);
-      if (hash === undefined) return userCalled(name, address, peer.isOver);
+      if (hash === undefined) {
+        const endsMs = Number(valueOf(fields, ENDS_FIELD));
+        return { ...userCalled(name, address, peer.isOver), ...(endsMs > 0 && { endsMs }) };
+      }
       const user = this.bearer(name, hash, address);
       return { ...user, isOver: () => user.isOver() || peer.isOver() };
     }
