@@ -42,15 +42,15 @@ export class ServerRoutes {
   /** Returns where to send an attempt for the server at `wanted`. `last`: the previous address. */
   to(wanted: string, last: string): string {
     if (this.gateways.length > 0) return wanted;
-    const link = this.linkTo(wanted);
-    if (link.isOpen) {
+    if (this.linkTo(wanted).isOpen) {
       this.isDirect = true;
       this.isDetoured = false;
       return wanted;
     }
-    if (link.failures === 0 && !this.isDetoured) return wanted;
+    const next = this.lookedUp() ?? wanted;
+    const link = this.linkTo(next);
     link.probe();
-    return this.detour(wanted, last);
+    return link.failures === 0 && !this.isDetoured ? next : this.detour(next, last);
   }
 
   /** True for an advertised address that has never led to the cluster, which an entry does. */
@@ -64,12 +64,15 @@ export class ServerRoutes {
     const { gateways, entries, known } = this;
     const all = gateways.length > 0 ? gateways : [...addressesUp(known.view), ...entries];
     const links = Array.from(new Set(all), (address) => this.linkTo(address));
+    const given = new Set([...gateways, ...entries].map((address) => this.linkTo(address)));
     links.sort((left, right) => Number(right.isOpen) - Number(left.isOpen));
     const atOnce = Math.max(SEARCH.addresses, Math.ceil((2 * links.length) / SEARCH.steps));
     for (let step = 1; step <= SEARCH.steps && isWanted(); step += 1) {
       // The first one usually answers, so no further connections are needed.
       const count = 1 + (step - 1) * atOnce;
-      for (const link of links.slice(0, count)) link.probe();
+      for (const link of links.slice(0, count)) {
+        if (link.isOpen || given.has(link) || this.lookedUp() === undefined) link.probe();
+      }
       await sleep(SEARCH.stepMs, { ref: false });
       if (links.some(({ heardMs }) => heardMs >= beganMs)) return true;
       if (links.every(({ failures, failedMs }) => failures >= FAILURES && failedMs >= beganMs))
@@ -82,6 +85,16 @@ export class ServerRoutes {
     return this.known.entries ?? [];
   }
 
+  /**
+   * Returns the advertised address that is being looked up, unless a server has been reached. No
+   * other one is tried meanwhile. A name of another network can take seconds to fail, and Node.js
+   * runs only two lookups at once, so those of the entries and of the application would wait.
+   */
+  private lookedUp(): string | undefined {
+    if (this.isDirect) return undefined;
+    return addressesUp(this.known.view).find((address) => this.linkTo(address).isLookingUp);
+  }
+
   /** Entries come last where servers can be reached, because one may be the view leader. */
   private detour(wanted: string, last: string): string {
     const isOpen = (address: string): boolean => this.linkTo(address).isOpen;
@@ -92,7 +105,8 @@ export class ServerRoutes {
     if (near.length === 0 && entries.length > 0) this.isDetoured = !this.isDirect;
     for (const entry of this.entries) if (!mayWork(entry)) this.linkTo(entry).probe();
     const failed = this.isDirect ? [wanted] : [...this.entries, wanted];
-    const choices = [near, entries, servers, failed].find((some) => some.length > 0)!;
+    const untried = this.lookedUp() === undefined ? servers : [];
+    const choices = [near, entries, untried, failed].find((some) => some.length > 0)!;
     const others = choices.filter((address) => address !== last);
     return others.find(isOpen) ?? others[0] ?? last;
   }

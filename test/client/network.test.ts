@@ -1,12 +1,16 @@
 // Clients that reach a real cluster at one forwarded address, or not at all.
 import { once } from 'node:events';
 import { createServer } from 'node:http2';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, connect as connectTcp } from 'node:net';
 import { join } from 'node:path';
 
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { connect, type ConnectOptions, type KvsClient } from '../../src/client/index.js';
+import { Links } from '../../src/client/links.js';
+import { ServerRoutes } from '../../src/client/server-routes.js';
+import { ViewSource } from '../../src/client/view-source.js';
+import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { waitFor } from '../../src/embedded/daemon.js';
 import { Relay } from '../../src/tools/harness/relay.js';
 import { Listener } from '../../src/transport/listener.js';
@@ -171,6 +175,43 @@ test('a client uses the servers directly as soon as it reaches them', async () =
   expect(await isDirect()).toBe(false);
   hidden.port = 0;
   await waitFor('a direct call', 20_000, isDirect);
+});
+
+test('advertised names whose lookups hang take one thread of the resolver', async () => {
+  const { address } = await ENTRIES['a server'](await sharedCluster());
+  const views = new ViewSource(address, '', 20_000);
+  afterTest(() => views.close());
+  const real = await views.current();
+  const members = new Map(
+    Array.from(real.members, ([at, one]) => [at, { ...one, address: `kvs-${at}.test:7411` }]),
+  );
+  let lookups = 0;
+  const lookup = (): void => void (lookups += 1);
+  const links = new Links({
+    ...PLAIN,
+    name: unique('names'),
+    connect: (host, port) => connectTcp({ host, port, lookup }),
+  });
+  afterTest(() => links.close());
+  const routes = new ServerRoutes(links, { view: { ...real, members }, entries: [address] }, []);
+  const send = (wanted: string): Promise<boolean> =>
+    new Promise((resolve) => {
+      const to = routes.to(wanted, '');
+      const operation = Operation.of({ kind: OperationKind.Get, key: 'k', timeoutMs: 5000 });
+      links.to(to, real.clusterId).submit({
+        operation,
+        bucketEpoch: 0,
+        timeoutMs: 5000,
+        onResult: () => resolve(true),
+        onBroken: () => resolve(false),
+      });
+    });
+  await waitFor('answers', 20_000, async () => {
+    const sent = Array.from(members.values(), (one) => send(one.address));
+    return (await Promise.all(sent)).every(Boolean);
+  });
+  await waitFor('a search', 20_000, () => routes.isAnswered(() => true));
+  expect(lookups).toBe(1);
 });
 
 test('the view leader passes on more than it buffers, in both directions', async () => {

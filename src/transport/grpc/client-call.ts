@@ -65,6 +65,8 @@ export class ClientCall extends EventEmitter {
   hasTimedOut = false;
   /** While this returns true, a server that has been heard since the last write is pinged, too. */
   isPolled: () => boolean = () => false;
+  /** True while the system looks up the name of the host. */
+  isLookingUp = false;
   /** If true, `open` waits for the head of the answer, with which a server accepts the call. */
   awaitsHead = false;
   /** Time that the connection took to open, ms. A slow link or server gets more for pings. */
@@ -131,13 +133,15 @@ export class ClientCall extends EventEmitter {
     });
     // Set after the name is resolved, because that may take longer than an answer may take.
     const wait = (): void => {
+      this.isLookingUp = false;
       this.socket.setTimeout(patience.connectMs);
     };
     this.socket.once('connect', () => {
       this.socket.setTimeout(patience.handshakeMs ?? patience.connectMs);
     });
     this.socket.on('timeout', () => this.onTimeout());
-    if (isIP(target.host) === 0) this.socket.once('lookup', wait);
+    this.isLookingUp = isIP(target.host) === 0;
+    if (this.isLookingUp) this.socket.once('lookup', wait);
     else wait();
   }
 

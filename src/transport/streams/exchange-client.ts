@@ -112,6 +112,10 @@ export class ExchangeClient {
     return this.outflow !== null;
   }
 
+  get isLookingUp(): boolean {
+    return this.stream?.isLookingUp === true && this.stream.isConnecting;
+  }
+
   /** When bytes last arrived from a server of the cluster, monotonic ms. */
   get heardMs(): number {
     return this.isOpen ? this.stream!.heardMs : this.refusedMs;
