@@ -38,7 +38,7 @@ const mayImport: Record<string, readonly string[]> = {
   ],
   demo: ['harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
   checkers: ['core'],
-  sim: ['checkers', 'wire', 'core'],
+  sim: ['checkers', 'client', 'transport', 'wire', 'runtime', 'core'],
   bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
   chaos: [
     'checkers',

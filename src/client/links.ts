@@ -1,3 +1,4 @@
+import { perProcess } from '../runtime/this-process.js';
 import { CLIENT_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { ExchangeClient } from '../transport/streams/exchange-client.js';
@@ -8,7 +9,7 @@ interface Shared {
 }
 
 /** Streams of this process by address, cluster and credentials. */
-const shared = new Map<string, Shared>();
+const shared = perProcess(() => new Map<string, Shared>());
 
 /**
  * The streams of one client to servers. Clients of a process share them, as gRPC channels share
@@ -46,23 +47,23 @@ function keyOf(address: string, { name }: Credentials, clusterId: string): strin
 
 function take(address: string, credentials: Credentials, clusterId: string): Shared {
   const key = keyOf(address, credentials, clusterId);
-  let entry = shared.get(key);
+  let entry = shared().get(key);
   if (entry === undefined) {
     entry = {
       link: new ExchangeClient(address, CLIENT_PATIENCE, credentials, clusterId),
       users: 0,
     };
-    shared.set(key, entry);
+    shared().set(key, entry);
   }
   entry.users += 1;
   return entry;
 }
 
 function giveBack(key: string): void {
-  const entry = shared.get(key);
+  const entry = shared().get(key);
   if (entry === undefined) return;
   entry.users -= 1;
   if (entry.users > 0) return;
-  shared.delete(key);
+  shared().delete(key);
   entry.link.close();
 }

@@ -1,10 +1,9 @@
-import { randomBytes } from 'node:crypto';
-
 import type { ClientId } from '../core/common/ids.js';
+import { perProcess, thisProcess } from '../runtime/this-process.js';
 
 /** Most client ids of closed connections that a process keeps for its next connections. */
 const MOST_UNUSED = 4096;
-const unused: Numbering[] = [];
+const unused = perProcess((): Numbering[] => []);
 
 /**
  * Numbers a client's writes, and tracks the number below which all are resolved: answered or
@@ -15,7 +14,7 @@ export class Numbering {
   private readonly resolvedAbove = new Set<number>();
 
   constructor(
-    readonly id: ClientId = randomBytes(16).toString('latin1'),
+    readonly id: ClientId = thisProcess.randomBytes(16).toString('latin1'),
     private last = 0,
   ) {
     this.floor = last + 1;
@@ -26,12 +25,12 @@ export class Numbering {
    * minutes, so a program that connects for each request must not use a new one each time (R2).
    */
   static take(): Numbering {
-    return unused.pop() ?? new Numbering();
+    return unused().pop() ?? new Numbering();
   }
 
   /** Passes the id on to a later connection. Call once, when no more writes can be sent. */
   release(): void {
-    if (unused.length < MOST_UNUSED) unused.push(new Numbering(this.id, this.last));
+    if (unused().length < MOST_UNUSED) unused().push(new Numbering(this.id, this.last));
   }
 
   /** Returns a number for a new write. */

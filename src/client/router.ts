@@ -20,6 +20,7 @@ import { LIMITS } from '../core/common/limits.js';
 import { slownessOf } from '../core/view/slow-members.js';
 import { isUp, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from '../core/common/write-clock.js';
+import { perProcess } from '../runtime/this-process.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import type { Asker, LinkBroken } from '../transport/streams/exchange-client.js';
 import {
@@ -656,10 +657,10 @@ export class Router implements CallKeeper, CallSender<Call> {
 }
 
 /** The wall clock when the monotonic one was 0. */
-const ORIGIN_MS = clock.wallMs() - clock.now();
+const originMs = perProcess(() => clock.wallMs() - clock.now());
 
 function wallMs(): number {
-  return ORIGIN_MS + clock.now();
+  return originMs() + clock.now();
 }
 
 /**

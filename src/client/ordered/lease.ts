@@ -1,10 +1,9 @@
-import { randomInt } from 'node:crypto';
-
 import { clock, type Timer } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
+import { perProcess, thisProcess } from '../../runtime/this-process.js';
 import type { CallOptions } from '../api/calls.js';
 import type { Lease as PublicLease } from '../api/ordered.js';
 import { CALL_OPTIONS, check, checkCount, NONE } from '../arguments.js';
@@ -196,10 +195,10 @@ export class LeaseRenewals {
 }
 
 /** Renews the leases of all clients of this process. */
-export const PROCESS_RENEWALS = new LeaseRenewals();
+export const processRenewals = perProcess(() => new LeaseRenewals());
 
 export function newLeaseId(): LeaseId {
-  return randomInt(1, 2 ** 48 - 1);
+  return thisProcess.randomBytes(6).readUIntBE(0, 6) || 1;
 }
 
 function intervalMs({ ttlMs }: LeaseTime): number {

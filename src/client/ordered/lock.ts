@@ -10,6 +10,7 @@ import {
   type Revision,
 } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
+import { perProcess } from '../../runtime/this-process.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import type { CallOptions } from '../api/calls.js';
 import type { LockOptions, Lock as PublicLock } from '../api/locks.js';
@@ -47,7 +48,7 @@ function placeOf(revision: Revision): string {
   return String(revision).padStart(16, '0');
 }
 
-let lastArrival = 0;
+const arrivals = perProcess(() => ({ last: 0 }));
 
 /**
  * Returns a text that sorts contenders whose leases were granted together by their arrival. A
@@ -55,8 +56,9 @@ let lastArrival = 0;
  * third of the queue. Only the cost depends on this clock.
  */
 function nextArrival(): string {
-  lastArrival = Math.max(lastArrival + 1, Math.floor(clock.wallMs() * 1000));
-  return placeOf(lastArrival);
+  const own = arrivals();
+  own.last = Math.max(own.last + 1, Math.floor(clock.wallMs() * 1000));
+  return placeOf(own.last);
 }
 
 /** Returns the name of the lock in whose queue the key is. */

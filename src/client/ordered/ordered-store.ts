@@ -60,7 +60,7 @@ import {
   type Moment,
   momentNow,
   newLeaseId,
-  PROCESS_RENEWALS,
+  processRenewals,
   type Renewer,
 } from './lease.js';
 
@@ -278,7 +278,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
 
   /** Reports the leases and locks as lost, because the namespace or the connection is gone. */
   endLeases(): void {
-    PROCESS_RENEWALS.end(this.renewer);
+    processRenewals().end(this.renewer);
   }
 
   transact(parts: Parts, options: Fenced): Promise<Answered> {
@@ -390,11 +390,11 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
 
   private leaseOf(lease: LeaseId, ttlMs: number, sent: Moment, granted?: Revision): Lease {
     const time = new LeaseTime(lease, ttlMs, sent);
-    PROCESS_RENEWALS.add(this.renewer, time);
+    processRenewals().add(this.renewer, time);
     const end = async (options: CallOptions): Promise<void> => {
       await this.askUnless('LEASE_ENDED', { type: 'revoke', lease }, options);
     };
-    return new Lease(time, end, granted, () => PROCESS_RENEWALS.remove(this.renewer, time));
+    return new Lease(time, end, granted, () => processRenewals().remove(this.renewer, time));
   }
 }
 

@@ -40,8 +40,6 @@ export class Call {
   completedMs = NEVER;
   outcome: CallOutcome = 'unknown';
   result: Result | null = null;
-  /** Number of times that it was sent. */
-  sends = 0;
   /** Empty for a read. An add has the sum as its value once it is answered, before that null. */
   changes: readonly Change[];
 
@@ -92,7 +90,7 @@ export class Call {
   describe(): string {
     const ended = this.completedMs === NEVER ? '…' : this.completedMs.toFixed(1);
     const span = `${this.invokedMs.toFixed(1)}–${ended} ms`;
-    const told = `${this.outcome} (code ${this.result?.code ?? '-'}, sent ${this.sends} times)`;
+    const told = `${this.outcome} (code ${this.result?.code ?? '-'})`;
     const version = this.result === null ? '' : ` version ${this.result.version}`;
     return `client ${this.client} ${span}: ${this.asked()} → ${told}${version}${this.answered()}`;
   }

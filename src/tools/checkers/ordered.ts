@@ -51,7 +51,7 @@ function tell({ revision, succeeded, results }: OrderedAnswer): string {
  * The calls of all clients of an ordered namespace, and the order of its transactions as watchers
  * of all keys saw it. A naive model replays that order and judges each answer (O1, W1, L1, D4).
  *
- * Every write of a client ends with a put of a value that no other request writes. So each
+ * Every write of a client ends with a put that no other request has. So each
  * transaction is attributed to its request, and those without a value are ends of leases. A request
  * may also be a single delete, of one of some disjoint ranges whose keys never have a lease.
  */
@@ -128,7 +128,6 @@ export class OrderedHistory {
     this.gets.push(read);
   }
 
-  /** `sends`: number of attempts. */
   refused(call: OrderedCall, code: Code, hasNoEffect: boolean, nowMs: number): void {
     call.endedMs = nowMs;
     call.isRefused = hasNoEffect;
@@ -168,9 +167,8 @@ export class OrderedHistory {
     this.violated('O1', `${client}: a compaction at ${revision} succeeded, although it ${why}`);
   }
 
-  /** A second attempt of a write was answered, too. */
-  answeredAgain({ client, answer, request }: OrderedCall, again: OrderedAnswer): void {
-    if (answer === null || request.type !== 'transact') return;
+  /** Two attempts of a write were answered. */
+  answeredAgain(client: string, answer: OrderedAnswer, again: OrderedAnswer): void {
     if (tell(answer) === tell(again)) return;
     this.violated('D4', `${client} got two answers: [${tell(answer)}] and [${tell(again)}]`);
   }
@@ -256,7 +254,8 @@ export class OrderedHistory {
     for (const what of this.locked.judge()) this.violated('L1', what);
   }
 
-  private see(revision: Revision, nowMs: number): void {
+  /** Notes that a client has seen this revision. */
+  see(revision: Revision, nowMs: number): void {
     if (revision <= this.seen) return;
     this.seen = revision;
     this.leases.sawRevision(revision, nowMs);
@@ -296,13 +295,13 @@ export class OrderedHistory {
     }
   }
 
-  /** Returns the transactions by the values that they write. */
+  /** Returns the transactions by the keys and values that they write. */
   private writers(): Map<string, OrderedCall> {
     const writers = new Map<string, OrderedCall>();
     for (const call of this.calls) {
       if (call.request.type !== 'transact') continue;
       for (const step of stepsIn(call.request)) {
-        if (step.type === 'put') writers.set(toText(step.value)!, call);
+        if (step.type === 'put') writers.set(nameOf(step), call);
       }
     }
     return writers;
@@ -317,8 +316,8 @@ export class OrderedHistory {
     const { revision, versions } = change;
     const puts = versions.filter(({ value }) => value !== null);
     // The sum of an add does not identify a request.
-    const put = puts.find(({ value }) => writers.has(toText(value)!)) ?? puts[0];
-    const call = put === undefined ? this.deleterOf(change) : writers.get(toText(put.value)!);
+    const put = puts.find((one) => writers.has(nameOf(one))) ?? puts[0];
+    const call = put === undefined ? this.deleterOf(change) : writers.get(nameOf(put));
     if (put === undefined && call === undefined) {
       if (state !== null) this.leases.ended(change, state);
       return;
@@ -486,6 +485,10 @@ export class OrderedHistory {
     if (textOf(got) === textOf(wanted)) return;
     this.violated(promise, `${what} was [${textOf(got)}] instead of [${textOf(wanted)}]`);
   }
+}
+
+function nameOf({ key, value }: Pick<KeyVersion, 'key' | 'value'>): string {
+  return JSON.stringify([key, toText(value)]);
 }
 
 /** Returns the revisions that a request reads at. */

@@ -1,6 +1,6 @@
 import type { BucketId, Key, Sequence, Version } from '../../core/common/ids.js';
 import { Code } from '../../core/common/codes.js';
-import { type Change, isInRange, type KeyRange } from '../../core/common/ordered.js';
+import { type Change, isInRange, type KeyRange, type KeyVersion } from '../../core/common/ordered.js';
 import type { LogPositions } from '../../core/view/log-positions.js';
 import { OperationKind } from '../../core/common/operation.js';
 import { type Call, type History, toText, type Violation } from './history.js';
@@ -37,6 +37,14 @@ export class WatchedStretch {
   /** Positions at the start and now. */
   from: ReadonlyMap<BucketId, Sequence> = new Map();
   to: ReadonlyMap<BucketId, Sequence> = new Map();
+
+  /** Call with each record of the snapshot, and each change until that is complete. */
+  onRead({ key, modified: version }: KeyVersion): void {
+    const known = this.read.get(key) ?? 0;
+    this.read.set(key, version);
+    if (version > known) return;
+    this.history.violated(`${this.name}: its snapshot has version ${version} after ${known}`, key);
+  }
 
   /** Checks that the changes of each key come in order, once, and with what they replaced. */
   onChange(change: Change, bucketOf: (key: Key) => BucketId): void {

@@ -18,14 +18,14 @@ export class FailedAssertion {
     return this.first === null ? [] : [this.first];
   }
 
-  during<Result>(work: () => Result): Result {
+  async during<Result>(work: () => Promise<Result>): Promise<Result> {
     const former = setAssertionHandler((invariant) => {
       const aroundMs = this.clock.now;
       const what = `${invariant}, at ${aroundMs.toFixed(1)} ms`;
       this.first ??= { promise: ASSERTION, what, keys: [], aroundMs };
     });
     try {
-      return work();
+      return await work();
     } finally {
       setAssertionHandler(former);
     }

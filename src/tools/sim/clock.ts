@@ -1,3 +1,5 @@
+import process from 'node:process';
+
 interface Event {
   readonly atMs: number;
   /** Breaks ties, so that events of the same time happen in the order of scheduling. */
@@ -16,6 +18,7 @@ export class Clock {
   wallsWereSet = false;
   private readonly heap: Event[] = [];
   private scheduled = 0;
+  private onSettled: (() => void) | null = null;
 
   after(delayMs: number, action: () => void): void {
     const event = { atMs: this.now + Math.max(0, delayMs), order: this.scheduled++, action };
@@ -32,15 +35,53 @@ export class Clock {
     heap[at] = event;
   }
 
-  /** Runs all events that are due up to `untilMs`. */
+  /** Runs all events that are due up to `untilMs`. For worlds without the client library. */
   run(untilMs: number): void {
+    if (this.runToPromises(untilMs) !== null) throw new Error('bug: promises need `pass`');
+  }
+
+  /** Lets time pass. The reactions to promises run before the next event, as in Node.js. */
+  async pass(forMs: number): Promise<void> {
+    const untilMs = this.now + forMs;
+    // A tick waits for all microtasks only if a microtask has asked for it.
+    await Promise.resolve();
+    for (let done; (done = this.runToPromises(untilMs)) !== null; done()) {
+      await new Promise((resolve) => process.nextTick(resolve));
+    }
+  }
+
+  /** Lets time pass in steps while `isLeft` returns true, for at most `mostMs`. */
+  async passWhile(isLeft: () => boolean, mostMs: number, stepMs = 100): Promise<void> {
+    const untilMs = this.now + mostMs;
+    while (this.now < untilMs && isLeft()) await this.pass(stepMs);
+  }
+
+  /** Call in an event that may settle promises. `done` is called after all their reactions. */
+  afterPromises(done: () => void): void {
+    this.onSettled = done;
+  }
+
+  /** Ends the run with an error that would otherwise be swallowed, or end the process. */
+  fail(error: unknown): void {
+    this.after(0, () => {
+      throw error;
+    });
+  }
+
+  /** Stops after an event that has called `afterPromises`, and returns its argument. */
+  private runToPromises(untilMs: number): (() => void) | null {
     for (let next = this.heap[0]; next !== undefined; next = this.heap[0]) {
       if (next.atMs > untilMs) break;
       this.removeFirst();
       this.now = next.atMs;
       next.action();
+      const { onSettled } = this;
+      if (onSettled === null) continue;
+      this.onSettled = null;
+      return onSettled;
     }
     this.now = untilMs;
+    return null;
   }
 
   private removeFirst(): void {

@@ -63,6 +63,8 @@ export class LeaderProcess implements ElectionOutbox {
   onPublish: ((view: View) => void) | null = null;
   readonly node: Node;
   readonly election: Election;
+  /** Streams of views to clients. They get null when the tenure ends. */
+  readonly viewers = new Set<(delta: ViewDelta | null) => void>();
   private readonly connected = new Set<Ordinal>();
   /** The permissions that this tenure has last set for each user. */
   private readonly access = new Map<string, string>();
@@ -72,7 +74,7 @@ export class LeaderProcess implements ElectionOutbox {
 
   constructor(
     private readonly world: LeaderWorld,
-    private readonly self: Candidate,
+    readonly self: Candidate,
     private readonly processClock: ProcessClock,
     private readonly random: Prng,
   ) {
@@ -95,6 +97,7 @@ export class LeaderProcess implements ElectionOutbox {
 
   crash(): void {
     this.alive = false;
+    this.world.network.hangUp(this.node);
   }
 
   pause(forMs: number): void {
@@ -299,6 +302,7 @@ export class LeaderProcess implements ElectionOutbox {
   end(): void {
     this.connected.clear();
     this.access.clear();
+    for (const viewer of this.viewers) viewer(null);
   }
 
   halt(why: string): void {
@@ -314,6 +318,7 @@ export class LeaderProcess implements ElectionOutbox {
     if (view.epoch > leaders.view.epoch) leaders.view = view;
     for (const server of this.connected)
       this.send(server, { type: 'viewUpdate', view: null, delta });
+    for (const viewer of this.viewers) viewer(delta);
   }
 
   /** Uses no random numbers, so that runs do not depend on the number and time of attempts. */
@@ -378,6 +383,11 @@ export class LeaderProcess implements ElectionOutbox {
       this.election.flush(now, this.processClock.wallMs());
       if (this.election.tickMs < this.tickMs) this.tickAgain();
     });
+  }
+
+  /** Runs `action` now or after the pause, unless the process dies before. */
+  whenRunning(action: () => void): void {
+    this.input(action);
   }
 
   private input(action: (now: number) => void): void {

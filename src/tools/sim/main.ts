@@ -82,10 +82,10 @@ function say(text: string): void {
 }
 
 /** Runs one seed and prints all details. */
-function runOne(seed: number, sabotage: Sabotage, limits: Limits, shrinks: boolean): boolean {
-  const outcome = run(seed, sabotage, limits);
+async function runOne(seed: number, sabotage: Sabotage, limits: Limits, shrinks: boolean): Promise<boolean> {
+  const outcome = await run(seed, sabotage, limits);
   const failed = outcome.violations.length > 0;
-  if (failed && shrinks) say(tellShrunk(outcome, shrink(outcome, sabotage), sabotage.name));
+  if (failed && shrinks) say(tellShrunk(outcome, await shrink(outcome, sabotage), sabotage.name));
   else if (failed) say(tellFailure(outcome, sabotage.name));
   say(tellSummary(outcome));
   return !failed;
@@ -223,7 +223,7 @@ async function catchAll(from: number, records: boolean): Promise<boolean> {
 }
 
 /** Runs a view change in each scene, with a fault at every step. */
-function runSteps(sabotage: Sabotage): boolean {
+async function runSteps(sabotage: Sabotage): Promise<boolean> {
   let failed = 0;
   const scenes = [
     ...SCENES.map((scene) => [scene, crashAtEveryStep(scene, sabotage)] as const),
@@ -233,7 +233,7 @@ function runSteps(sabotage: Sabotage): boolean {
   ];
   for (const [scene, outcomes] of scenes) {
     let runs = 0;
-    for (const { step, what: fault, violations } of outcomes) {
+    for await (const { step, what: fault, violations } of outcomes) {
       runs += 1;
       const { number, kind, from, to } = step;
       if (violations.length > 0) {

@@ -7,8 +7,29 @@ export type Node = number;
 export const LEADER_NODE: Node = 0;
 export const CLIENTS: Node = 100;
 export const CAUSAL_CLIENTS: Node = CLIENTS + 100;
+export const ORDERED_CLIENTS: Node = CLIENTS + 1000;
 /** The only client that sends invalid requests on purpose. */
 export const FORGER_NODE: Node = CLIENTS + 310;
+const FIRST_PORT = 7000;
+
+/** Returns the address of a machine. It is no name, which the library would look up. */
+export function addressOf(node: Node): string {
+  return `10.0.0.${node & 0xff}:${FIRST_PORT + node}`;
+}
+
+export function nodeAt(port: number): Node {
+  return port - FIRST_PORT;
+}
+
+/** A TCP connection of a client. */
+export interface Connected {
+  readonly client: Node;
+  readonly server: Node;
+  /** Closes the server's end, as its system does when the process has ended. */
+  hangUp(): void;
+  /** Resets both ends at once. */
+  break(): void;
+}
 
 export interface Weather {
   readonly minDelayMs: number;
@@ -49,6 +70,9 @@ export class Network {
   duplicated = 0;
   /** For faults: called when a message arrives. */
   onArrival: ((kind: string, from: Node, to: Node) => void) | null = null;
+  readonly connections = new Set<Connected>();
+  /** Machines of clients with a limit for each direction, bytes per ms. */
+  readonly bandwidths = new Map<Node, number>();
   private readonly cuts = new Set<number>();
   /** Machines that refuse new connections. Connections that they opened still work. */
   private readonly deaf = new Set<Node>();
@@ -71,11 +95,16 @@ export class Network {
   }
 
   /** For operations and their answers. Streams never duplicate them, and D4 relies on that. */
-  sendOnce(from: Node, to: Node, kind: string, deliver: () => void): void {
+  sendOnce(from: Node, to: Node, kind: string, deliver: () => void, onLost?: () => void): void {
     this.sent += 1;
     if (this.sent > STORM) throw new Error(`a storm of messages: ${kind} from ${from} to ${to}`);
-    if (this.isLost(from, to) || this.random.chance(this.weather.loss)) this.lost += 1;
-    else this.carry(from, to, kind, deliver);
+    if (this.isLost(from, to) || this.random.chance(this.weather.loss)) this.lose(onLost);
+    else this.carry(from, to, kind, deliver, onLost);
+  }
+
+  /** Closes the connections to a machine whose process was killed. */
+  hangUp(server: Node): void {
+    for (const one of this.connections) if (one.server === server) one.hangUp();
   }
 
   cut(from: Node, to: Node): void {
@@ -118,6 +147,12 @@ export class Network {
     this.cuts.clear();
     this.deaf.clear();
     this.slow.clear();
+    this.bandwidths.clear();
+  }
+
+  private lose(onLost?: () => void): void {
+    this.lost += 1;
+    onLost?.();
   }
 
   private isLost(from: Node, to: Node): boolean {
@@ -128,11 +163,11 @@ export class Network {
     return this.cuts.size > 0 && this.cuts.has(linkOf(from, to));
   }
 
-  private carry(from: Node, to: Node, kind: string, deliver: () => void): void {
+  private carry(from: Node, to: Node, kind: string, deliver: () => void, onLost?: () => void): void {
     const { clock, trace } = this;
     this.clock.after(this.delayMs(from, to), () => {
       if (this.isLost(from, to)) {
-        this.lost += 1;
+        this.lose(onLost);
         return;
       }
       trace.note(kind, clock.now, from, to);

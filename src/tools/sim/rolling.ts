@@ -21,7 +21,7 @@ export class RollingOperator {
   ) {}
 
   /** Treats each running server once. `new host` needs as many hosts that have not started. */
-  roll(maintenance: Maintenance): Violation[] {
+  async roll(maintenance: Maintenance): Promise<Violation[]> {
     const { world, random } = this;
     const { clock, hosts, settings } = world;
     const spares = hosts.filter(({ up, broken }) => !up && !broken);
@@ -33,7 +33,7 @@ export class RollingOperator {
       const noticedMs = 2 * settings.leader.downAfterMs;
       // Nothing relates a new host to the former one, so the view leader must have noticed its end.
       const awayMs = maintenance === 'new host' ? noticedMs : random.pick([1, noticedMs]);
-      clock.run(clock.now + awayMs);
+      await clock.pass(awayMs);
       if (maintenance === 'restart') host.start();
       else {
         world.lost.add(host.disk.ordinal);
@@ -41,17 +41,17 @@ export class RollingOperator {
         if (maintenance === 'new host') spares.shift()!.start();
         else host.mend(world.newDisk(host.node, random.fork(`disk ${host.node}`)));
       }
-      const what = this.awaitReady() ? this.danger() : 'the servers do not become ready';
+      const what = (await this.awaitReady()) ? this.danger() : 'the servers do not become ready';
       if (what !== '') return [{ promise: 'M3', what, keys: [] }];
     }
     return [];
   }
 
-  private awaitReady(): boolean {
+  private async awaitReady(): Promise<boolean> {
     const { clock, hosts, network } = this.world;
     for (const untilMs = clock.now + READY_MS; clock.now < untilMs;) {
       network.sent = 0;
-      clock.run(clock.now + PROBE_MS);
+      await clock.pass(PROBE_MS);
       if (hosts.filter((host) => host.up && !this.isReady(host)).length === 0) return true;
     }
     return false;

@@ -29,13 +29,13 @@ import { BackupClient } from './clients/backup-client.js';
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
-import { PipeliningClient } from './clients/pipelining-client.js';
+import { pipeline } from './clients/pipelining-client.js';
 import { PreviousClients } from './clients/previous-clients.js';
 import { OrderedOwner } from './clients/ordered-owner.js';
 import type { Owner } from './clients/owner.js';
 import { RangeOwner } from './clients/range-owner.js';
 import { OrderedClients } from './clients/ordered-clients.js';
-import { Client, type Patience, type Script } from './clients/client.js';
+import { Client, type Script } from './clients/client.js';
 import { SimulatedUsers } from './clients/users.js';
 import { type Fault, FAULT_KINDS, Faults, LYING_DISK_KINDS } from './faults/faults.js';
 import { writeToFullDisk } from './faults/full-disk.js';
@@ -65,6 +65,7 @@ import {
 } from './clients/workload.js';
 import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
 import { Contention } from './contention.js';
+import { calmTimeoutMs } from './library/application.js';
 import { LongMove } from './long-move.js';
 import { World } from './world.js';
 
@@ -131,11 +132,14 @@ export interface Limits {
   readonly early?: boolean;
 }
 
-/** Runs one cluster from its seed, with faults, and checks what its clients observed. */
-export function run(seed: number, sabotage: Sabotage = HONEST, limits: Limits = {}): RunReport {
+/**
+ * Runs one cluster from its seed, with faults, and checks what its clients observed. Runs of one
+ * thread must not overlap, because a sabotage changes classes.
+ */
+export async function run(seed: number, sabotage: Sabotage = HONEST, limits: Limits = {}): Promise<RunReport> {
   const restore = sabotage.install?.();
   try {
-    return new Run(seed, sabotage, limits).toEnd();
+    return await new Run(seed, sabotage, limits).toEnd();
   } finally {
     restore?.();
   }
@@ -202,11 +206,11 @@ class Run {
     };
   }
 
-  toEnd(): RunReport {
+  async toEnd(): Promise<RunReport> {
     const faults = this.begin();
     const failed = new FailedAssertion(this.world.clock);
     try {
-      failed.during(() => this.live(faults));
+      await failed.during(() => this.live(faults));
       this.judge();
       this.moveLong();
       this.contend();
@@ -285,11 +289,11 @@ class Run {
   }
 
   private beginPipelines(): void {
-    const { world, history, play, sabotage, limits, violations } = this;
+    const { world, history, play, sabotage, limits } = this;
     const random = this.random.fork('pipelines');
     const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_PIPELINES);
     if (!isDrawn && sabotage.pipelines !== true) return;
-    new PipeliningClient(world, history, random, play, violations).begin();
+    pipeline(world, history, random, play);
   }
 
   private beginCausal(): void {
@@ -368,12 +372,12 @@ class Run {
       const begin = (): void => {
         const isFounded = world.view.rows.length > 0;
         if (!isFounded) world.clock.after(50, begin);
-        else this.watchers.push(new KeyWatcher(world, watched, index, own, range, play.over));
+        else this.watchers.push(new KeyWatcher(world, watched, index, own, { range, isOver: play.over }));
       };
       begin();
     }
     if (!limits.watchers) return;
-    this.previous = new PreviousClients(world, watched, play, () => this.patience());
+    this.previous = new PreviousClients(world, watched, play, this.timeoutMs);
     this.previous.begin(limits.causal ? BRIEF_NAMESPACE + 1 : 1, drawn.fork('previous'));
   }
 
@@ -410,20 +414,18 @@ class Run {
   }
 
   private addClient(random: Prng, script: Script): void {
-    const { world, history, clients } = this;
-    const patience = (): Patience => this.patience();
-    clients.push(new Client(world, history, clients.length, random, script, patience));
+    const { world, history, clients, timeoutMs } = this;
+    clients.push(new Client(world, history, clients.length, random, script, { timeoutMs }));
   }
 
-  private patience(): Patience {
-    const { attemptMs } = this.settings;
-    if (this.healing) return { attemptMs, deadlineMs: answeredWithinMs(this.settings), once: 0 };
-    return { attemptMs, deadlineMs: attemptMs * 4, once: 0.3 };
-  }
+  private readonly timeoutMs = (random: Prng): number | undefined => {
+    if (this.healing) return calmTimeoutMs(this.world);
+    return random.chance(0.03) ? undefined : this.settings.attemptMs * random.pick([1, 4, 4]);
+  };
 
-  private live(faults: Faults): void {
+  private async live(faults: Faults): Promise<void> {
     const { world, settings } = this;
-    world.clock.run(settings.chaosMs);
+    await world.clock.pass(settings.chaosMs);
     faults.end();
     this.healing = true;
     if (this.ordered !== null) {
@@ -431,68 +433,68 @@ class Run {
       world.pageRecords = LARGE_PAGE;
     }
     this.awaitRightClock();
-    world.clock.run(world.clock.now + HEALING_MS);
-    this.untilIdle();
-    world.clock.run(world.clock.now + REST_MS);
+    await world.clock.pass(HEALING_MS);
+    await this.untilIdle();
+    await world.clock.pass(REST_MS);
     this.addClient(this.random.fork('reader'), readAll(everything(this.play)));
-    this.untilIdle();
-    this.untilSpread();
-    this.untilMoved();
-    world.clock.run(world.clock.now + REST_MS);
-    this.withoutOne(faults);
-    this.withoutLeader(faults);
-    this.withFullDisk();
-    this.untilBuried();
+    await this.untilIdle();
+    await this.untilSpread();
+    await this.untilMoved();
+    await world.clock.pass(REST_MS);
+    await this.withoutOne(faults);
+    await this.withoutLeader(faults);
+    await this.withFullDisk();
+    await this.untilBuried();
     if (this.ordered !== null) {
       // A new primary has begun the leases anew.
-      world.clock.run(world.clock.now + REST_MS);
+      await world.clock.pass(REST_MS);
       this.ordered.readAgain();
-      this.untilIdle();
+      await this.untilIdle();
     }
     // The scrub may have found damage just now.
-    this.whileTrue(() => world.running.some(({ machine }) => !machine.repair.isIdle));
+    await this.whileTrue(() => world.running.some(({ machine }) => !machine.repair.isIdle));
   }
 
   /** Checks that a lasting fault makes no bucket unavailable of which another server has a copy. */
-  private withoutOne(faults: Faults): void {
+  private async withoutOne(faults: Faults): Promise<void> {
     const { world, play, random } = this;
-    const fault = faults.beginLast(everything(play), this.sabotage.lasting);
+    const fault = await faults.beginLast(everything(play), this.sabotage.lasting);
     if (fault === null) return;
     this.addClient(random.fork('toucher'), touchAll(play));
-    this.untilIdle();
+    await this.untilIdle();
     fault.end();
-    world.clock.run(world.clock.now + REST_MS);
-    this.untilMoved();
-    world.clock.run(world.clock.now + REST_MS);
+    await world.clock.pass(REST_MS);
+    await this.untilMoved();
+    await world.clock.pass(REST_MS);
   }
 
   /** V3: checks that operations complete while the view leader stays dead. */
-  private withoutLeader(faults: Faults): void {
+  private async withoutLeader(faults: Faults): Promise<void> {
     const { world, play, settings } = this;
     const random = this.random.fork('without leader');
     let untilMs = Infinity;
     const isOver = (): boolean => world.clock.now > untilMs;
-    const fault = faults.beginLeaderless(() => {
+    const fault = await faults.beginLeaderless(() => {
       this.addClient(random, keepWriting(random, { ...play, over: isOver }));
     });
     untilMs = world.clock.now + settings.view.leaseMs * 2;
     if (fault === null) return;
-    this.untilIdle();
+    await this.untilIdle();
     const lastMs = world.clock.now + answeredWithinMs(settings);
     const onLate = (): void => {
       const what = 'no transaction commits without the view leader';
       this.violations.push({ promise: 'V3', what, keys: [] });
     };
     this.addClient(random, commitAll({ ...play, over: () => world.clock.now > lastMs }, onLate));
-    this.untilIdle();
+    await this.untilIdle();
     fault.end();
-    world.clock.run(world.clock.now + REST_MS);
-    this.untilMoved();
-    world.clock.run(world.clock.now + REST_MS);
+    await world.clock.pass(REST_MS);
+    await this.untilMoved();
+    await world.clock.pass(REST_MS);
   }
 
   /** Checks that a server without room accepts no more data, and that deletes still work. */
-  private withFullDisk(): void {
+  private async withFullDisk(): Promise<void> {
     const { world, play, violations, limits, settings } = this;
     const random = this.random.fork('full disk');
     // A server with stalls leaves the in-sync set, and cannot be copied back without room.
@@ -501,39 +503,37 @@ class Run {
     const host = random.pick(world.hosts);
     host.fill(true);
     world.coverage.count('fault lasting full disk');
-    world.clock.run(world.clock.now + REST_MS);
+    await world.clock.pass(REST_MS);
     const script = writeToFullDisk(world, play, host.disk.ordinal, violations);
     this.addClient(random, script);
-    this.untilIdle();
+    await this.untilIdle();
     host.fill(false);
-    world.clock.run(world.clock.now + REST_MS);
+    await world.clock.pass(REST_MS);
   }
 
   /** D5: waits until every tombstone is gone. */
-  private untilBuried(): void {
+  private async untilBuried(): Promise<void> {
     const { world, recordsOf } = this;
-    this.whileTrue(() => checkTombstones(world.view, recordsOf).length > 0);
+    await this.whileTrue(() => checkTombstones(world.view, recordsOf).length > 0);
   }
 
   /** Runs for at most the time in which a client must be answered. */
-  private whileTrue(isLeft: () => boolean): void {
-    const { clock } = this.world;
-    const untilMs = clock.now + answeredWithinMs(this.settings);
-    while (clock.now < untilMs && isLeft()) clock.run(clock.now + 100);
+  private async whileTrue(isLeft: () => boolean): Promise<void> {
+    await this.world.clock.passWhile(isLeft, answeredWithinMs(this.settings));
   }
 
   private readonly recordsOf: RecordsOf = (server, bucket) =>
     this.world.host(server)?.disk.store.records(bucket) ?? [];
 
   /** V4: waits until the view change ends, which it must without further faults. */
-  private untilMoved(): void {
+  private async untilMoved(): Promise<void> {
     const { world } = this;
     const untilMs = world.clock.now + answeredWithinMs(this.settings);
     const runs = (): boolean =>
       world.view.change.phase === ChangePhase.Prime || world.view.change.phase === ChangePhase.Move;
     let upSinceMs = -Infinity;
     while (world.clock.now < untilMs && runs()) {
-      world.clock.run(world.clock.now + 100);
+      await world.clock.pass(100);
       if (!this.allUp() || this.isAnySlow()) upSinceMs = world.clock.now;
     }
     const hadTime = !runs() || world.clock.now - upSinceMs >= MOVED_WITHIN_MS;
@@ -542,12 +542,11 @@ class Run {
   }
 
   /** H3: waits until copies are spread. The plan for a server that has returned may be due. */
-  private untilSpread(): void {
+  private async untilSpread(): Promise<void> {
     const { world } = this;
     if (world.wasCancelled) return;
-    const untilMs = world.clock.now + answeredWithinMs(this.settings);
     const found = (): Violation[] => (this.allUp() ? checkSpread(world.view) : []);
-    while (world.clock.now < untilMs && found().length > 0) world.clock.run(world.clock.now + 100);
+    await this.whileTrue(() => found().length > 0);
     this.violations.push(...found());
   }
 
@@ -564,7 +563,7 @@ class Run {
     return Array.from(view.members.keys()).some((server) => isSlow(view, server));
   }
 
-  private untilIdle(): void {
+  private async untilIdle(): Promise<void> {
     const { clock } = this.world;
     const untilMs = clock.now + answeredWithinMs(this.settings) * 2;
     const { ordered } = this;
@@ -572,7 +571,7 @@ class Run {
     const briefs = [...this.briefs, ...this.owners, ...(this.backups ? [this.backups] : [])];
     const watchers = [...this.watchers, ...(this.previous?.all ?? [])];
     const all = [...clients, ...sessions, ...briefs, ...watchers, ...(ordered ? [ordered] : [])];
-    while (clock.now < untilMs && all.some(({ idle }) => !idle)) clock.run(clock.now + 100);
+    while (clock.now < untilMs && all.some(({ idle }) => !idle)) await clock.pass(100);
   }
 
   /**

@@ -374,7 +374,8 @@ export class ServerProcess implements Outbox {
     this.machine.submitAgain(request, again, this.nowMs, this.effects);
   }
 
-  private whenRunning(action: () => void): void {
+  /** Runs `action` now or after the pause, unless the process dies before. */
+  whenRunning(action: () => void): void {
     if (!this.alive) return;
     if (this.isPaused) this.backlog.push(action);
     else action();

@@ -7,6 +7,7 @@ import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
 import { POLICIES } from '../../core/placement/place.js';
 import { ChangePhase, MemberState } from '../../core/view/view.js';
 import { Client, type Script } from './clients/client.js';
+import type { Route } from './library/application.js';
 import { CALM, LEADER_NODE, type Node } from './network.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import type { Settings } from './settings.js';
@@ -141,12 +142,8 @@ class Scene {
 
   constructor(scene: string, sabotage: Sabotage) {
     const settings = settingsOf(scene);
-    const random = new Prng(SEED);
-    this.world = new World(settings, random.fork('world'), sabotage);
-    const { hosts, clock } = this.world;
-    this.failed = new FailedAssertion(clock);
-    for (const host of hosts.slice(0, settings.servers)) host.start();
-    this.failed.during(() => clock.run(START_MS));
+    this.world = new World(settings, new Prng(SEED).fork('world'), sabotage);
+    this.failed = new FailedAssertion(this.world.clock);
     const keys = Array.from({ length: settings.keys }, (_, at) => `key${at}`);
     this.play = {
       keys,
@@ -158,28 +155,37 @@ class Scene {
       values: new Values(),
       over: () => this.over,
     };
-    for (let index = 0; index < settings.clients; index += 1) {
-      const own = random.fork(`client ${index}`);
-      this.addClient(own, singles(work(own, this.play)));
-    }
-    this.failed.during(() => clock.run(START_MS * 2));
   }
 
-  private addClient(random: Prng, script: Script): Client {
+  private addClient(random: Prng, script: Script, route: Route): Client {
     const { world, history, clients } = this;
-    const patience = { attemptMs: world.settings.attemptMs, deadlineMs: MOVED_MS, once: 0 };
-    const client = new Client(world, history, clients.length, random, script, () => patience);
+    const options = { timeoutMs: () => MOVED_MS, route };
+    const client = new Client(world, history, clients.length, random, script, options);
     clients.push(client);
     return client;
   }
 
   /** Lets the last server join, or drains it. The fault begins at the step `at`. */
-  change(at: number, fault: StepFault | null): Violation[] {
-    const found = this.failed.during(() => this.runChange(at, fault));
+  async change(at: number, fault: StepFault | null): Promise<Violation[]> {
+    const found = await this.failed.during(async () => {
+      await this.begin();
+      return this.runChange(at, fault);
+    });
     return [...this.failed.violations, ...found];
   }
 
-  private runChange(at: number, fault: StepFault | null): Violation[] {
+  private async begin(): Promise<void> {
+    const { hosts, clock, settings } = this.world;
+    for (const host of hosts.slice(0, settings.servers)) host.start();
+    await clock.pass(START_MS);
+    for (let index = 0; index < settings.clients; index += 1) {
+      const own = new Prng(SEED).fork(`client ${index}`);
+      this.addClient(own, singles(work(own, this.play)), index === 0 ? 'all' : 'balancer');
+    }
+    await clock.pass(START_MS);
+  }
+
+  private async runChange(at: number, fault: StepFault | null): Promise<Violation[]> {
     const { world } = this;
     const { network, hosts, clock } = world;
     const begun = world.view.change.number;
@@ -193,12 +199,11 @@ class Scene {
     const last = hosts.at(-1)!;
     if (last.up) world.leader.drain(last.disk.id, false);
     else last.start();
-    const untilMs = clock.now + MOVED_MS;
     const moved = (): boolean => {
       const { number, phase } = world.view.change;
       return number > begun && phase === ChangePhase.Done && this.settled();
     };
-    while (clock.now < untilMs && !moved()) clock.run(clock.now + 50);
+    await clock.passWhile(() => !moved(), MOVED_MS, 50);
     if (!moved())
       this.violations.push({ promise: 'V4', what: 'the change does not end', keys: [] });
     network.onArrival = null;
@@ -225,7 +230,7 @@ class Scene {
     world.leader.crash();
     const untilMs = clock.now + SERVED_MS;
     const script = touchAll({ ...play, accounts: [], lists: [], counters: [] });
-    const client = this.addClient(new Prng(SEED), script);
+    const client = this.addClient(new Prng(SEED), script, 'all');
     const look = (): void => {
       if (!client.idle && clock.now < untilMs) return clock.after(50, look);
       const what = 'operations wait for the view leader';
@@ -267,18 +272,17 @@ class Scene {
     );
   }
 
-  private judge(): Violation[] {
+  private async judge(): Promise<Violation[]> {
     const { world, history, clients } = this;
     const { clock } = world;
     const violations = [...this.violations, ...checkChanges(world.view)];
-    clock.run(clock.now + REST_MS);
+    await clock.pass(REST_MS);
     this.over = true;
-    const untilMs = clock.now + MOVED_MS;
-    while (clock.now < untilMs && clients.some(({ idle }) => !idle)) clock.run(clock.now + 100);
+    await clock.passWhile(() => clients.some(({ idle }) => !idle), MOVED_MS);
     if (clients.some(({ idle }) => !idle)) {
       violations.push({ promise: 'liveness', what: 'a client waits for its answer', keys: [] });
     }
-    clock.run(clock.now + REST_MS);
+    await clock.pass(REST_MS);
     violations.push(
       ...checkHistory(history, []).violations,
       ...checkLastWrites(history),
@@ -311,7 +315,7 @@ export function crashAtEveryStep(
   scene: string,
   sabotage: Sabotage = HONEST,
   every = 1,
-): Generator<StepOutcome> {
+): AsyncGenerator<StepOutcome> {
   return atEveryStep(scene, sabotage, every, ({ from, to }) => {
     return Array.from(new Set([LEADER_NODE, from, to])).flatMap((victim) =>
       AWAYS_MS.map((awayMs): StepFault => ({
@@ -330,7 +334,7 @@ export function loseAtEveryStep(
   scene: string,
   sabotage: Sabotage = HONEST,
   every = 1,
-): Generator<StepOutcome> {
+): AsyncGenerator<StepOutcome> {
   return atEveryStep(scene, sabotage, every, ({ from, to, isEnding }) => {
     if (!isEnding) return [];
     const server = to === LEADER_NODE ? from : to;
@@ -346,16 +350,16 @@ export function loseAtEveryStep(
   });
 }
 
-function* atEveryStep(
+async function* atEveryStep(
   scene: string,
   sabotage: Sabotage,
   every: number,
   faultsAt: (step: Step) => readonly StepFault[],
-): Generator<StepOutcome> {
+): AsyncGenerator<StepOutcome> {
   const restore = sabotage.install?.();
   try {
     const calm = new Scene(scene, sabotage);
-    const violations = calm.change(-1, null);
+    const violations = await calm.change(-1, null);
     const first = calm.steps[0];
     if (first === undefined) throw new Error('bug: a view change without a step');
     yield { step: first, what: 'no fault', violations };
@@ -366,7 +370,7 @@ function* atEveryStep(
       kinds.add(step.kind);
       for (const fault of faults) {
         const run = new Scene(scene, sabotage);
-        yield { step, what: fault.what, violations: run.change(step.number, fault) };
+        yield { step, what: fault.what, violations: await run.change(step.number, fault) };
       }
     }
   } finally {

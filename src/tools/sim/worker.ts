@@ -31,21 +31,23 @@ export interface Told {
   readonly assertion: string;
 }
 
-parentPort?.on('message', ({ seed, sabotage: name, shrinks, limits }: Task & { seed: number }) => {
+async function serve({ seed, sabotage: name, shrinks, limits }: Task & { seed: number }): Promise<void> {
   const sabotage = SABOTAGES.find((known) => known.name === name) ?? HONEST;
-  const outcome = run(seed, sabotage, limits);
-  const tell = (): string =>
-    shrinks ? tellShrunk(outcome, shrink(outcome, sabotage), name) : tellFailure(outcome, name);
+  const outcome = await run(seed, sabotage, limits);
+  const tell = async (): Promise<string> =>
+    shrinks ? tellShrunk(outcome, await shrink(outcome, sabotage), name) : tellFailure(outcome, name);
   const told: Told = {
     seed,
     operations: outcome.history.calls.length + outcome.namespaceOperations,
     coverage: outcome.coverage,
     undecided: outcome.undecided.length,
     virtualMs: outcome.virtualMs,
-    failure: outcome.violations.length === 0 ? '' : tell(),
+    failure: outcome.violations.length === 0 ? '' : await tell(),
     isCaughtByChecker: isCaughtByChecker(outcome.violations),
     assertion: outcome.violations.find(({ promise }) => promise === ASSERTION)?.what ?? '',
   };
   // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
   parentPort?.postMessage(told);
-});
+}
+
+parentPort?.on('message', (task) => void serve(task));

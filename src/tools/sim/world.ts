@@ -17,7 +17,7 @@ import { Clock, ProcessClock } from './clock.js';
 import { type Codec, codecOf } from './codec.js';
 import { Disk } from './disk.js';
 import { type LeaderProcess, Leaders, type LeaderWorld } from './leader-process.js';
-import { CLIENTS, FORGER_NODE, LEADER_NODE, Network, type Node } from './network.js';
+import { addressOf, CLIENTS, FORGER_NODE, LEADER_NODE, Network, type Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import { type ProcessSabotage, ServerProcess, type ServerWorld } from './server-process.js';
 import { leaderSettingsOf, type Settings } from './settings.js';
@@ -96,6 +96,7 @@ export class Host {
     this.crash();
     this.killedLife = this.life;
     const { world, disk, node } = this;
+    world.network.hangUp(node);
     const leader = world.leaders.on(this.leaderNode);
     if (this.registeredWith !== leader.tenure || !world.network.canConnect(node, leader.node))
       return;
@@ -182,7 +183,7 @@ export class Host {
     const { locations } = world.settings;
     const request = {
       id: disk.id,
-      address: `host${node}:7000`,
+      address: addressOf(node),
       ...locations[node % locations.length]!,
       weight: this.weight,
       incarnation: disk.incarnation,
@@ -211,7 +212,7 @@ export class Host {
     this.world.nodes.set(answer.ordinal, this.node);
     // Clients use addresses. An earlier disk here may have been lost before it learned its ordinal.
     for (const { ordinal, address } of answer.view.members.values()) {
-      if (address === `host${this.node}:7000`) this.world.nodes.set(ordinal, this.node);
+      if (address === addressOf(this.node)) this.world.nodes.set(ordinal, this.node);
     }
     if (this.process === null) this.run();
     this.process?.registered(answer.view);
@@ -231,6 +232,8 @@ export class World implements ServerWorld, LeaderWorld {
   readonly clusterId = 'simulated';
   readonly leaderSettings: LeaderSettings;
   readonly leaders: Leaders;
+  /** The running processes of clients that use the library. */
+  readonly applications = new Set<{ readonly node: Node; pause(forMs: number): void }>();
   /** Null: requests have no users, as in a cluster without certificates. */
   users: Users | null = null;
   refusedRegistrations = 0;
@@ -251,6 +254,8 @@ export class World implements ServerWorld, LeaderWorld {
   onCausal: (server: Ordinal, change: CausalChange) => void = () => undefined;
   /** For checkers: called when a server starts that has lost its causal writes above `kept`. */
   onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
+  /** For checkers, by client: called when a server answers any attempt of an operation. */
+  readonly onAnswer = new Map<Node, (operation: Operation, result: Result) => void>();
   /** Buckets with a damaged record. */
   readonly damaged = new Set<BucketId>();
   /** The buckets of the logs of all stored views. A view that was not stored may reuse an id. */
@@ -343,14 +348,30 @@ export class World implements ServerWorld, LeaderWorld {
   operate(from: Node, to: Ordinal, operation: Operation, onAnswer: (result: Result) => void): void {
     const host = this.host(to);
     if (host === undefined) return;
-    const { network, codec, users } = this;
-    const arriving = codec.operation(users?.sentBy(from, operation) ?? operation);
+    const { network, codec } = this;
+    const arriving = codec.operation(operation);
     network.sendOnce(from, host.node, 'operation', () => {
-      host.process?.submit(arriving, (result) => {
-        if (this.isCounted(from, operation)) countAnswer(this.coverage, operation, result);
-        const answer = codec.result(users?.seenBy(from, arriving, result) ?? result);
+      this.submit(from, host.process, arriving, (result) => {
+        const answer = codec.result(result);
         network.sendOnce(host.node, from, 'answer', () => onAnswer(answer));
       });
+    });
+  }
+
+  /** Gives a server an operation that has arrived from a node. */
+  submit(
+    from: Node,
+    process: ServerProcess | null,
+    operation: Operation,
+    onAnswer: (result: Result) => void,
+  ): void {
+    const { users } = this;
+    const arriving = users?.sentBy(from, operation) ?? operation;
+    process?.submit(arriving, (result) => {
+      if (this.isCounted(from, operation)) countAnswer(this.coverage, operation, result);
+      const seen = users?.seenBy(from, arriving, result) ?? result;
+      this.onAnswer.get(from)?.(operation, seen);
+      onAnswer(seen);
     });
   }
 

@@ -54,9 +54,9 @@ function forgery(random: Prng, counts: Map<string, number>): Sabotage {
   return { name: 'forgery', breaks: 'every promise but R1', install };
 }
 
-test.each([3, 4])('forged messages end no process in seed %d', (seed) => {
+test.each([3, 4])('forged messages end no process in seed %d', async (seed) => {
   const counts = new Map<string, number>();
-  const { violations } = run(seed, forgery(new Prng(seed), counts), { causal: seed % 2 });
+  const { violations } = await run(seed, forgery(new Prng(seed), counts), { causal: seed % 2 });
   expect(violations.filter(({ promise }) => [ASSERTION, 'bug'].includes(promise))).toEqual([]);
   expect(counts.size).toBeGreaterThan(0);
 });

@@ -75,18 +75,19 @@ class Scene {
     const random = new Prng(seed);
     this.world = new World(SETTINGS, random.fork('world'), HONEST);
     for (const host of this.world.hosts) host.start();
-    this.pass(START_MS);
+    this.world.clock.run(START_MS);
     const keys = Array.from({ length: SETTINGS.keys }, (_, at) => `key${at}`);
     const values = new Values();
     const over = (): boolean => this.over;
     const buckets = byBucket(keys, SETTINGS.view);
     const all = { keys, accounts: keys, lists: keys, counters: keys, sums: [] };
     const play = { ...all, buckets, values, over };
-    const patience = { attemptMs: 1000, deadlineMs: 10_000, once: 0 };
+    const routes = ['all', 'gateways', 'balancer'] as const;
     for (let index = 0; index < SETTINGS.clients; index += 1) {
       const own = random.fork(`client ${index}`);
       const single = plain(own, play);
-      this.clients.push(new Client(this.world, this.history, index, own, single, () => patience));
+      const options = { timeoutMs: () => 10_000, route: routes[index % routes.length]! };
+      this.clients.push(new Client(this.world, this.history, index, own, single, options));
     }
   }
 
@@ -94,14 +95,13 @@ class Scene {
     return this.world.view.epoch;
   }
 
-  pass(ms: number): void {
-    const { clock } = this.world;
-    clock.run(clock.now + ms);
+  pass(ms: number): Promise<void> {
+    return this.world.clock.pass(ms);
   }
 
-  stop(): void {
+  async stop(): Promise<void> {
     this.over = true;
-    this.pass(15_000);
+    await this.pass(15_000);
     expect(this.clients.every(({ idle }) => idle)).toBe(true);
   }
 
@@ -148,29 +148,29 @@ const LINKS: readonly (readonly [string, readonly (readonly [number, number])[]]
 ];
 
 describe('a link that stays cut', () => {
-  test.each(LINKS)('%s', (_name, cuts) => {
+  test.each(LINKS)('%s', async (_name, cuts) => {
     const scene = new Scene(7);
-    scene.pass(3000);
+    await scene.pass(3000);
     for (const [from, to] of cuts) scene.world.network.cut(from, to);
-    scene.pass(SETTLED_MS);
+    await scene.pass(SETTLED_MS);
     const { epoch, world } = scene;
     const settledMs = world.clock.now;
-    scene.pass(CUT_MS - SETTLED_MS);
+    await scene.pass(CUT_MS - SETTLED_MS);
     // Replacing a server and rebuilding its replicas takes some epochs; a storm takes hundreds.
     expect(scene.epoch - epoch).toBeLessThan(30);
     const quiet = scene.epoch;
-    scene.pass(10_000);
+    await scene.pass(10_000);
     expect(scene.epoch - quiet).toBeLessThan(3);
     expect(scene.late(settledMs, MOST_MS)).toEqual([]);
     expect(scene.history.calls.length).toBeGreaterThan(1000);
 
     for (const [from, to] of cuts) world.network.mend(from, to);
-    scene.pass(20_000);
+    await scene.pass(20_000);
     const { view } = world;
     expect(Array.from(view.members.keys()).every((server) => isUp(view, server))).toBe(true);
     expect(view.rows.every(({ replicas }) => replicas.length === 3)).toBe(true);
     for (const host of world.hosts) expect(host.process?.machine.view.epoch).toBe(view.epoch);
-    scene.stop();
+    await scene.stop();
     expect(checkHistory(scene.history, []).violations).toEqual([]);
     expect(world.watch.violations).toEqual([]);
   });

@@ -8,15 +8,15 @@ import { checkHistory, checkLastWrites } from '../../../src/tools/checkers/regis
 import { Client, type Script } from '../../../src/tools/sim/clients/client.js';
 import { byBucket, touchAll, Values } from '../../../src/tools/sim/clients/workload.js';
 import { type Maintenance, RollingOperator } from '../../../src/tools/sim/rolling.js';
-import { during, wrap } from '../../../src/tools/sim/sabotage/patch.js';
+import { wrap } from '../../../src/tools/sim/sabotage/patch.js';
 import { HONEST } from '../../../src/tools/sim/sabotage/sabotage.js';
 import { World } from '../../../src/tools/sim/world.js';
 import { SETTINGS } from './weather.js';
 
 /** Number of seeds for each scenario. */
 const SEEDS = 3;
-/** Attempts are short, because the simulated client sends many to servers that are gone. */
-const PATIENCE = { attemptMs: 100, deadlineMs: 5000, once: 0 };
+/** The client has its default timeout, and the addresses of the view leader and the servers. */
+const OPTIONS = { timeoutMs: () => undefined, route: 'all' } as const;
 
 type Scenario = [maintenance: Maintenance, policy: string, servers: number, zones: number];
 
@@ -38,7 +38,7 @@ function worldOf([maintenance, policy, servers, zones]: Scenario, random: Prng):
 }
 
 /** Returns the broken promises of one run. */
-function run(scenario: Scenario, seed: number): string[] {
+async function run(scenario: Scenario, seed: number): Promise<string[]> {
   const random = new Prng(seed);
   const world = worldOf(scenario, random.fork('world'));
   const keys = Array.from({ length: 24 }, (_, at) => `key${at}`);
@@ -56,10 +56,10 @@ function run(scenario: Scenario, seed: number): string[] {
     }
   }
   const history = new History();
-  const client = new Client(world, history, 0, random.fork('client'), script(), () => PATIENCE);
-  const found = new RollingOperator(world, random.fork('operator')).roll(scenario[0]);
+  const client = new Client(world, history, 0, random.fork('client'), script(), OPTIONS);
+  const found = await new RollingOperator(world, random.fork('operator')).roll(scenario[0]);
   isOver = true;
-  while (!client.idle) world.clock.run(world.clock.now + 100);
+  while (!client.idle) await world.clock.pass(100);
   found.push(...checkHistory(history, []).violations, ...checkLastWrites(history));
   found.push(...world.watch.violations);
   return [...found.map(({ promise, what }) => `${promise}: ${what}`), ...failures];
@@ -74,16 +74,16 @@ test.each<Scenario>([
   ['new disk', 'shards', 6, 3],
   ['new host', 'ring', 3, 1],
   ['new host', 'ring', 5, 3],
-])('%s in turn loses nothing: %s, %i servers, %i zones', (...scenario) => {
+])('%s in turn loses nothing: %s, %i servers, %i zones', async (...scenario) => {
   for (let seed = 1; seed <= SEEDS; seed += 1) {
-    expect({ seed, broken: run(scenario, seed) }).toEqual({ seed, broken: [] });
+    expect({ seed, broken: await run(scenario, seed) }).toEqual({ seed, broken: [] });
   }
 });
 
-test('the sabotage is caught that a server is ready once it has its own copies', () => {
+test('the sabotage is caught that a server is ready once it has its own copies', async () => {
   const sabotage = wrap(StartGate.prototype, 'obstacle', (_, __, [server]) => {
     return bucketsBehind(server) > 0 ? 'behind' : '';
   });
-  const broken = during(sabotage, () => run(['new disk', 'ring', 3, 3], 1));
+  const broken = await run(['new disk', 'ring', 3, 3], 1).finally(sabotage);
   expect(broken).toContainEqual(expect.stringMatching(/^M3: all servers are ready, but/));
 });

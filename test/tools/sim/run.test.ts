@@ -7,10 +7,10 @@ import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
 import { sweep } from '../../support/suite.js';
 
 describe('a simulated cluster', () => {
-  test('keeps every promise, and does the same again from the same seed', () => {
+  test('keeps every promise, and does the same again from the same seed', async () => {
     for (let seed = 1; seed <= sweep(3); seed++) {
-      const first = run(seed);
-      const second = run(seed);
+      const first = await run(seed);
+      const second = await run(seed);
       expect(first.violations.length === 0 ? '' : tellFailure(first, '')).toBe('');
       expect(first.history.calls.length).toBeGreaterThan(10);
       expect(second.hash).toBe(first.hash);
@@ -19,20 +19,20 @@ describe('a simulated cluster', () => {
         first.history.calls.map((call) => call.describe()),
       );
     }
-    expect(run(1).hash).not.toBe(run(2).hash);
+    expect((await run(1)).hash).not.toBe((await run(2)).hash);
   });
 
-  test('that is sabotaged is caught, and the report shows how to replay it', () => {
+  test('that is sabotaged is caught, and the report shows how to replay it', async () => {
     const sabotage = SABOTAGES.find(({ name }) => name === 'skip-secondary-ack')!;
     for (let seed = 1; seed <= 200; seed++) {
-      const outcome = run(seed, sabotage);
+      const outcome = await run(seed, sabotage);
       if (!isCaughtByChecker(outcome.violations)) continue;
       const told = tellFailure(outcome, sabotage.name);
       expect(told).toContain(`--seed ${seed} --sabotage skip-secondary-ack`);
       expect(told).toContain('settings:');
       expect(told).toContain('broken assertion: commits wait for every secondary');
       // The break is gone again.
-      expect(run(seed).violations).toEqual([]);
+      expect((await run(seed)).violations).toEqual([]);
       return;
     }
     throw new Error('the sabotage was missed');

@@ -18,9 +18,15 @@ function told({ step, what: fault, violations }: StepOutcome): string[] {
   });
 }
 
+async function allOf(outcomes: AsyncIterable<StepOutcome>): Promise<StepOutcome[]> {
+  const all: StepOutcome[] = [];
+  for await (const outcome of outcomes) all.push(outcome);
+  return all;
+}
+
 // `make sim-steps` takes every step, also in the other placement policies.
-test('a crash at a step changes nothing', () => {
-  const outcomes = Array.from(crashAtEveryStep('ring', HONEST, 8));
+test('a crash at a step changes nothing', async () => {
+  const outcomes = await allOf(crashAtEveryStep('ring', HONEST, 8));
   expect(outcomes.flatMap(told)).toEqual([]);
   expect(outcomes.length).toBeGreaterThan(40);
   const kinds = new Set(outcomes.map(({ step }) => step.kind));
@@ -29,17 +35,17 @@ test('a crash at a step changes nothing', () => {
   }
 });
 
-test.each(REGROUPINGS)('a %s needs neither the view leader nor a removed server (V3)', (scene) => {
-  const outcomes = Array.from(loseAtEveryStep(scene, HONEST, 32));
+test.each(REGROUPINGS)('a %s needs neither the view leader nor a removed server (V3)', async (scene) => {
+  const outcomes = await allOf(loseAtEveryStep(scene, HONEST, 32));
   expect(outcomes.flatMap(told)).toEqual([]);
   expect(outcomes.length).toBeGreaterThan(10);
 });
 
 test.each(['plan-forgotten', 'donor-deletes-early', 'handover-without-tail'])(
   'the sabotage %s is caught at some step',
-  (name) => {
+  async (name) => {
     const sabotage = SABOTAGES.find((known) => known.name === name);
-    for (const { violations } of crashAtEveryStep('ring', sabotage)) {
+    for await (const { violations } of crashAtEveryStep('ring', sabotage)) {
       if (isCaughtByChecker(violations)) return;
     }
     throw new Error('the sabotage was missed');

@@ -1,14 +1,18 @@
-import { type Context, NO_CONTEXT } from '../../../core/common/session-context.js';
-import type { Key, Ordinal } from '../../../core/common/ids.js';
-import { keyIn } from '../../../core/view/namespace.js';
-import { isRead, Operation, OperationKind, type Result } from '../../../core/common/operation.js';
+import type { HashedStore } from '../../../client/store/hashed-store.js';
+import type { OperationParts } from '../../../client/store/operation-factory.js';
+import { SessionStore } from '../../../client/store/session-store.js';
+import { Code } from '../../../core/common/codes.js';
+import type { Key } from '../../../core/common/ids.js';
+import { OperationKind, type Result } from '../../../core/common/operation.js';
+import { bothOf } from '../../../core/common/session-context.js';
 import { bucketOf } from '../../../core/view/key-location.js';
+import { keyIn } from '../../../core/view/namespace.js';
+import { sleep } from '../../../runtime/clock.js';
 import { type CausalHistory, LONG_TTL_MS } from '../../checkers/causal.js';
 import { toBytes, toText } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
-import { CausalCall } from './causal-call.js';
-import { CAUSAL_CLIENTS, type Node } from '../network.js';
-import { WriteClock } from '../../../core/common/write-clock.js';
+import { Application, refusalIn } from '../library/application.js';
+import { CAUSAL_CLIENTS } from '../network.js';
 import type { World } from '../world.js';
 
 /** Number of the namespace in which causal clients work. */
@@ -16,23 +20,17 @@ export const CAUSAL_NAMESPACE = 1;
 
 /** Time after the last fault until a session must be able to read everything, ms. */
 const PATIENCE_MS = 20_000;
+/** Errors of the client's clock, ms. No server relies on the clocks of clients. */
+const WALL_ERRORS_MS = [0, 0, -5, 200, -3_600_000, 600_000, 100_000_000_000];
 
-/**
- * A client of a causal namespace. In one session after the other it reads, writes and deletes a few
- * keys at changing servers, with the context of each answer. Like the client library, it sends an
- * unanswered write to another server.
- */
+/** An application that reads, writes and deletes a few causal keys, in one session after another. */
 export class CausalClient {
   idle = false;
-  private readonly node: Node;
-  private readonly id: string;
-  private readonly clock = new WriteClock();
-  /** Error of the client's clock, ms. No server relies on the clocks of clients. */
-  private readonly wallErrorMs: number;
-  private sequence = 0;
-  private session: number;
-  private context: Context = NO_CONTEXT;
-  private home = 1;
+  private store!: HashedStore;
+  private session!: SessionStore;
+  /** Number of the session in the history. */
+  private number: number;
+  private writes = 0;
 
   constructor(
     private readonly world: World,
@@ -40,115 +38,107 @@ export class CausalClient {
     private readonly index: number,
     private readonly random: Prng,
     private readonly keys: readonly Key[],
-    private readonly over: () => boolean,
+    over: () => boolean,
   ) {
-    this.node = CAUSAL_CLIENTS + index;
-    this.id = `causal ${index}`.padEnd(16, '.');
-    this.session = index;
-    this.home = random.whole(1, world.hosts.length);
-    const errors = [0, 0, -5, 200, -3_600_000, 600_000, 100_000_000_000];
-    this.wallErrorMs = random.fork('wall clock').pick(errors);
-    this.next();
-  }
-
-  private next(): void {
-    const { random, world, history } = this;
-    if (this.over()) {
-      this.readOn(this.keys, world.clock.now + PATIENCE_MS);
-      return;
-    }
-    if (random.chance(0.05)) {
-      history.end(this.session);
-      this.session += 1000;
-      this.context = NO_CONTEXT;
-    }
-    if (random.chance(0.1)) this.home = random.whole(1, world.hosts.length);
-    world.clock.after(random.between(0, 2) * world.settings.thinkMs, () => this.act());
-  }
-
-  /** After the healing the session must be able to read every key at any server (D5). */
-  private readOn([key, ...more]: readonly Key[], untilMs: number): void {
-    if (key === undefined) {
+    this.number = index;
+    const options = { wallErrorMs: random.pick(WALL_ERRORS_MS) };
+    const node = CAUSAL_CLIENTS + index;
+    const application = new Application(world, node, random.fork('process'), options);
+    application.run(async () => {
+      this.store = await application.open('causal');
+      this.session = new SessionStore(this.store, '');
+      while (!over()) await this.act();
+      for (const key of keys) await this.readAtRest(key);
       this.idle = true;
-      return;
-    }
-    const { world, history, random } = this;
-    const to = random.whole(1, world.hosts.length);
-    this.send(this.operation(OperationKind.Get, key, null, 0), to, (result) => {
-      if (result !== null) {
-        history.read(this.session, key, result.found ? toText(result.value) : null, result.version);
-        this.readOn(more, world.clock.now + PATIENCE_MS);
-      } else if (world.clock.now < untilMs) this.readOn([key, ...more], untilMs);
-      else {
-        history.unanswered(key);
-        this.idle = true;
-      }
+      await application.close();
     });
   }
 
-  private act(): void {
-    const { random, history } = this;
+  private async act(): Promise<void> {
+    const { random, history, store, world } = this;
+    if (random.chance(0.05)) {
+      history.end(this.number);
+      this.number += 1000;
+      this.session = new SessionStore(store, '');
+    } else if (random.chance(0.1)) this.session = new SessionStore(store, this.session.token);
+    await sleep(random.between(0, 2) * world.settings.thinkMs);
     const key = random.pick(this.keys);
-    const to = random.chance(0.8) ? this.home : random.whole(1, this.world.hosts.length);
     const draw = random.real();
-    if (draw < 0.02) {
-      this.count(key, to);
-      return;
+    if (draw < 0.02) await this.count(key);
+    else if (draw < 0.1) await this.scan(key);
+    else if (draw < 0.5) await this.read(key);
+    else await this.write(key, draw < 0.85 ? `${this.index}:${++this.writes}` : null);
+  }
+
+  /** After the healing the session must be able to read every key (D5). */
+  private async readAtRest(key: Key): Promise<void> {
+    const { clock } = this.world;
+    for (const untilMs = clock.now + PATIENCE_MS; clock.now < untilMs;) {
+      if (await this.read(key)) return;
     }
-    if (draw < 0.1) {
-      this.scan(key, to);
-      return;
-    }
-    if (draw < 0.5) {
-      this.send(this.operation(OperationKind.Get, key, null, 0), to, (result) => {
-        if (result !== null) {
-          const value = result.found ? toText(result.value) : null;
-          history.read(this.session, key, value, result.version);
-        }
-        this.next();
-      });
-      return;
-    }
-    this.sequence += 1;
-    const value = draw < 0.85 ? `${this.index}:${this.sequence}` : null;
+    this.history.unanswered(key);
+  }
+
+  /** Resolves to false if the read has failed. */
+  private async read(key: Key): Promise<boolean> {
+    const { timeoutMs } = this;
+    const result = await this.outcomeOf(this.session.get(key, { timeoutMs }, asItIs));
+    if (result === null) return false;
+    this.history.read(this.number, key, result.found ? toText(result.value) : null, result.version);
+    return true;
+  }
+
+  private async write(key: Key, value: string | null): Promise<void> {
+    const { history, session, timeoutMs } = this;
     const ttlMs = value === null ? 0 : this.drawTtl();
-    const write = history.begin(this.session, key, value, ttlMs);
-    const kind = value === null ? OperationKind.Delete : OperationKind.Set;
-    this.send(this.operation(kind, key, value, ttlMs), to, (result) => {
-      if (result !== null) history.answered(write, result.version);
-      this.next();
-    });
+    const write = history.begin(this.number, key, value, ttlMs);
+    const bytes = value === null ? null : toBytes(value);
+    const result = await this.outcomeOf(session.write(key, bytes, { ttlMs, timeoutMs }, asItIs));
+    if (result !== null) history.answered(write, result.version);
   }
 
   /** Reads a key by a scan of its log. A page shows no versions of deleted keys. */
-  private scan(key: Key, to: Ordinal): void {
-    const stored = keyIn(CAUSAL_NAMESPACE, key);
-    const operation = Object.assign(this.operation(OperationKind.ScanLog, '', null, 0), {
-      bucket: bucketOf(stored, this.world.view),
-      prefix: keyIn(CAUSAL_NAMESPACE, ''),
-      limit: this.keys.length,
-      isReverse: this.random.chance(0.5),
-    });
-    this.send(operation, to, (result) => {
-      const found = result?.records.find((record) => record.key === stored);
-      if (found !== undefined)
-        this.history.read(this.session, key, toText(found.value), found.version);
-      this.next();
-    });
+  private async scan(key: Key): Promise<void> {
+    const prefix = keyIn(CAUSAL_NAMESPACE, '');
+    const parts = { prefix, limit: this.keys.length, isReverse: this.random.chance(0.5) };
+    const result = await this.askBucket(OperationKind.ScanLog, key, '', parts);
+    const found = result?.records.find((record) => record.key === prefix + key);
+    if (found) this.history.read(this.number, key, toText(found.value), found.version);
   }
 
   /** Counts a range of one key. The answer has no version, so only its bound can be judged. */
-  private count(key: Key, to: Ordinal): void {
-    const { view, watch } = this.world;
-    const operation = Object.assign(this.operation(OperationKind.Count, key, null, 0), {
-      bucket: bucketOf(keyIn(CAUSAL_NAMESPACE, key), view),
-      end: `${key}\0`,
-    });
-    this.send(operation, to, (result) => {
-      const what = `${key} was counted ${result?.count} times`;
-      if ((result?.count ?? 0) > 1) watch.violations.push({ promise: 'D5', what, keys: [] });
-      this.next();
-    });
+  private async count(key: Key): Promise<void> {
+    const result = await this.askBucket(OperationKind.Count, key, key, { end: `${key}\0` });
+    const what = `${key} was counted ${result?.count} times`;
+    if ((result?.count ?? 0) > 1) this.world.watch.violations.push({ promise: 'D5', what, keys: [] });
+  }
+
+  /** Sends a request to the bucket of `key`. Servers allow that in a session, unlike the library. */
+  private async askBucket(
+    kind: OperationKind,
+    key: Key,
+    start: Key,
+    parts: OperationParts,
+  ): Promise<Result | null> {
+    const { store, session, timeoutMs } = this;
+    const bucket = bucketOf(keyIn(CAUSAL_NAMESPACE, key), this.world.view);
+    const all = { ...parts, bucket, timeoutMs, context: session['context'] };
+    const asked = store.ask(kind, keyIn(CAUSAL_NAMESPACE, start), null, all, asItIs);
+    const result = await this.outcomeOf(asked);
+    if (result?.context) session['context'] = bothOf(session['context'], result.context);
+    return result;
+  }
+
+  /** Resolves to null for a failure. */
+  private async outcomeOf(call: Promise<Result>): Promise<Result | null> {
+    const { trace, clock } = this.world;
+    const result = await call.catch(refusalIn);
+    trace.note('causal', clock.now, this.index, result.version);
+    return result.code === Code.Ok ? result : null;
+  }
+
+  private get timeoutMs(): number {
+    return this.world.settings.attemptMs * this.random.pick([2, 5]);
   }
 
   private drawTtl(): number {
@@ -156,29 +146,8 @@ export class CausalClient {
     if (!random.chance(0.25)) return 0;
     return random.chance(0.3) ? LONG_TTL_MS : random.whole(1, 1000);
   }
+}
 
-  private send(operation: Operation, to: Ordinal, done: (result: Result | null) => void): void {
-    const { world, node, clock } = this;
-    const wallMs = (): number => world.wallMs + this.wallErrorMs;
-    const finish = (result: Result | null): void => {
-      this.context = result?.context ?? this.context;
-      done(result);
-      world.trace.note('causal', world.clock.now, this.index, result?.version ?? 0);
-    };
-    new CausalCall(world, node, operation, to, clock, wallMs, finish).attempt();
-  }
-
-  private operation(kind: OperationKind, key: Key, value: string | null, ttlMs: number): Operation {
-    return Operation.of({
-      kind,
-      key: keyIn(CAUSAL_NAMESPACE, key),
-      value: value === null ? null : toBytes(value),
-      client: this.id,
-      clientSequence: isRead(kind) ? 0 : this.sequence,
-      resolvedBelow: isRead(kind) ? 0 : this.sequence,
-      timeoutMs: this.world.settings.attemptMs,
-      context: this.context,
-      ttlMs,
-    });
-  }
+function asItIs(result: Result): Result {
+  return result;
 }

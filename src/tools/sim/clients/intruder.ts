@@ -2,14 +2,14 @@ import type { Prng } from '../../checkers/prng.js';
 import { Code } from '../../../core/common/codes.js';
 import type { LeaseId, OrderedRequest } from '../../../core/common/ordered.js';
 import { changesNamespace } from '../../../core/view/validate-operation.js';
-import { CLIENTS } from '../network.js';
+import { ORDERED_CLIENTS } from '../network.js';
 import type { OrderedCaller } from './ordered-caller.js';
 
 /** A user that may only use keys that no other client has. */
 export const INTRUDER = 'eve';
 /** The index of its caller, and its node. */
-export const INTRUDER_INDEX = 99;
-export const INTRUDER_NODE = CLIENTS + 400 + INTRUDER_INDEX;
+export const INTRUDER_INDEX = 0;
+export const INTRUDER_NODE = ORDERED_CLIENTS + INTRUDER_INDEX;
 /** Number of the newest leases that the intruder tries. Older ones have ended. */
 const NEWEST = 6;
 
@@ -21,16 +21,11 @@ export function intrude(caller: OrderedCaller, random: Prng): void {
   const leases = history.leases.granted.slice(-NEWEST);
   if (leases.length === 0) return;
   const request = random.pick(usesOf(random.pick(leases)));
-  caller.send(
-    request,
-    0,
-    () => undefined,
-    (result) => {
-      const isLive = result?.ordered?.leases.some(({ ttlMs }) => ttlMs > 0) === true;
-      if (result?.code !== Code.Ok || !(isLive || changesNamespace(request))) return;
-      history.violated('S2', `${INTRUDER} used the lease of another user: ${request.type}`);
-    },
-  );
+  caller.send(request, world.settings.attemptMs, ({ code, ordered }) => {
+    const isLive = ordered?.leases.some(({ ttlMs }) => ttlMs > 0) === true;
+    if (code !== Code.Ok || !(isLive || changesNamespace(request))) return;
+    history.violated('S2', `${INTRUDER} used the lease of another user: ${request.type}`);
+  });
 }
 
 function usesOf(lease: LeaseId): OrderedRequest[] {

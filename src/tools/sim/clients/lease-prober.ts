@@ -47,8 +47,7 @@ export class LeaseProber {
       : { type: 'revoke', lease };
     const endMs = clock.now + TTL_MS / settings.drift;
     caller.history.leases.probed.add(lease);
-    caller.send(request, 4 * settings.attemptMs, ignore, (result) => {
-      const { code = Code.OutcomeUnknown } = result ?? {};
+    caller.send(request, 4 * settings.attemptMs, ({ code }) => {
       const existed = code === (isGrant ? Code.LeaseExists : Code.Ok);
       if (existed || code === (isGrant ? Code.Ok : Code.LeaseEnded)) {
         const { heldUntilMs } = this;
@@ -65,8 +64,4 @@ export class LeaseProber {
       this.next();
     });
   }
-}
-
-function ignore(): void {
-  // Only the first answer is judged.
 }

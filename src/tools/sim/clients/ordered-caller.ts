@@ -1,92 +1,96 @@
+import type { OrderedStore } from '../../../client/ordered/ordered-store.js';
+import type { HashedStore } from '../../../client/store/hashed-store.js';
 import { CODES, Code } from '../../../core/common/codes.js';
-import {
-  type ConditionalWrite,
-  ConditionKind,
-  isRead,
-  Operation,
-  OperationKind,
-  type Result,
-} from '../../../core/common/operation.js';
 import type { Key } from '../../../core/common/ids.js';
+import { type Operation, OperationKind, type Result } from '../../../core/common/operation.js';
 import {
   answerAt,
-  type Change,
-  type DeletedRange,
   type OrderedAnswer,
   type OrderedRequest,
-  PLAIN_READ,
   type Revision,
   type Step,
 } from '../../../core/common/ordered.js';
-import { NO_CONTEXT } from '../../../core/common/session-context.js';
-import { FIRST_ORDERED, keyIn } from '../../../core/view/namespace.js';
-import { changesNamespace, kindOf } from '../../../core/view/validate-operation.js';
-import { toBytes } from '../../checkers/history.js';
+import { changesNamespace } from '../../../core/view/validate-operation.js';
+import { toBytes, toText } from '../../checkers/history.js';
 import type { OrderedHistory } from '../../checkers/ordered.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
-import { CLIENTS } from '../network.js';
-import { answeredWithinMs } from '../settings.js';
+import { Application, calmTimeoutMs, refusalIn } from '../library/application.js';
+import { ORDERED_CLIENTS } from '../network.js';
 import type { World } from '../world.js';
-import { deletionOf } from '../../../core/records/range-lists.js';
 
+export const ORDERED_NAMESPACE = 'ordered';
 /** A hashed key that is only written under the lock. */
 const LOCKED_KEY = 'written under the lock';
 
 export type Put = Extract<Step, { type: 'put' }>;
 
-/** Sends requests to the ordered namespace as the client library does: again until answered. */
+/** An application that uses the ordered namespace, and records its calls in the history. */
 export class OrderedCaller {
-  private readonly node: number;
-  private readonly id: string;
-  private sequence = 0;
+  readonly application: Application;
+  readonly name: string;
+  /** The first answer of a server to each write, by its number. */
+  private readonly answers = new Map<number, OrderedAnswer>();
+  /** For each value that was sent under a lock: called when a server has committed it. */
+  private readonly locked = new Map<string | null, (result: Result) => void>();
 
   constructor(
     readonly world: World,
     readonly history: OrderedHistory,
     index: number,
-    private readonly random: Prng,
+    random: Prng,
   ) {
-    this.node = CLIENTS + 400 + index;
-    this.id = `ordered ${index}`.padEnd(16, '.');
+    this.name = `ordered ${index}`;
+    this.application = new Application(world, ORDERED_CLIENTS + index, random);
+    world.onAnswer.set(this.application.node, (...answered) => this.onAnswer(...answered));
   }
 
-  get name(): string {
-    return this.id.replace(/\.+$/, '');
+  run(work: (store: OrderedStore) => Promise<void>): void {
+    const { application } = this;
+    application.run(async () => work(await application.open(ORDERED_NAMESPACE)));
   }
 
-  /** Sends a request, and records its outcome in the history. */
+  /** A call after the last fault must succeed. */
+  timeoutMs(isCalm: boolean): number {
+    return isCalm ? calmTimeoutMs(this.world) : this.world.settings.attemptMs * 4;
+  }
+
+  /** Sends a request that the history does not get. */
+  send(request: OrderedRequest, timeoutMs: number, done: (result: Result) => void): void {
+    this.run(async (store) => done(await store.ask(request, { timeoutMs }).catch(refusalIn)));
+  }
+
   call(request: OrderedRequest, isCalm: boolean, done: (call: OrderedCall) => void): void {
-    const { world, history } = this;
-    const { clock } = world;
-    const call = history.begin(this.name, request, clock.now);
-    const forMs = this.patienceMs(isCalm);
-    const onMore = ({ ordered }: Result): void => {
-      // Each attempt of a read may see another state.
-      if (ordered !== null && changesNamespace(request)) history.answeredAgain(call, ordered);
-    };
-    this.send(request, forMs, onMore, (result, sends) => {
-      if (result?.code === Code.Ok && result.ordered !== null) {
-        history.answered(call, result.ordered, result.more, clock.now);
-      } else {
-        const { code = Code.OutcomeUnknown } = result ?? {};
-        history.refused(call, code, sends === 1 && CODES[code].noEffect, clock.now);
-        if (isCalm && CODES[code].retryable) {
-          history.violated('liveness', `${this.name}: ${request.type} was not answered in time`);
-        }
+    const timeoutMs = this.timeoutMs(isCalm);
+    this.run(async (store) => {
+      const call = this.history.begin(this.name, request, this.world.clock.now);
+      const result = await store.ask(request, { timeoutMs }).catch(refusalIn);
+      this.record(call, result);
+      if (isCalm && CODES[result.code].retryable) {
+        const what = `${request.type} was not answered in time: ${result.detail}`;
+        this.history.violated('liveness', `${this.name}: ${what}`);
       }
       done(call);
     });
   }
 
-  /** Reads a key as clients of other namespaces do. `done` also gets to know failures. */
+  /** From now on the history gets the requests that the library makes by itself. */
+  recordAll(): Promise<void> {
+    return this.application.observe(({ ordered: request }) => {
+      if (request === null || request.type === 'changes') return () => undefined;
+      const call = this.history.begin(this.name, request, this.world.clock.now);
+      return (result) => this.record(call, result);
+    });
+  }
+
+  /** Reads a key as clients of other namespaces do. `done` is also called after a failure. */
   get(key: Key, isCalm: boolean, done: () => void): void {
     const { world, history } = this;
-    const { seen: floor } = history;
-    const { attemptMs } = world.settings;
-    const operation = this.operationOn(key, OperationKind.Get, null, attemptMs);
-    this.repeat(operation, this.patienceMs(isCalm), ignore, (result) => {
-      if (result?.code === Code.Ok) {
+    const options = { timeoutMs: this.timeoutMs(isCalm) };
+    this.run(async (store) => {
+      const { seen: floor } = history;
+      const result = await store.get(key, options, asItIs).catch(refusalIn);
+      if (result.code === Code.Ok) {
         const { found, value, version: modified, lineage } = result;
         const { created = 0, writes = 0, lease = 0 } = lineage ?? {};
         const version = found ? { key, value, modified, created, writes, lease } : null;
@@ -97,33 +101,24 @@ export class OrderedCaller {
   }
 
   /** Writes a key as clients of other namespaces do. */
-  set(key: Key, value: Uint8Array, isCalm: boolean, done: (call: OrderedCall) => void): void {
-    const { world, history } = this;
-    const { clock, settings } = world;
-    const put: Step = { type: 'put', key, value, lease: 0 };
-    const request: OrderedRequest = {
-      type: 'transact',
-      conditions: [],
-      success: [put],
-      failure: [],
-    };
-    const call = history.begin(this.name, request, clock.now);
-    const operation = this.operationOn(key, OperationKind.Set, value, settings.attemptMs);
-    const forMs = this.patienceMs(isCalm);
-    const onMore = ({ version }: Result): void => history.answeredAgain(call, answerAt(version));
-    this.repeat(operation, forMs, onMore, (result, sends) => {
-      if (result?.code === Code.Ok) history.wrote(call, result.version, result.previous, clock.now);
-      else {
-        const { code = Code.OutcomeUnknown } = result ?? {};
-        history.refused(call, code, sends === 1 && CODES[code].noEffect, clock.now);
-      }
-      done(call);
+  set(key: Key, value: Uint8Array, isCalm: boolean, done: () => void): void {
+    const { history, name } = this;
+    const { clock } = this.world;
+    const success = [{ type: 'put', key, value, lease: 0 } as const];
+    const request = { type: 'transact', conditions: [], success, failure: [] } as const;
+    const options = { timeoutMs: this.timeoutMs(isCalm) };
+    this.run(async (store) => {
+      const call = history.begin(name, request, clock.now);
+      const result = await store.write(key, value, options, asItIs).catch(refusalIn);
+      if (result.code === Code.Ok) history.wrote(call, result.version, result.previous, clock.now);
+      else this.record(call, result);
+      done();
     });
   }
 
   /**
    * Writes hashed keys while the client has the lock. `others`: keys that are written with the
-   * checked one, so that more logs vote. `done` gets the last answer.
+   * checked one, so that more logs vote.
    */
   setUnder(
     lock: { readonly key: Key; readonly token: Revision },
@@ -131,172 +126,55 @@ export class OrderedCaller {
     isCalm: boolean,
     done: (code: Code) => void,
   ): void {
-    const { world, history, name: client } = this;
+    const { world, history, name: client, locked } = this;
     const { token } = lock;
-    const begun = { client, lock: lock.key, token, begunMs: world.clock.now, floor: history.seen };
-    const { IfHeld, None } = ConditionKind;
-    const value = toBytes(`${client} ${token}`);
-    const writes = [
-      { key: keyIn(FIRST_ORDERED, lock.key), value: null, condition: IfHeld, ifVersion: token },
-      ...[LOCKED_KEY, ...others].map((key) => ({ key, value, condition: None, ifVersion: 0 })),
-    ];
-    const { attemptMs } = world.settings;
-    const operation = this.operationOn(lock.key, OperationKind.SetR, null, attemptMs, null, writes);
-    const onWritten = ({ version }: Result): void => history.locked.wrote({ ...begun, version });
-    this.repeat(operation, this.patienceMs(isCalm), onWritten, (result) => {
-      if (result?.code === Code.Ok) onWritten(result);
-      done(result?.code ?? Code.OutcomeUnknown);
+    const timeoutMs = this.timeoutMs(isCalm);
+    this.run(async ({ scope }) => {
+      const store = await this.application.open<HashedStore>('default');
+      const value = `${client} ${token} ${locked.size}`;
+      const begun = { client, lock: lock.key, token, begunMs: world.clock.now };
+      const { seen: floor } = history;
+      locked.set(value, ({ version }) => history.locked.wrote({ ...begun, floor, version }));
+      const writes = [LOCKED_KEY, ...others].map((key) => ({ key, value: toBytes(value) }));
+      const written = store.setr(writes, { under: { ...lock, scope }, timeoutMs });
+      done((await written.then(() => null, refusalIn))?.code ?? Code.Ok);
     });
   }
 
   /** Reads the key that is only written under the lock. */
   getLocked(isCalm: boolean, done: () => void): void {
-    const { history, name, world } = this;
-    const { attemptMs } = world.settings;
-    const floor = history.locked.newest;
-    const get = this.operationOn('', OperationKind.Get, null, attemptMs);
-    const operation = Object.assign(get, { key: LOCKED_KEY });
-    this.repeat(operation, this.patienceMs(isCalm), ignore, (result) => {
-      if (result?.code === Code.Ok) history.locked.read(name, floor, result.version);
+    const { history, name, application } = this;
+    const options = { timeoutMs: this.timeoutMs(isCalm) };
+    application.run(async () => {
+      const store = await application.open('default');
+      const floor = history.locked.newest;
+      const { code, version } = await store.get(LOCKED_KEY, options, asItIs).catch(refusalIn);
+      if (code === Code.Ok) history.locked.read(name, floor, version);
       done();
     });
   }
 
-  /**
-   * Sends a request again until it is answered, refused for good, or the time is over. `onMore`:
-   * gets the answers to further attempts.
-   */
-  send(
-    request: OrderedRequest,
-    forMs: number,
-    onMore: (result: Result) => void,
-    done: (result: Result | null, sends: number) => void,
-  ): void {
-    const waitMs = request.type === 'changes' ? request.waitMs : 0;
-    const attemptMs = this.world.settings.attemptMs + waitMs;
-    this.repeat(
-      this.operationOn('', kindOf(request), null, attemptMs, request),
-      forMs,
-      onMore,
-      done,
-    );
+  private record(call: OrderedCall, { code, ordered, more, version }: Result): void {
+    const { clock, trace } = this.world;
+    trace.note('ordered', clock.now, this.application.node, version);
+    if (code === Code.Ok) this.history.answered(call, ordered!, more, clock.now);
+    else this.history.refused(call, code, CODES[code].noEffect, clock.now);
   }
 
-  /**
-   * Adds the keys of deleted ranges to the changes of a watch. `done` gets null if they could not
-   * be read, and then also whether that was because of a compaction.
-   */
-  listDeleted(
-    answer: OrderedAnswer,
-    done: (answer: OrderedAnswer | null, isCompacted?: boolean) => void,
-  ): void {
-    const change = answer.changes.find(({ deleted }) => deleted !== undefined);
-    if (change === undefined) {
-      done({ ...answer, changes: answer.changes.filter(({ versions }) => versions.length > 0) });
-      return;
-    }
-    const { revision, versions, previous = [], deleted = [] } = change;
-    const [{ lease, ...range }, ...others] = deleted as [DeletedRange, ...DeletedRange[]];
-    const options = { ...PLAIN_READ, revision: revision - 1 };
-    const request = { type: 'read', range, options } as const;
-    this.send(request, this.world.settings.attemptMs, ignore, (result) => {
-      if (result?.code !== Code.Ok) {
-        const isCompacted = result?.code === Code.Compacted;
-        if (isCompacted) this.history.checkCompacted(this.name, revision - 1);
-        done(null, isCompacted);
-        return;
-      }
-      const former = result.ordered!.results[0]!.versions.filter(({ key, lease: own }) => {
-        return own === (lease ?? own) && !versions.some((one) => one.key === key);
-      });
-      const listed: Change = {
-        revision,
-        versions: [...versions, ...former.map(({ key }) => deletionOf(key, revision))],
-        previous: [...previous, ...former],
-        ...(others.length > 0 && { deleted: others }),
-      };
-      const changes = answer.changes.map((one) => (one === change ? listed : one));
-      this.listDeleted({ ...answer, changes }, done);
-    });
-  }
-
-  private repeat(
-    operation: Operation,
-    forMs: number,
-    onMore: (result: Result) => void,
-    done: (result: Result | null, sends: number) => void,
-  ): void {
-    const { world, random, node } = this;
-    const { clock } = world;
-    const { timeoutMs: attemptMs } = operation;
-    const untilMs = clock.now + forMs;
-    let isOver = false;
-    let sends = 0;
-    let turn = 0;
-    const finish = (result: Result | null): void => {
-      isOver = true;
-      world.trace.note('ordered', clock.now, node, result?.version ?? 0);
-      done(result, sends);
-    };
-    const again = (result: Result | null): void => {
-      if (clock.now < untilMs) attempt();
-      else finish(result);
-    };
-    const attempt = (): void => {
-      sends += 1;
-      turn += 1;
-      const own = turn;
-      const next = (result: Result | null): void => {
-        if (!isOver && turn === own) again(result);
-      };
-      world.operate(node, random.whole(1, world.hosts.length), operation, (result) => {
-        if (isOver && result.code === Code.Ok) onMore(result);
-        if (isOver) return;
-        if (result.code === Code.Ok) finish(result);
-        else if (turn !== own) return;
-        else if (CODES[result.code].retryable)
-          clock.after(random.between(1, 30), () => next(result));
-        else finish(result);
-      });
-      clock.after(attemptMs * 1.2, () => next(null));
-    };
-    attempt();
-  }
-
-  /** Returns the time for which a call is repeated. A call after the last fault must succeed. */
-  private patienceMs(isCalm: boolean): number {
-    const { settings } = this.world;
-    return isCalm ? answeredWithinMs(settings) : settings.attemptMs * 4;
-  }
-
-  private operationOn(
-    key: Key,
-    kind: OperationKind,
-    value: Uint8Array | null,
-    timeoutMs: number,
-    ordered: OrderedRequest | null = null,
-    writes: readonly ConditionalWrite[] | null = null,
-  ): Operation {
-    const { id, random, world } = this;
-    const isWrite = !isRead(kind);
-    if (isWrite) this.sequence += 1;
-    const { sequence } = this;
-    return Operation.of({
-      kind,
-      key: keyIn(FIRST_ORDERED, key),
-      value,
-      client: id,
-      clientSequence: isWrite ? sequence : 0,
-      resolvedBelow: isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0,
-      firstEpoch: world.view.epoch,
-      writes,
-      timeoutMs,
-      context: { ...NO_CONTEXT, epoch: world.view.epoch },
-      ordered,
-    });
+  /** Judges the answers to all attempts of a write, also those that the library ignores. */
+  private onAnswer({ kind, ordered, clientSequence, writes }: Operation, result: Result): void {
+    if (result.code !== Code.Ok) return;
+    if (writes !== null) this.locked.get(toText(writes.at(-1)!.value))?.(result);
+    // Each attempt of a read may see another state.
+    const isTransaction = ordered?.type === 'transact' && changesNamespace(ordered);
+    if (!isTransaction && kind !== OperationKind.Set) return;
+    const answer = isTransaction ? result.ordered! : answerAt(result.version);
+    const first = this.answers.get(clientSequence);
+    if (first === undefined) this.answers.set(clientSequence, answer);
+    else this.history.answeredAgain(this.name, first, answer);
   }
 }
 
-function ignore(): void {
-  // The answers to further attempts of a read may differ.
+function asItIs(result: Result): Result {
+  return result;
 }

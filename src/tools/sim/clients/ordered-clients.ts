@@ -5,15 +5,13 @@ import type { World } from '../world.js';
 import { intrude, INTRUDER_INDEX } from './intruder.js';
 import { LeaseProber } from './lease-prober.js';
 import { LockContender } from './lock-contender.js';
-import { OrderedCaller } from './ordered-caller.js';
+import { ORDERED_NAMESPACE, OrderedCaller } from './ordered-caller.js';
 import { ORDERED_KEYS, OrderedClient, type OrderedPlay } from './ordered-client.js';
 import { OrderedWatcher } from './ordered-watcher.js';
 
 const EVERYTHING: HistoryLimits = { ms: 1e12, bytes: 1e12 };
 const WATCHERS = 2;
 const CONTENDERS = 3;
-/** Distance between the numbers of the leases of two contenders. */
-const LEASES = 1e9;
 
 /** The clients of an ordered namespace in one run, and what they saw. */
 export class OrderedClients {
@@ -55,7 +53,7 @@ export class OrderedClients {
     const holders = random.pick([1, 1, 1, 2]);
     for (let index = 1; index <= CONTENDERS; index += 1) {
       const own = random.fork(`contender ${index}`);
-      this.all.push(new LockContender(this.caller(own), index * LEASES, holders, own, play));
+      this.all.push(new LockContender(() => this.caller(own), holders, own, play));
     }
     const own = random.fork('prober');
     this.all.push(new LeaseProber(this.caller(own), own, play.isOver));
@@ -79,7 +77,7 @@ export class OrderedClients {
     range: { readonly start: string; readonly end: string },
     isOver = (): boolean => this.all.every((one) => one.idle || one instanceof OrderedWatcher),
   ): void {
-    this.all.push(new OrderedWatcher(this.caller(random), random, range, 0, isOver));
+    this.all.push(new OrderedWatcher(this.caller(random), random, range, isOver));
   }
 
   private caller(random: Prng): OrderedCaller {
@@ -91,7 +89,7 @@ export class OrderedClients {
   private create(replicas: number): void {
     const { world } = this;
     if (world.view.namespaces.has(FIRST_ORDERED)) return;
-    world.leader.createNamespace('ordered', Mode.Strong, 0, replicas, this.limits);
+    world.leader.createNamespace(ORDERED_NAMESPACE, Mode.Strong, 0, replicas, this.limits);
     world.clock.after(100, () => this.create(replicas));
   }
 }

@@ -3,7 +3,7 @@ import type { Prng } from '../../checkers/prng.js';
 import type { WatchHistory } from '../../checkers/watches.js';
 import { keyIn, Mode } from '../../../core/view/namespace.js';
 import type { World } from '../world.js';
-import { Client, type Patience } from './client.js';
+import { Client, type ClientOptions } from './client.js';
 import { KeyWatcher } from './key-watcher.js';
 import { overwrite, type Playground } from './workload.js';
 
@@ -22,17 +22,18 @@ export class PreviousClients {
     private readonly world: World,
     private readonly watched: WatchHistory,
     private readonly play: Playground,
-    private readonly patience: () => Patience,
+    private readonly timeoutMs: ClientOptions['timeoutMs'],
   ) {}
 
   /** Creates the namespace with this number once lower ones exist, and starts the clients. */
   begin(number: number, random: Prng): void {
-    const { world, watched, play, history, patience, all } = this;
+    const { world, watched, play, history, timeoutMs, all } = this;
     const { namespaces, rows } = world.view;
+    const namespace = 'previous';
     if (play.over()) return;
     if (!namespaces.has(number) || rows.length === 0) {
       if (number === 1 || namespaces.has(number - 1)) {
-        world.leader.createNamespace('previous', Mode.Strong, TTL_MS, 0, null, true);
+        world.leader.createNamespace(namespace, Mode.Strong, TTL_MS, 0, null, true);
       }
       world.clock.after(100, () => this.begin(number, random));
       return;
@@ -42,8 +43,9 @@ export class PreviousClients {
     for (const index of WRITERS) {
       const own = random.fork(`writer ${index}`);
       const script = overwrite(own, { ...play, keys, sums: [`${space}sum`] });
-      all.push(new Client(world, history, index, own, script, patience));
+      all.push(new Client(world, history, index, own, script, { timeoutMs, namespace }));
     }
-    all.push(new KeyWatcher(world, watched, WATCHER, random, ALL, play.over, space));
+    const options = { range: ALL, isOver: play.over, namespace };
+    all.push(new KeyWatcher(world, watched, WATCHER, random, options));
   }
 }

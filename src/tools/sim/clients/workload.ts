@@ -82,13 +82,13 @@ function add(random: Prng, sums: readonly Key[]): Wish {
   return { ...get(random.pick(sums), OperationKind.Add), value };
 }
 
-function setr(writes: readonly ConditionalWrite[]): Wish {
+export function setr(writes: readonly ConditionalWrite[]): Wish {
   const key = writes[0]?.key ?? '';
   const { None } = ConditionKind;
   return { kind: OperationKind.SetR, key, value: null, condition: None, ifVersion: 0, writes };
 }
 
-function write(
+export function write(
   key: Key,
   value: string | null,
   condition: ConditionKind = ConditionKind.None,

@@ -1,6 +1,7 @@
 import type { Prng } from '../../checkers/prng.js';
 import type { Key } from '../../../core/common/ids.js';
 import { causalHalf } from '../../../core/protocol/causal-record.js';
+import { CLIENT_FAULTS } from './client-faults.js';
 import { CLOCK_FAULTS, restartPrimary } from './clock-faults.js';
 import { cutPower, DISK_FAULTS } from './disk-faults.js';
 import { ELECTION_FAULTS } from './election-faults.js';
@@ -362,7 +363,7 @@ const COMBINED = [
 
 /** Every kind of fault that a run may draw. */
 export const FAULT_KINDS: readonly string[] = [
-  ...[...INJECTORS, ...ROT, ...RESTARTS, ...COMBINED, ...SLOW_FAULTS, loseDisk].map(
+  ...[...INJECTORS, ...ROT, ...RESTARTS, ...COMBINED, ...SLOW_FAULTS, ...CLIENT_FAULTS, loseDisk].map(
     ({ name }) => name,
   ),
   ...[...LASTING_KINDS, 'leaderless', 'full disk'].map((kind) => `lasting ${kind}`),
@@ -413,7 +414,9 @@ export class Faults {
     const combined = random.fork('combined');
     const more = isMixed ? COMBINED.filter(() => combined.chance(0.25)) : [];
     const slow = isMixed && settings.view.slowAfterMs > 0 ? SLOW_FAULTS : [];
-    const all = [...drawn, ...(loses ? [loseDisk, loseDisk] : []), ...more, ...slow];
+    const links = random.fork('clients');
+    const ofClients = world.isPunctual ? [] : CLIENT_FAULTS.filter(() => links.chance(0.3));
+    const all = [...drawn, ...(loses ? [loseDisk, loseDisk] : []), ...more, ...slow, ...ofClients];
     this.kinds = chosen ?? all;
     this.next();
   }
@@ -438,12 +441,12 @@ export class Faults {
   }
 
   /** Begins a fault that lasts, after the healing phase of some runs. */
-  beginLast(keys: readonly Key[], chosen?: LastingKind): LastingFault | null {
+  async beginLast(keys: readonly Key[], chosen?: LastingKind): Promise<LastingFault | null> {
     const { world, random, only, early } = this;
     const own = random.fork('lasting');
     const happens = chosen !== undefined || own.chance(0.6);
     if (early || !happens || only?.has(LASTING) === false) return null;
-    const fault = beginLastingFault(world, own, keys, chosen);
+    const fault = await beginLastingFault(world, own, keys, chosen);
     if (fault === null) return null;
     this.injected.unshift({ number: LASTING, atMs: world.clock.now, what: fault.what });
     return fault;
@@ -453,12 +456,12 @@ export class Faults {
    * Kills the view leader during a view change, after the healing phase of some runs. `onBegin` is
    * called before the change.
    */
-  beginLeaderless(onBegin: () => void): LastingFault | null {
+  async beginLeaderless(onBegin: () => void): Promise<LastingFault | null> {
     const { world, random, only, early } = this;
     const own = random.fork('leaderless');
     if (early || !own.chance(0.6) || only?.has(LASTING) === false) return null;
     const atMs = world.clock.now;
-    const fault = beginLeaderless(world, own, onBegin);
+    const fault = await beginLeaderless(world, own, onBegin);
     if (fault !== null) this.injected.unshift({ number: LASTING, atMs, what: fault.what });
     return fault;
   }

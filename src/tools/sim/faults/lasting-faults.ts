@@ -27,12 +27,12 @@ export interface LastingFault {
  * all data of the victim, so every key must become available again during the fault. Returns null
  * if no server can be spared.
  */
-export function beginLastingFault(
+export async function beginLastingFault(
   world: World,
   random: Prng,
   keys: readonly Key[],
   chosen?: LastingKind,
-): LastingFault | null {
+): Promise<LastingFault | null> {
   const { settings, network, hosts } = world;
   if (settings.leader.replaceAfterMs > LONGEST_WAIT_MS || settings.disk.stall > 0) return null;
   const spare = hosts.filter((host) => isSpare(world, host.disk.ordinal, keys));
@@ -45,7 +45,7 @@ export function beginLastingFault(
   const draw = chosen === undefined ? random.real() : KINDS[chosen];
   if (draw <= KINDS.dead) {
     victim.crash();
-    if (draw <= KINDS.removed && removeWhileOthersRestart(world, random, victim)) {
+    if (draw <= KINDS.removed && (await removeWhileOthersRestart(world, random, victim))) {
       world.coverage.count('fault lasting removed');
       return { what: `${who} removed while the others restart`, end: () => victim.start() };
     }
@@ -73,11 +73,10 @@ export function beginLastingFault(
  * Removes a dead server once the others have continued without it. They restart before they have
  * the view with the removal. Returns false if the server is still needed.
  */
-function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boolean {
+async function removeWhileOthersRestart(world: World, random: Prng, victim: Host): Promise<boolean> {
   const { clock, leader, hosts, settings } = world;
   const { ordinal, id } = victim.disk;
-  const untilMs = clock.now + 3 * settings.leader.downAfterMs;
-  while (leader.dependsOn(ordinal) && clock.now < untilMs) clock.run(clock.now + LOOK_MS);
+  await clock.passWhile(() => leader.dependsOn(ordinal), 3 * settings.leader.downAfterMs, LOOK_MS);
   if (leader.dependsOn(ordinal)) return false;
   leader.remove(id);
   for (const host of hosts) {
@@ -92,10 +91,10 @@ function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boo
  * A server returns as a learner. The view leader dies as a primary proposes the learner, so commits
  * wait for it, and then the learner restarts.
  */
-function restartProposedLearner(world: World, victim: Host): LastingFault {
+async function restartProposedLearner(world: World, victim: Host): Promise<LastingFault> {
   const { clock, network, leaders, settings } = world;
   victim.crash();
-  clock.run(clock.now + 2 * settings.leader.downAfterMs);
+  await clock.pass(2 * settings.leader.downAfterMs);
   victim.start();
   network.onArrival = (kind) => {
     if (kind !== 'reconfigure') return;
@@ -104,7 +103,7 @@ function restartProposedLearner(world: World, victim: Host): LastingFault {
     victim.crash();
     clock.after(1, () => victim.start());
   };
-  clock.run(clock.now + LONGEST_WAIT_MS);
+  await clock.pass(LONGEST_WAIT_MS);
   network.onArrival = null;
   const what = `until the end: the view leader dead; the learner on host ${victim.node} restarts`;
   return { what, end: () => world.restartLeader() };

@@ -28,11 +28,11 @@ function mayRestart({ rows }: View, server: Ordinal): boolean {
  * some servers may receive the last view, and some restart. Returns null if the cluster is not
  * healthy; otherwise `onBegin` was called before the change.
  */
-export function beginLeaderless(
+export async function beginLeaderless(
   world: World,
   random: Prng,
   onBegin: () => void,
-): LastingFault | null {
+): Promise<LastingFault | null> {
   const { leader, hosts, clock, network, settings } = world;
   const views = [...leader.views, ...world.running.map(({ machine }) => machine.view)];
   const isSound = world.damaged.size === 0 && hosts.every((host) => host.isVerified);
@@ -63,7 +63,7 @@ export function beginLeaderless(
   leader.drain(disk.id, false);
   const undoMs = random.pick([50, 300, Infinity]) + clock.now;
   while (clock.now < deathMs) {
-    clock.run(clock.now + 1);
+    await clock.pass(1);
     if (clock.now >= undoMs && clock.now < undoMs + 1) leader.drain(disk.id, true);
   }
   for (const process of world.leaders.all) process.crash();

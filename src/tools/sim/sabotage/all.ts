@@ -7,6 +7,7 @@ import { CLOCKS } from './clocks.js';
 import { COMMIT } from './commit.js';
 import { ELECTION } from './election.js';
 import { IDENTITY } from './identity.js';
+import { LIBRARY } from './library.js';
 import { LIVENESS } from './liveness.js';
 import { REACH } from './reach.js';
 import { OPERATORS } from './operators.js';
@@ -45,4 +46,5 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...CALL_ORDER,
   ...RANGES,
   ...BACKUPS,
+  ...LIBRARY,
 ];

@@ -22,7 +22,6 @@ import { Watchers } from '../../../core/watches/watchers.js';
 import type { EntryWrite } from '../../../core/protocol/entry.js';
 import { recordsIn } from '../../../core/records/history-block.js';
 import { STAMP_BYTES } from '../../../core/records/stored-value.js';
-import { LockContender } from '../clients/lock-contender.js';
 import { pauseServer } from '../faults/faults.js';
 import { during, together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
@@ -223,12 +222,6 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: a lease that had ended lives again at a new primary',
     ordered: CLIENTS,
     install: reviveLeases,
-  },
-  {
-    name: 'queue-jumped',
-    breaks: 'L1: a waiter takes the lock when one key before it is gone, although others are left',
-    ordered: CLIENTS,
-    install: () => wrap(LockContender.prototype, 'onGone', (_, self) => self['hold']()),
   },
   {
     name: 'lease-not-renewed',

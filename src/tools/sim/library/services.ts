@@ -1,0 +1,185 @@
+// The methods of servers and view leaders that the library calls, on the real HTTP/2 layer.
+import type { Socket } from 'node:net';
+
+import type { Operation, Result } from '../../../core/common/operation.js';
+import { type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
+import { CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
+import { frameFor } from '../../../transport/grpc/frame-for.js';
+import { MessageReader } from '../../../transport/grpc/message-reader.js';
+import { encodeFields, type HeaderField } from '../../../transport/http2/hpack.js';
+import { Memory } from '../../../transport/http2/memory.js';
+import { ServerConnection } from '../../../transport/http2/server-connection.js';
+import type { Stream, StreamOwner } from '../../../transport/http2/stream.js';
+import { viewToWire, viewUpdateToWire } from '../../../wire/convert-view.js';
+import { readRequest } from '../../../wire/exchange-codec.js';
+import { KeyValueServiceService } from '../../../wire/gen/kvs/v1/kv.js';
+import { LeaderServiceService } from '../../../wire/gen/kvs/v1/leader.js';
+import { ProtobufWriter } from '../../../wire/protobuf-writer.js';
+import { writeResult } from '../../../wire/result-codec.js';
+import type { LeaderProcess } from '../leader-process.js';
+import { addressOf, LEADER_NODE, type Node } from '../network.js';
+import type { World } from '../world.js';
+import { EventLoop, type Runner } from './event-loop.js';
+import type { Found, Listening } from './socket.js';
+
+const { exchange, getServerView } = KeyValueServiceService;
+const { getView, listLeaders, watchView } = LeaderServiceService;
+const MEMORY_BYTES = 2 ** 30;
+const HEAD = encodeFields([
+  [':status', '200'],
+  ['content-type', 'application/grpc'],
+]);
+const out = new ProtobufWriter();
+
+/** The listener's end of one gRPC call. Its methods may be called from any event. */
+class ServedCall implements StreamOwner {
+  onMessage: (message: Buffer) => void = () => undefined;
+  onGone: () => void = () => undefined;
+  private readonly reader: MessageReader;
+
+  constructor(
+    private readonly loop: EventLoop,
+    private readonly stream: Stream,
+  ) {
+    const refuse = (why: string): void => this.end(STATUS.RESOURCE_EXHAUSTED, why);
+    this.reader = new MessageReader((message) => this.onMessage(message), refuse, stream.memory);
+    stream.head(HEAD);
+  }
+
+  onData(chunk: Buffer, start: number, end: number): void {
+    this.reader.read(chunk, start, end);
+  }
+
+  write(message: Buffer): void {
+    this.loop.after(0, () => this.stream.write(frameFor(message, 0), () => undefined));
+  }
+
+  answer(message: Buffer): void {
+    this.write(message);
+    this.end(STATUS.OK, '');
+  }
+
+  end(status: number, why: string, ...more: HeaderField[]): void {
+    const block = encodeFields([['grpc-status', String(status)], ['grpc-message', why], ...more]);
+    this.loop.after(0, () => this.stream.end(block));
+  }
+}
+
+function listening(
+  { clock }: World,
+  runner: Runner,
+  serve: (path: string, call: ServedCall) => void,
+): Listening {
+  const loop = new EventLoop(clock, runner);
+  const accept = (socket: Socket): void => {
+    const onStream = (stream: Stream, { path }: { path: string }): StreamOwner => {
+      const call = new ServedCall(loop, stream);
+      serve(path, call);
+      return call;
+    };
+    // Exempts the connection from the scheduler, which measures real time.
+    new ServerConnection(socket, onStream, new Memory(MEMORY_BYTES)).memory.isOfServer = true;
+  };
+  return { runner, loop, accept };
+}
+
+/** What clients use of a storage server. */
+export interface KeyValues {
+  /** Null: there is none yet. */
+  view(): View | null;
+  /** The view leader to which commands are relayed; null if none is reachable. */
+  leader(): LeaderProcess | null;
+  submit(operation: Operation, answer: (result: Result) => void): void;
+}
+
+export function listeningServer(world: World, runner: Runner, server: KeyValues): Listening {
+  return listening(world, runner, (path, call) => {
+    if (path === exchange.path) {
+      call.onMessage = (frame) => {
+        readRequest(frame, null, (operation, id) => {
+          server.submit(operation, (result) => {
+            writeResult(out, result, id);
+            call.write(out.take());
+          });
+        });
+      };
+    } else if (path === getServerView.path) {
+      const view = server.view();
+      if (view === null) call.end(STATUS.UNAVAILABLE, 'this server has no view yet');
+      else call.answer(getServerView.responseSerialize({ view: viewToWire(withoutUsers(view)) }));
+    } else if (path === watchView.path) call.end(STATUS.FAILED_PRECONDITION, 'this is a server');
+    else {
+      const leader = server.leader();
+      if (leader === null) call.end(STATUS.UNAVAILABLE, 'the view leader does not answer');
+      else leader.whenRunning(() => serveAsLeader(world, leader, path, call, true));
+    }
+  });
+}
+
+function serveAsLeader(
+  { leaders }: World,
+  leader: LeaderProcess,
+  path: string,
+  call: ServedCall,
+  relayed: boolean,
+): void {
+  const { tenure, election, self, viewers } = leader;
+  const { active: named, claim: takeovers } = election.record;
+  const active = named === null ? '' : addressOf(Number(named.address));
+  if (path === listLeaders.path) {
+    const role = election.isActive ? 'active' : 'standby';
+    const store = { name: '', shared: leaders.all.length > 1, problem: election.problem };
+    const list = { id: self.id, role, active, leaders: [], store, takeovers, relayed };
+    call.answer(listLeaders.responseSerialize(list));
+  } else if (path !== getView.path && path !== watchView.path) {
+    call.end(STATUS.UNIMPLEMENTED, 'no such method');
+  } else if (!election.isActive) {
+    call.end(STATUS.UNAVAILABLE, 'a standby', [CODE_FIELD, STANDBY], [LEADER_FIELD, active]);
+  } else if (tenure === null) call.end(STATUS.UNAVAILABLE, 'the view leader has no view yet');
+  else if (path === getView.path) {
+    call.answer(getView.responseSerialize({ view: viewToWire(withoutUsers(tenure.view)) }));
+  } else {
+    const send = (view: View | null, delta: ViewDelta | null): void => {
+      const update = viewUpdateToWire({ type: 'viewUpdate', view, delta });
+      call.write(watchView.responseSerialize({ update }));
+    };
+    const viewer = (delta: ViewDelta | null): void => {
+      if (delta !== null) send(null, { ...delta, users: null });
+      else if (viewers.delete(viewer)) call.end(STATUS.UNAVAILABLE, 'the tenure has ended');
+    };
+    send(withoutUsers(tenure.view), null);
+    viewers.add(viewer);
+    call.onGone = () => viewers.delete(viewer);
+  }
+}
+
+/** Returns the view leader that a machine reaches, if there is one. */
+export function leaderFor({ leader, network }: World, node: Node): LeaderProcess | null {
+  return leader.alive && network.canConnect(node, leader.node) ? leader : null;
+}
+
+/** Returns a function that tells what a client finds at a machine of the cluster. */
+export function machinesFor(world: World, client: Node): (node: Node) => Found {
+  const known = new WeakMap<Runner, Listening>();
+  const once = (runner: Runner, create: () => Listening): Listening =>
+    known.get(runner) ?? known.set(runner, create()).get(runner)!;
+  return (node) => {
+    if (node <= LEADER_NODE) {
+      const leader = world.leaders.on(node);
+      if (!leader.alive) return 'refuses';
+      return once(leader, () =>
+        listening(world, leader, (path, call) => serveAsLeader(world, leader, path, call, false)),
+      );
+    }
+    const host = world.hosts[node - 1]!;
+    const { process } = host;
+    if (process === null) return host.up || host.refuses ? 'refuses' : 'silent';
+    return once(process, () =>
+      listeningServer(world, process, {
+        view: () => (process.machine.view.epoch === 0 ? null : process.machine.view),
+        leader: () => leaderFor(world, node),
+        submit: (operation, answer) => world.submit(client, process, operation, answer),
+      }),
+    );
+  };
+}
