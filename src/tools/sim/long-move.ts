@@ -83,7 +83,7 @@ export class LongMove {
     this.cold = new Set(this.keys.filter((_, at) => at % HOT_EVERY > 0));
   }
 
-  run(): Violation[] {
+  async run(): Promise<Violation[]> {
     const { world, random, keys, cold } = this;
     const [joining, ...founders] = world.hosts;
     for (const host of founders) host.start();
@@ -107,18 +107,18 @@ export class LongMove {
     this.isOver = true;
     this.settle();
     this.judge();
-    if (this.violations.length === 0 && random.chance(WITH_MAINTENANCE)) this.maintain();
+    if (this.violations.length === 0 && random.chance(WITH_MAINTENANCE)) await this.maintain();
     return [...this.violations, ...world.watch.violations];
   }
 
   /** Restarts each server, or replaces its disk, under writes (M3). */
-  private maintain(): void {
+  private async maintain(): Promise<void> {
     const { world, random } = this;
     const hot = this.keys.filter((key) => !this.cold.has(key));
     let isOver = false;
     this.write('roll', hot, (own) => (isOver ? undefined : random.pick(own)), 50);
     const maintenance = random.pick(['restart', 'new disk'] as const);
-    this.violations.push(...new RollingOperator(world, random).roll(maintenance));
+    this.violations.push(...(await new RollingOperator(world, random).roll(maintenance)));
     isOver = true;
     this.settle();
     this.judge();

@@ -1,7 +1,6 @@
 import type { Key, Ordinal } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { bucketInPool } from '../../core/common/hash.js';
-import { CODES } from '../../core/common/codes.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { ChangePhase, isGivenUp, isUp, primaryOf } from '../../core/view/view.js';
 import { checkBackup } from '../checkers/backups.js';
@@ -65,7 +64,7 @@ import {
 } from './clients/workload.js';
 import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
 import { Contention } from './contention.js';
-import { calmTimeoutMs } from './library/application.js';
+import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
 import { World } from './world.js';
 
@@ -212,7 +211,7 @@ class Run {
     try {
       await failed.during(() => this.live(faults));
       this.judge();
-      this.moveLong();
+      await this.moveLong();
       this.contend();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
@@ -397,12 +396,12 @@ class Run {
       this.backups = new BackupClient(world, history, random, play.over);
   }
 
-  private moveLong(): void {
+  private async moveLong(): Promise<void> {
     const { sabotage, violations } = this;
     const random = this.random.fork('long move');
     const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
     if (isDrawn) this.world.coverage.count('fault long move');
-    if (isDrawn || sabotage.longMove) violations.push(...new LongMove(random, sabotage).run());
+    if (isDrawn || sabotage.longMove) violations.push(...(await new LongMove(random, sabotage).run()));
   }
 
   private contend(): void {
@@ -656,7 +655,8 @@ class Run {
     const { settings, history } = this;
     return history.calls
       .filter((call) => call.invokedMs > settings.chaosMs)
-      .filter(({ result }) => result === null || CODES[result.code].retryable)
+      .filter(({ result, invokedMs, completedMs }) => {
+return result === null || isUnanswered(this.world, result, completedMs - invokedMs);})
       .map((call) => {
         const what = `not answered ${answeredWithinMs(settings)} ms after the last fault`;
         return { promise: 'liveness', what: `${what}: ${call.describe()}`, keys: call.keys };

@@ -15,7 +15,7 @@ import { toBytes, toText } from '../../checkers/history.js';
 import type { OrderedHistory } from '../../checkers/ordered.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
-import { Application, calmTimeoutMs, refusalIn } from '../library/application.js';
+import { Application, calmTimeoutMs, isUnanswered, refusalIn } from '../library/application.js';
 import { ORDERED_CLIENTS } from '../network.js';
 import type { World } from '../world.js';
 
@@ -66,7 +66,7 @@ export class OrderedCaller {
       const call = this.history.begin(this.name, request, this.world.clock.now);
       const result = await store.ask(request, { timeoutMs }).catch(refusalIn);
       this.record(call, result);
-      if (isCalm && CODES[result.code].retryable) {
+      if (isCalm && isUnanswered(this.world, result, call.endedMs - call.begunMs)) {
         const what = `${request.type} was not answered in time: ${result.detail}`;
         this.history.violated('liveness', `${this.name}: ${what}`);
       }
@@ -76,9 +76,12 @@ export class OrderedCaller {
 
   /** From now on the history gets the requests that the library makes by itself. */
   recordAll(): Promise<void> {
+    const { history, world } = this;
     return this.application.observe(({ ordered: request }) => {
-      if (request === null || request.type === 'changes') return () => undefined;
-      const call = this.history.begin(this.name, request, this.world.clock.now);
+      if (request === null || request.type === 'changes') {
+        return ({ ordered }) => history.see(ordered?.revision ?? 0, world.clock.now);
+      }
+      const call = history.begin(this.name, request, world.clock.now);
       return (result) => this.record(call, result);
     });
   }

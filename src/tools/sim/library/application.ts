@@ -47,6 +47,14 @@ export function calmTimeoutMs({ settings }: World): number {
   return Math.min(LIMITS.timeoutMs, answeredWithinMs(settings));
 }
 
+/**
+ * True if such a call has had no final answer. A write that is refused after an attempt without an
+ * answer has one, although its outcome is unknown: it ends long before its timeout.
+ */
+export function isUnanswered(world: World, { code }: Result, tookMs: number): boolean {
+  return code === Code.OutcomeUnknown ? tookMs > calmTimeoutMs(world) - 1000 : CODES[code].retryable;
+}
+
 /** A process with the shipped client library, from `connect` down to its HTTP/2 frames. */
 export class Application implements Runner {
   alive = true;
