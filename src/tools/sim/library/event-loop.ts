@@ -26,9 +26,20 @@ const REAL: Surroundings = {
   random: Math.random,
 };
 
-function install({ clock, process, connect, random }: Surroundings): void {
-  Object.assign(realClock, clock);
-  Object.assign(thisProcess, process);
+let installed = REAL;
+
+/** Assigns each field by name, because that happens twice for most events. */
+function install(wanted: Surroundings): void {
+  const { clock, process, connect, random } = wanted;
+  installed = wanted;
+  realClock.now = clock.now;
+  realClock.wallMs = clock.wallMs;
+  realClock.setTimeout = clock.setTimeout;
+  realClock.setInterval = clock.setInterval;
+  realClock.setImmediate = clock.setImmediate;
+  realClock.clear = clock.clear;
+  thisProcess.values = process.values;
+  thisProcess.randomBytes = process.randomBytes;
   PLAIN.connect = connect;
   Math.random = random;
 }
@@ -72,7 +83,6 @@ export class EventLoop {
       Buffer.from(Array.from({ length: count }, () => random!.whole(0, 255)));
     this.own = {
       clock: {
-        ...REAL.clock,
         now: () => clock.now,
         wallMs,
         setTimeout: (run, ms) => this.start(new VirtualTimer(), run, ms, false),
@@ -92,13 +102,14 @@ export class EventLoop {
   enter(action: () => void): void {
     const { clock, runner, client, own } = this;
     runner.whenRunning(() => {
+      const former = installed;
       install(own);
       try {
         action();
       } catch (error) {
         clock.fail(error);
       }
-      if (client === undefined) restore();
+      if (client === undefined) install(former);
       else clock.afterPromises(restore);
     });
   }

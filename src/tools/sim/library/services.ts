@@ -25,10 +25,11 @@ import type { Found, Listening } from './socket.js';
 const { exchange, getServerView } = KeyValueServiceService;
 const { getView, listLeaders, watchView } = LeaderServiceService;
 const MEMORY_BYTES = 2 ** 30;
-const HEAD = encodeFields([
+const HEAD: readonly HeaderField[] = [
   [':status', '200'],
   ['content-type', 'application/grpc'],
-]);
+];
+const HEAD_BLOCK = encodeFields(HEAD);
 const out = new ProtobufWriter();
 
 /** The listener's end of one gRPC call. Its methods may be called from any event. */
@@ -36,6 +37,7 @@ class ServedCall implements StreamOwner {
   onMessage: (message: Buffer) => void = () => undefined;
   onGone: () => void = () => undefined;
   private readonly reader: MessageReader;
+  private hasHead = false;
 
   constructor(
     private readonly loop: EventLoop,
@@ -43,15 +45,21 @@ class ServedCall implements StreamOwner {
   ) {
     const refuse = (why: string): void => this.end(STATUS.RESOURCE_EXHAUSTED, why);
     this.reader = new MessageReader((message) => this.onMessage(message), refuse, stream.memory);
-    stream.head(HEAD);
   }
 
   onData(chunk: Buffer, start: number, end: number): void {
     this.reader.read(chunk, start, end);
   }
 
+  /** Accepts the call. */
+  begin(): void {
+    if (!this.hasHead) this.loop.enter(() => this.stream.head(HEAD_BLOCK));
+    this.hasHead = true;
+  }
+
   write(message: Buffer): void {
-    this.loop.after(0, () => this.stream.write(frameFor(message, 0), () => undefined));
+    this.begin();
+    this.loop.enter(() => this.stream.write(frameFor(message, 0)));
   }
 
   answer(message: Buffer): void {
@@ -60,8 +68,8 @@ class ServedCall implements StreamOwner {
   }
 
   end(status: number, why: string, ...more: HeaderField[]): void {
-    const block = encodeFields([['grpc-status', String(status)], ['grpc-message', why], ...more]);
-    this.loop.after(0, () => this.stream.end(block));
+    const fields: HeaderField[] = [['grpc-status', String(status)], ['grpc-message', why], ...more];
+    this.loop.enter(() => this.stream.end(encodeFields(this.hasHead ? fields : [...HEAD, ...fields])));
   }
 }
 
@@ -95,6 +103,7 @@ export interface KeyValues {
 export function listeningServer(world: World, runner: Runner, server: KeyValues): Listening {
   return listening(world, runner, (path, call) => {
     if (path === exchange.path) {
+      call.begin();
       call.onMessage = (frame) => {
         readRequest(frame, null, (operation, id) => {
           server.submit(operation, (result) => {

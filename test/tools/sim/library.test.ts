@@ -1,0 +1,101 @@
+// The shipped client in virtual time, on links that are slow or broken.
+import { describe, expect, test } from '@jest/globals';
+
+import type { Store } from '../../../src/client/store/store.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
+import { Application, type Route } from '../../../src/tools/sim/library/application.js';
+import { CLIENTS } from '../../../src/tools/sim/network.js';
+import { run } from '../../../src/tools/sim/run.js';
+import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
+import { HONEST } from '../../../src/tools/sim/sabotage/sabotage.js';
+import { World } from '../../../src/tools/sim/world.js';
+import { SETTINGS } from './weather.js';
+
+const MIB = 2 ** 20;
+/** 4 Mbit/s, in bytes per ms. */
+const BANDWIDTH = 500;
+const KEYS = ['a', 'b', 'c'];
+const CALL = { timeoutMs: 30_000 };
+
+/** A healthy cluster with one application. */
+class Scene {
+  readonly world = new World(SETTINGS, new Prng(1), HONEST);
+  readonly application: Application;
+  /** Number of operations that have reached a server. */
+  attempts = 0;
+
+  constructor(route: Route) {
+    const { world } = this;
+    for (const host of world.hosts) host.start();
+    world.clock.run(3000);
+    this.application = new Application(world, CLIENTS, new Prng(2), { route });
+    world.onAnswer.set(CLIENTS, () => (this.attempts += 1));
+  }
+
+  /** Runs `work` in the application. Resolves to what that has cost, also afterwards. */
+  async measure(work: (store: Store) => Promise<unknown>) {
+    const { application, world, attempts } = this;
+    const { bytes } = application.uplink;
+    const { clock } = world;
+    const beganMs = clock.now;
+    let tookMs = Infinity;
+    application.run(async () => {
+      await work(await application.open('default'));
+      tookMs = clock.now - beganMs;
+    });
+    await clock.passWhile(() => tookMs === Infinity, 60_000);
+    await clock.pass(10_000);
+    return { tookMs, bytes: application.uplink.bytes - bytes, attempts: this.attempts - attempts };
+  }
+}
+
+function writeAll(store: Store): Promise<unknown> {
+  return Promise.all(KEYS.map((key) => store.write(key, new Uint8Array(MIB), CALL, Boolean)));
+}
+
+function readAll(store: Store): Promise<unknown> {
+  return Promise.all(KEYS.map((key) => store.get(key, CALL, Boolean)));
+}
+
+describe.each<Route>(['all', 'gateways'])('with the route %s', (route) => {
+  test('nothing is sent again while bytes flow, in either direction', async () => {
+    const scene = new Scene(route);
+    scene.world.network.bandwidths.set(CLIENTS, BANDWIDTH);
+    for (const work of [writeAll, readAll]) {
+      const { tookMs, bytes, attempts } = await scene.measure(work);
+      expect(attempts).toBe(KEYS.length);
+      expect(bytes).toBeLessThan(1.02 * KEYS.length * MIB);
+      expect(tookMs).toBeGreaterThan((KEYS.length * MIB) / BANDWIDTH);
+      expect(tookMs).toBeLessThan((1.1 * KEYS.length * MIB) / BANDWIDTH);
+    }
+  });
+
+  test('an answer that arrived while the process was paused is read before the timeout', async () => {
+    const scene = new Scene(route);
+    await scene.measure(readAll);
+    const { application, world } = scene;
+    world.onAnswer.set(CLIENTS, () => application.pause(3000));
+    const { tookMs } = await scene.measure((store) => store.get('a', { timeoutMs: 500 }, Boolean));
+    expect(tookMs).toBeGreaterThan(3000);
+  });
+});
+
+test('a run with watches, leases and locks does the same again from the same seed', async () => {
+  const limits = { ordered: 2, watchers: 1, causal: 1, clients: 1, chaosMs: 1000 };
+  const first = await run(1, HONEST, limits);
+  expect(first.violations).toEqual([]);
+  expect((await run(1, HONEST, limits)).hash).toBe(first.hash);
+});
+
+test.each([
+  ['client-renumbers-retry', /^D[14]$/],
+  ['client-watch-skips', /^W1$/],
+])('the sabotage %s is caught', async (name, promise) => {
+  const sabotage = SABOTAGES.find((known) => known.name === name)!;
+  const limits = { watchers: sabotage.watchers ?? 0, chaosMs: 3000 };
+  for (let seed = 1; seed <= 20; seed += 1) {
+    const { violations } = await run(seed, sabotage, limits);
+    if (violations.some((one) => promise.test(one.promise))) return;
+  }
+  throw new Error('the sabotage was missed');
+});
