@@ -7,6 +7,7 @@ import {
   type Draft,
   isOfBucket,
   isLongPoll,
+  isRecordedAbort,
   isWrite,
   type Operation,
   OperationKind,
@@ -472,8 +473,9 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
   private goOn(call: Call): void {
     if (call.refusal === null && this.isRecalled(call)) return;
-    // Other attempts matter only to a write, which one of them may have carried out.
-    if (call.open > 0 && (call.refusal === null || isWrite(call.operation))) return;
+    // Other attempts matter only to a write, which one of them may have carried out. After a
+    // recorded abort none can, and a copy would report a false condition as a conflict.
+    if (call.open > 0 && (call.refusal === null || mayYetSucceed(call, call.refusal))) return;
     // A write that may have taken effect keeps its clock.
     if (call.refusal?.code === Code.StaleClock && !call.uncertain) {
       this.takeLaterClock(call);
@@ -721,6 +723,10 @@ function renew(call: Call, now: number): void {
 /** True for the operations that `failFast` ends. Watches and leases outlast an outage. */
 export function failsFast(operation: Operation): boolean {
   return !isLongPoll(operation) && operation.ordered?.type !== 'renew';
+}
+
+function mayYetSucceed({ operation }: Call, { code }: Result): boolean {
+  return isWrite(operation) && !isRecordedAbort(operation, code);
 }
 
 /** True for a write of which an attempt may have taken effect, or still may. */

@@ -1,6 +1,11 @@
 import type { BucketId, Key, Sequence, Version } from '../../core/common/ids.js';
 import { Code } from '../../core/common/codes.js';
-import { type Change, isInRange, type KeyRange, type KeyVersion } from '../../core/common/ordered.js';
+import {
+  type Change,
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+} from '../../core/common/ordered.js';
 import type { LogPositions } from '../../core/view/log-positions.js';
 import { OperationKind } from '../../core/common/operation.js';
 import { type Call, type History, toText, type Violation } from './history.js';

@@ -82,7 +82,12 @@ function say(text: string): void {
 }
 
 /** Runs one seed and prints all details. */
-async function runOne(seed: number, sabotage: Sabotage, limits: Limits, shrinks: boolean): Promise<boolean> {
+async function runOne(
+  seed: number,
+  sabotage: Sabotage,
+  limits: Limits,
+  shrinks: boolean,
+): Promise<boolean> {
   const outcome = await run(seed, sabotage, limits);
   const failed = outcome.violations.length > 0;
   if (failed && shrinks) say(tellShrunk(outcome, await shrink(outcome, sabotage), sabotage.name));

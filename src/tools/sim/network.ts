@@ -163,7 +163,13 @@ export class Network {
     return this.cuts.size > 0 && this.cuts.has(linkOf(from, to));
   }
 
-  private carry(from: Node, to: Node, kind: string, deliver: () => void, onLost?: () => void): void {
+  private carry(
+    from: Node,
+    to: Node,
+    kind: string,
+    deliver: () => void,
+    onLost?: () => void,
+  ): void {
     const { clock, trace } = this;
     this.clock.after(this.delayMs(from, to), () => {
       if (this.isLost(from, to)) {

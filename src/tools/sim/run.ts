@@ -135,7 +135,11 @@ export interface Limits {
  * Runs one cluster from its seed, with faults, and checks what its clients observed. Runs of one
  * thread must not overlap, because a sabotage changes classes.
  */
-export async function run(seed: number, sabotage: Sabotage = HONEST, limits: Limits = {}): Promise<RunReport> {
+export async function run(
+  seed: number,
+  sabotage: Sabotage = HONEST,
+  limits: Limits = {},
+): Promise<RunReport> {
   const restore = sabotage.install?.();
   try {
     return await new Run(seed, sabotage, limits).toEnd();
@@ -371,7 +375,10 @@ class Run {
       const begin = (): void => {
         const isFounded = world.view.rows.length > 0;
         if (!isFounded) world.clock.after(50, begin);
-        else this.watchers.push(new KeyWatcher(world, watched, index, own, { range, isOver: play.over }));
+        else
+          this.watchers.push(
+            new KeyWatcher(world, watched, index, own, { range, isOver: play.over }),
+          );
       };
       begin();
     }
@@ -401,7 +408,8 @@ class Run {
     const random = this.random.fork('long move');
     const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
     if (isDrawn) this.world.coverage.count('fault long move');
-    if (isDrawn || sabotage.longMove) violations.push(...(await new LongMove(random, sabotage).run()));
+    if (isDrawn || sabotage.longMove)
+      violations.push(...(await new LongMove(random, sabotage).run()));
   }
 
   private contend(): void {
@@ -656,7 +664,8 @@ class Run {
     return history.calls
       .filter((call) => call.invokedMs > settings.chaosMs)
       .filter(({ result, invokedMs, completedMs }) => {
-return result === null || isUnanswered(this.world, result, completedMs - invokedMs);})
+        return result === null || isUnanswered(this.world, result, completedMs - invokedMs);
+      })
       .map((call) => {
         const what = `not answered ${answeredWithinMs(settings)} ms after the last fault`;
         return { promise: 'liveness', what: `${what}: ${call.describe()}`, keys: call.keys };

@@ -112,7 +112,12 @@ export class ServerProcess implements Outbox {
     if (world.suspect?.disk === disk) world.onOldDisk(ordinal, recovered.causal.number);
     const now = processClock.monotonicMs();
     this.machine = new StorageServer(
-      { ordinal, incarnation, secret: [disk.starts, ordinal], machine: locationOf(world.settings, node).machine },
+      {
+        ordinal,
+        incarnation,
+        secret: [disk.starts, ordinal],
+        machine: locationOf(world.settings, node).machine,
+      },
       world.settings.server,
       disk.store,
       recovered,

@@ -39,7 +39,10 @@ export async function shrink(failed: RunReport, sabotage: Sabotage): Promise<Run
 }
 
 /** Returns a small part of `all` for which `fails` holds, found by removing parts. */
-export async function fewest<T>(all: readonly T[], fails: (some: readonly T[]) => Promise<boolean>): Promise<readonly T[]> {
+export async function fewest<T>(
+  all: readonly T[],
+  fails: (some: readonly T[]) => Promise<boolean>,
+): Promise<readonly T[]> {
   let left = all;
   if (left.length > 0 && (await fails([]))) return [];
   for (let parts = 2; left.length >= 2;) {

@@ -31,11 +31,18 @@ export interface Told {
   readonly assertion: string;
 }
 
-async function serve({ seed, sabotage: name, shrinks, limits }: Task & { seed: number }): Promise<void> {
+async function serve({
+  seed,
+  sabotage: name,
+  shrinks,
+  limits,
+}: Task & { seed: number }): Promise<void> {
   const sabotage = SABOTAGES.find((known) => known.name === name) ?? HONEST;
   const outcome = await run(seed, sabotage, limits);
   const tell = async (): Promise<string> =>
-    shrinks ? tellShrunk(outcome, await shrink(outcome, sabotage), name) : tellFailure(outcome, name);
+    shrinks
+      ? tellShrunk(outcome, await shrink(outcome, sabotage), name)
+      : tellFailure(outcome, name);
   const told: Told = {
     seed,
     operations: outcome.history.calls.length + outcome.namespaceOperations,

@@ -229,7 +229,9 @@ export class ServerConnection extends Http2Connection {
     if (this.streams.size > 0 || this.isOver) return;
     this.flush();
     this.socket.end();
-    clock.setTimeout(() => this.close('the client did not close the connection'), LINGER_MS).unref();
+    clock
+      .setTimeout(() => this.close('the client did not close the connection'), LINGER_MS)
+      .unref();
   }
 
   private askWhenSilent(): void {

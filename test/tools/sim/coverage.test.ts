@@ -22,7 +22,9 @@ test('a run fails if its scans have a part that servers refuse', async () => {
     const reads = isScan(operation.kind) ? { keys: [], holdMs: 0 } : operation.reads;
     submit(Operation.of({ ...operation, reads }), done);
   });
-  const { violations, coverage } = await run(1, HONEST, { faults: [], chaosMs: 1000 }).finally(undo);
+  const { violations, coverage } = await run(1, HONEST, { faults: [], chaosMs: 1000 }).finally(
+    undo,
+  );
   expect(violations.map(({ what }) => what).join()).toContain('ScanLog was refused as invalid');
   expect(coverage.missing).toContain('operation ScanLog');
   expect(coverage.missing).toContain('fault crashOne');

@@ -28,7 +28,10 @@ test('a watch is judged only when it has reached the late outcome of a setr', as
     clock.after(20, () => answer(Result.of({ code: Code.Ok, epoch: 1, ordered })));
   };
   const history = new WatchHistory();
-  const watcher = new KeyWatcher(world, history, 1, random, { range: { start: '', end: '' }, isOver });
+  const watcher = new KeyWatcher(world, history, 1, random, {
+    range: { start: '', end: '' },
+    isOver,
+  });
   await clock.pass(2 * RESOLVED_MS);
   expect(watcher.idle).toBe(true);
   expect(history.violations).toEqual([]);

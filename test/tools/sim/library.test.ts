@@ -2,6 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { Store } from '../../../src/client/store/store.js';
+import { Code } from '../../../src/core/common/codes.js';
+import { refused } from '../../../src/core/common/operation.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { Application, type Route } from '../../../src/tools/sim/library/application.js';
 import { CLIENTS } from '../../../src/tools/sim/network.js';
@@ -78,6 +80,31 @@ describe.each<Route>(['all', 'gateways'])('with the route %s', (route) => {
     const { tookMs } = await scene.measure((store) => store.get('a', { timeoutMs: 500 }, Boolean));
     expect(tookMs).toBeGreaterThan(3000);
   });
+});
+
+test('a client that reaches only the view leader is served', async () => {
+  const scene = new Scene('all');
+  for (const { node } of scene.world.hosts) scene.world.network.cut(CLIENTS, node);
+  expect((await scene.measure(readAll)).tookMs).toBeLessThan(2000);
+});
+
+test('a slow setr whose condition is false is not repeated as a conflict', async () => {
+  const scene = new Scene('all');
+  const { world } = scene;
+  const seen = new Set<number>();
+  // Like a server, this one answers the copy of an aborted transaction without the reason.
+  world.submit = (_from, _process, { clientSequence }, answer) => {
+    const code = seen.has(clientSequence) ? Code.Conflict : Code.ConditionNotMet;
+    seen.add(clientSequence);
+    world.clock.after(2000, () => answer(refused(code, 'aborted')));
+  };
+  let outcome: unknown;
+  await scene.measure(async (store) => {
+    const write = { key: 'a', value: new Uint8Array(1), ifAbsent: true };
+    outcome = await store.setr([write], CALL).catch((error: unknown) => error);
+  });
+  expect(outcome).toMatchObject({ code: 'CONDITION_NOT_MET' });
+  expect(seen.size).toBe(1);
 });
 
 test('a run with watches, leases and locks does the same again from the same seed', async () => {

@@ -12,7 +12,7 @@ describe('shrinking', () => {
     await fc.assert(
       fc.asyncProperty(fc.subarray(numbers, { maxLength: 4 }), async (needed) => {
         const fails = (some: readonly number[]): Promise<boolean> =>
- Promise.resolve(needed.every((one) => some.includes(one)));
+          Promise.resolve(needed.every((one) => some.includes(one)));
         expect(await fewest(numbers, fails)).toEqual(needed);
       }),
     );

@@ -12,7 +12,10 @@ test.each([10, 25, 57])('a cluster that stays slow keeps every promise: seed %d'
 
 // These seeds raised false alarms. The simulator broke forwards that were only slow (30), used the
 // deadlines of a fast cluster (208, 324), or took a strong namespace for a causal one (245).
-test.each([30, 208, 245, 324])('watchers of a slow cluster get every change: seed %d', async (seed) => {
-  const outcome = await run(seed, undefined, { slow: true, watchers: 2 });
-  expect(outcome.violations.length === 0 ? '' : tellFailure(outcome, '')).toBe('');
-});
+test.each([30, 208, 245, 324])(
+  'watchers of a slow cluster get every change: seed %d',
+  async (seed) => {
+    const outcome = await run(seed, undefined, { slow: true, watchers: 2 });
+    expect(outcome.violations.length === 0 ? '' : tellFailure(outcome, '')).toBe('');
+  },
+);

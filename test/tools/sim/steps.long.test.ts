@@ -35,11 +35,14 @@ test('a crash at a step changes nothing', async () => {
   }
 });
 
-test.each(REGROUPINGS)('a %s needs neither the view leader nor a removed server (V3)', async (scene) => {
-  const outcomes = await allOf(loseAtEveryStep(scene, HONEST, 32));
-  expect(outcomes.flatMap(told)).toEqual([]);
-  expect(outcomes.length).toBeGreaterThan(10);
-});
+test.each(REGROUPINGS)(
+  'a %s needs neither the view leader nor a removed server (V3)',
+  async (scene) => {
+    const outcomes = await allOf(loseAtEveryStep(scene, HONEST, 32));
+    expect(outcomes.flatMap(told)).toEqual([]);
+    expect(outcomes.length).toBeGreaterThan(10);
+  },
+);
 
 test.each(['plan-forgotten', 'donor-deletes-early', 'handover-without-tail'])(
   'the sabotage %s is caught at some step',

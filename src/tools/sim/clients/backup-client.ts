@@ -1,11 +1,7 @@
 import type { HashedStore } from '../../../client/store/hashed-store.js';
 import { Code } from '../../../core/common/codes.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import {
-  OperationKind,
-  type Result,
-  type StoredRecord,
-} from '../../../core/common/operation.js';
+import { OperationKind, type Result, type StoredRecord } from '../../../core/common/operation.js';
 import {
   type SnapshotRequest,
   snapshotRequest,

@@ -110,7 +110,8 @@ export class CausalClient {
   private async count(key: Key): Promise<void> {
     const result = await this.askBucket(OperationKind.Count, key, key, { end: `${key}\0` });
     const what = `${key} was counted ${result?.count} times`;
-    if ((result?.count ?? 0) > 1) this.world.watch.violations.push({ promise: 'D5', what, keys: [] });
+    if ((result?.count ?? 0) > 1)
+      this.world.watch.violations.push({ promise: 'D5', what, keys: [] });
   }
 
   /** Sends a request to the bucket of `key`. Servers allow that in a session, unlike the library. */

@@ -125,7 +125,8 @@ export class OrderedWatcher {
     const { history, name, world } = this.caller;
     if (this.idle) return;
     world.clock.after(LOOK_MS, () => this.look());
-    if (!this.isOver() || world.clock.now - this.heardMs <= answeredWithinMs(world.settings)) return;
+    if (!this.isOver() || world.clock.now - this.heardMs <= answeredWithinMs(world.settings))
+      return;
     history.violated('W1', `${name}: a watch from ${this.after} is silent`);
     this.idle = true;
   }

@@ -40,7 +40,9 @@ export function pipeline(world: World, history: History, random: Prng, play: Pla
 /** Returns a set, or a `setr` that also writes another key. */
 function writeOf(key: Key, random: Prng, { keys, values }: Playground): Wish {
   if (random.chance(0.7)) return set(key, values.unique('p'));
-  return setr(Array.from(new Set([random.pick(keys), key]), (one) => write(one, values.unique('p'))));
+  return setr(
+    Array.from(new Set([random.pick(keys), key]), (one) => write(one, values.unique('p'))),
+  );
 }
 
 function checkOrder(calls: readonly Call[]): Violation[] {

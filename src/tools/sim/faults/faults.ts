@@ -363,9 +363,15 @@ const COMBINED = [
 
 /** Every kind of fault that a run may draw. */
 export const FAULT_KINDS: readonly string[] = [
-  ...[...INJECTORS, ...ROT, ...RESTARTS, ...COMBINED, ...SLOW_FAULTS, ...CLIENT_FAULTS, loseDisk].map(
-    ({ name }) => name,
-  ),
+  ...[
+    ...INJECTORS,
+    ...ROT,
+    ...RESTARTS,
+    ...COMBINED,
+    ...SLOW_FAULTS,
+    ...CLIENT_FAULTS,
+    loseDisk,
+  ].map(({ name }) => name),
   ...[...LASTING_KINDS, 'leaderless', 'full disk'].map((kind) => `lasting ${kind}`),
 ].map((name) => `fault ${name}`);
 

@@ -73,7 +73,11 @@ export async function beginLastingFault(
  * Removes a dead server once the others have continued without it. They restart before they have
  * the view with the removal. Returns false if the server is still needed.
  */
-async function removeWhileOthersRestart(world: World, random: Prng, victim: Host): Promise<boolean> {
+async function removeWhileOthersRestart(
+  world: World,
+  random: Prng,
+  victim: Host,
+): Promise<boolean> {
   const { clock, leader, hosts, settings } = world;
   const { ordinal, id } = victim.disk;
   await clock.passWhile(() => leader.dependsOn(ordinal), 3 * settings.leader.downAfterMs, LOOK_MS);

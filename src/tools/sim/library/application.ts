@@ -52,7 +52,9 @@ export function calmTimeoutMs({ settings }: World): number {
  * answer has one, although its outcome is unknown: it ends long before its timeout.
  */
 export function isUnanswered(world: World, { code }: Result, tookMs: number): boolean {
-  return code === Code.OutcomeUnknown ? tookMs > calmTimeoutMs(world) - 1000 : CODES[code].retryable;
+  return code === Code.OutcomeUnknown
+    ? tookMs > calmTimeoutMs(world) - 1000
+    : CODES[code].retryable;
 }
 
 /** A process with the shipped client library, from `connect` down to its HTTP/2 frames. */

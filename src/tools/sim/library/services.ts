@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net';
 
 import type { Operation, Result } from '../../../core/common/operation.js';
-import { type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
+import { isUp, type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
 import { CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { MessageReader } from '../../../transport/grpc/message-reader.js';
@@ -18,12 +18,14 @@ import { ProtobufWriter } from '../../../wire/protobuf-writer.js';
 import { writeResult } from '../../../wire/result-codec.js';
 import type { LeaderProcess } from '../leader-process.js';
 import { addressOf, LEADER_NODE, type Node } from '../network.js';
+import type { ServerProcess } from '../server-process.js';
 import type { World } from '../world.js';
 import { EventLoop, type Runner } from './event-loop.js';
 import type { Found, Listening } from './socket.js';
 
 const { exchange, getServerView } = KeyValueServiceService;
 const { getView, listLeaders, watchView } = LeaderServiceService;
+const RELAY_PING_MS = 500;
 const MEMORY_BYTES = 2 ** 30;
 const HEAD: readonly HeaderField[] = [
   [':status', '200'],
@@ -69,7 +71,9 @@ class ServedCall implements StreamOwner {
 
   end(status: number, why: string, ...more: HeaderField[]): void {
     const fields: HeaderField[] = [['grpc-status', String(status)], ['grpc-message', why], ...more];
-    this.loop.enter(() => this.stream.end(encodeFields(this.hasHead ? fields : [...HEAD, ...fields])));
+    this.loop.enter(() =>
+      this.stream.end(encodeFields(this.hasHead ? fields : [...HEAD, ...fields])),
+    );
   }
 }
 
@@ -100,18 +104,38 @@ export interface KeyValues {
   submit(operation: Operation, answer: (result: Result) => void): void;
 }
 
+function serveExchange(call: ServedCall, submit: KeyValues['submit']): void {
+  call.begin();
+  call.onMessage = (frame) => {
+    readRequest(frame, null, (operation, id) => {
+      submit(operation, (result) => {
+        writeResult(out, result, id);
+        call.write(out.take());
+      });
+    });
+  };
+}
+
+/** Passes the stream of a client from a view leader to one server, as long as that answers. */
+function relay(world: World, { node }: LeaderProcess, client: Node, call: ServedCall): void {
+  const answers = (server: ServerProcess): boolean =>
+    server.alive && !server.isPaused && world.network.canConnect(node, server.node);
+  const servers = world.running.filter((one) => answers(one) && isUp(world.view, one.machine.self));
+  const server = servers[client % servers.length];
+  let isGone = false;
+  const look = (): void => {
+    if (server === undefined || !answers(server)) call.end(STATUS.UNAVAILABLE, 'no server answers');
+    else if (!isGone) world.clock.after(RELAY_PING_MS, look);
+  };
+  call.onGone = () => (isGone = true);
+  if (server !== undefined) serveExchange(call, (...sent) => world.submit(client, server, ...sent));
+  look();
+}
+
 export function listeningServer(world: World, runner: Runner, server: KeyValues): Listening {
   return listening(world, runner, (path, call) => {
     if (path === exchange.path) {
-      call.begin();
-      call.onMessage = (frame) => {
-        readRequest(frame, null, (operation, id) => {
-          server.submit(operation, (result) => {
-            writeResult(out, result, id);
-            call.write(out.take());
-          });
-        });
-      };
+      serveExchange(call, (operation, answer) => server.submit(operation, answer));
     } else if (path === getServerView.path) {
       const view = server.view();
       if (view === null) call.end(STATUS.UNAVAILABLE, 'this server has no view yet');
@@ -177,7 +201,10 @@ export function machinesFor(world: World, client: Node): (node: Node) => Found {
       const leader = world.leaders.on(node);
       if (!leader.alive) return 'refuses';
       return once(leader, () =>
-        listening(world, leader, (path, call) => serveAsLeader(world, leader, path, call, false)),
+        listening(world, leader, (path, call) => {
+          if (path === exchange.path) relay(world, leader, client, call);
+          else serveAsLeader(world, leader, path, call, false);
+        }),
       );
     }
     const host = world.hosts[node - 1]!;

@@ -11,6 +11,8 @@ import { Scans } from '../../../core/operations/scans.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { crashAtVote } from '../faults/vote-faults.js';
 import { CALM } from '../network.js';
+import { crashSeveral } from '../faults/faults.js';
+import { twoReplicas } from '../settings.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
@@ -62,6 +64,13 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'forget-intents',
     breaks: 'D3: a snapshot or checkpoint does not carry the intents',
+    settings: (drawn) => ({
+      ...twoReplicas(drawn),
+      clients: 6,
+      thinkMs: 15,
+      checkpointEveryMs: 20,
+    }),
+    faults: [crashSeveral],
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => {
         return { ...original(), intents: [] };

@@ -22,9 +22,9 @@ import { Watchers } from '../../../core/watches/watchers.js';
 import type { EntryWrite } from '../../../core/protocol/entry.js';
 import { recordsIn } from '../../../core/records/history-block.js';
 import { STAMP_BYTES } from '../../../core/records/stored-value.js';
-import { pauseServer } from '../faults/faults.js';
+import { crashAlone, partition, pauseServer } from '../faults/faults.js';
 import { during, together, type Undo, wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { replicated, type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 3;
 
@@ -97,6 +97,8 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'logged-value-read',
     breaks: 'O1: a read of a key returns a value that is logged and not committed',
+    settings: replicated(() => ({ clients: 1 })),
+    faults: [crashAlone, partition],
     ordered: CLIENTS,
     install: () =>
       wrap(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>

@@ -8,14 +8,17 @@ import { Replicas } from '../../../core/server/replicas.js';
 import { onPrepare } from '../../../core/replication/secondary.js';
 import type { ServerProcess } from '../server-process.js';
 import { delayRequests } from '../faults/link-faults.js';
+import { crashAlone, crashOne, crashSeveral, partition, pauseServer } from '../faults/faults.js';
 import { wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { replicated, type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the log, the flush and the catch-up. */
 export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'ack-before-flush',
     breaks: 'D2: what must wait for the disk leaves at once',
+    settings: replicated(({ disk }) => ({ disk: { ...disk, minFlushMs: 10, maxFlushMs: 20 } })),
+    faults: [crashSeveral],
     outbox: (process) =>
       Object.create(process, {
         sendAfter: { value: process.leaveAtOnce.bind(process) },
@@ -24,6 +27,8 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'drop-log-tail',
     breaks: 'D2: a crash takes log records that were flushed',
+    settings: replicated(),
+    faults: [crashSeveral],
     lostLogRecords: 5,
   },
   {
@@ -50,6 +55,8 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'accept-stale-epoch',
     breaks: 'V1: a replica follows whoever sends a prepare, under whatever bucket epoch',
+    settings: replicated(),
+    faults: [partition, pauseServer],
     install: () =>
       wrap(Replicas.prototype, 'onPrepare', (_, self, [from, prepare]) => {
         const host = self['host'];
@@ -97,6 +104,8 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'propose-uncounted',
     breaks: 'D2: commits do not wait for a learner that the view leader may already count on',
+    settings: replicated(),
+    faults: [crashOne, partition],
     install: () =>
       wrap(CatchUpSender.prototype, 'propose', (original, self) => {
         original();
@@ -123,6 +132,11 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'lose-dedup-at-handoff',
     breaks: 'D4: a snapshot or checkpoint does not carry the results of requests',
+    settings: replicated(({ weather }) => ({
+      checkpointEveryMs: 20,
+      weather: { ...weather, loss: 0.1 },
+    })),
+    faults: [crashSeveral],
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => ({
         ...original(),
@@ -132,6 +146,8 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'apply-uncommitted',
     breaks: 'D1: a restart applies what was only prepared',
+    settings: replicated(),
+    faults: [crashAlone, crashOne],
     install: () =>
       wrap(LogReplay.prototype, 'replayEntry', (original, _, [bucket, entry]) =>
         original(bucket, entry, entry.sequence),

@@ -58,3 +58,15 @@ export function stormy(
     ...more(drawn),
   });
 }
+
+/** Like `stormy`, with three replicas of which one is enough for writes, and six clients. */
+export function replicated(
+  more: (drawn: Settings) => Partial<Settings> = () => ({}),
+): (drawn: Settings) => Settings {
+  return stormy((drawn) => ({
+    clients: 6,
+    thinkMs: 15,
+    view: { ...drawn.view, replicaCount: 3, minInSync: 1, policy: 'ring', shardCount: 0 },
+    ...more(drawn),
+  }));
+}

@@ -4,15 +4,17 @@ import { StorageServer } from '../../../core/server/storage-server.js';
 import { Tenure } from '../../../core/election/tenure.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
 import type { ServerProcess } from '../server-process.js';
-import { partition } from '../faults/faults.js';
+import { changeView, partition } from '../faults/faults.js';
 import { wrap, wrapGetter } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { replicated, type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of leases, takeovers and epochs. */
 export const VIEWS: readonly Sabotage[] = [
   {
     name: 'serve-without-lease',
     breaks: 'V2: a primary answers reads although its lease is over',
+    settings: replicated(),
+    faults: [partition],
     install: () => wrapGetter(Primary.prototype, 'holdsLease', (_, self) => self.ready),
   },
   {
@@ -41,6 +43,8 @@ export const VIEWS: readonly Sabotage[] = [
   {
     name: 'count-newer-answers',
     breaks: 'V2: an answer given under a view that the primary has not adopted keeps its lease',
+    settings: replicated(),
+    faults: [partition, changeView],
     install: () =>
       wrap(PrimaryLease.prototype, 'answer', (original, _, [from, _epoch, sentMs]) =>
         original(from, 0, sentMs, 0),
