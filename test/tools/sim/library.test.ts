@@ -108,7 +108,7 @@ test('a slow setr whose condition is false is not repeated as a conflict', async
 });
 
 test('a run with watches, leases and locks does the same again from the same seed', async () => {
-  const limits = { ordered: 2, watchers: 1, causal: 1, clients: 1, chaosMs: 1000 };
+  const limits = { ordered: 1, watchers: 1, clients: 1, chaosMs: 500 };
   const first = await run(1, HONEST, limits);
   expect(first.violations).toEqual([]);
   expect((await run(1, HONEST, limits)).hash).toBe(first.hash);

@@ -33,3 +33,21 @@ export const restartBeforeAnswer: Injector = (world, random) => {
   };
   return `the next primary that proposes a learner restarts; the view leader pauses ${lateMs} ms`;
 };
+
+/** Cuts off the next primary that proposes a learner. It serves its clients, and then dies. */
+export const isolateAfterProposal: Injector = (world) => {
+  const { network, clock, settings, hosts, leaders } = world;
+  const aloneMs = 50;
+  network.onArrival = (kind, from) => {
+    if (kind !== 'reconfigure' || clock.now + aloneMs >= settings.chaosMs) return;
+    network.onArrival = null;
+    const host = hosts[from - 1]!;
+    const others = [...leaders.all, ...hosts].filter((one) => one !== host).map(({ node }) => node);
+    cutGroups(world, [from], others, aloneMs, false);
+    clock.after(aloneMs, () => {
+      host.crash();
+      clock.after(2 * settings.leader.downAfterMs, () => host.start());
+    });
+  };
+  return `the next primary that proposes a learner is alone for ${aloneMs} ms, and dies`;
+};

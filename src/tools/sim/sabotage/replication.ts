@@ -9,6 +9,8 @@ import { onPrepare } from '../../../core/replication/secondary.js';
 import type { ServerProcess } from '../server-process.js';
 import { delayRequests } from '../faults/link-faults.js';
 import { crashAlone, crashOne, crashSeveral, partition, pauseServer } from '../faults/faults.js';
+import { isolateAfterProposal } from '../faults/late-proposals.js';
+import { twoReplicas } from '../settings.js';
 import { wrap } from './patch.js';
 import { replicated, type Sabotage, stormy } from './sabotage.js';
 
@@ -104,8 +106,11 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'propose-uncounted',
     breaks: 'D2: commits do not wait for a learner that the view leader may already count on',
-    settings: replicated(),
-    faults: [crashOne, partition],
+    settings: (drawn) => {
+      const { view, ...rest } = twoReplicas(drawn);
+      return { ...rest, view: { ...view, minInSync: 1 }, clients: 6, thinkMs: 15 };
+    },
+    faults: [crashOne, isolateAfterProposal],
     install: () =>
       wrap(CatchUpSender.prototype, 'propose', (original, self) => {
         original();
