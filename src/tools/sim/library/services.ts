@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 
 import type { Operation, Result } from '../../../core/common/operation.js';
 import { isUp, type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
-import { CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
+import { ACCEPTED_FIELD, CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { MessageReader } from '../../../transport/grpc/message-reader.js';
 import { encodeFields, type HeaderField } from '../../../transport/http2/hpack.js';
@@ -31,7 +31,7 @@ const HEAD: readonly HeaderField[] = [
   [':status', '200'],
   ['content-type', 'application/grpc'],
 ];
-const HEAD_BLOCK = encodeFields(HEAD);
+const HEAD_BLOCK = encodeFields([...HEAD, [ACCEPTED_FIELD, '1']]);
 const out = new ProtobufWriter();
 
 /** The listener's end of one gRPC call. Its methods may be called from any event. */
