@@ -22,7 +22,8 @@ const ATTEMPTS = 12;
  */
 export function pipeline(world: World, history: History, random: Prng, play: Playground): void {
   const { clock, settings, watch } = world;
-  const application = new Application(world, NODE, random.fork('process'));
+  const options = { failFast: random.chance(0.5) };
+  const application = new Application(world, NODE, random.fork('process'), options);
   application.run(async () => {
     const recorder = new Recorder(world, history, await application.open<HashedStore>('default'));
     const timeoutMs = ATTEMPTS * settings.attemptMs;

@@ -32,6 +32,8 @@ export interface ApplicationOptions {
   readonly route?: Route | undefined;
   /** Error of the wall clock, ms. */
   readonly wallErrorMs?: number;
+  /** Only for a client whose calls may fail just after the last fault. */
+  readonly failFast?: boolean;
 }
 
 /** Returns the refusal that an error of the library stands for. Throws any other error. */
@@ -70,7 +72,7 @@ export class Application implements Runner {
     readonly world: World,
     readonly node: Node,
     random: Prng,
-    { route = random.pick(ROUTES), wallErrorMs = 0 }: ApplicationOptions = {},
+    { route = random.pick(ROUTES), wallErrorMs = 0, failFast }: ApplicationOptions = {},
   ) {
     const machines = machinesFor(world, node);
     const balancer = listeningServer(world, IMMORTAL, new Balancer(world, node, random.fork('lb')));
@@ -83,7 +85,7 @@ export class Application implements Runner {
         return connectTo(this.uplink, this.loop, to, () => (to === node ? balancer : machines(to)));
       },
     });
-    this.options = { lazy: true, ...this.addressesFor(route, random) };
+    this.options = { lazy: true, failFast, ...this.addressesFor(route, random) };
     world.applications.add(this);
   }
 

@@ -3,7 +3,13 @@ import type { Socket } from 'node:net';
 
 import type { Operation, Result } from '../../../core/common/operation.js';
 import { isUp, type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
-import { ACCEPTED_FIELD, CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
+import {
+  ACCEPTED_FIELD,
+  CODE_FIELD,
+  LEADER_FIELD,
+  STANDBY,
+  STATUS,
+} from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { MessageReader } from '../../../transport/grpc/message-reader.js';
 import { encodeFields, type HeaderField } from '../../../transport/http2/hpack.js';
