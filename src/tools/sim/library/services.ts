@@ -89,12 +89,12 @@ function listening(
   serve: (path: string, call: ServedCall) => void,
 ): Listening {
   const loop = new EventLoop(clock, runner);
+  const onStream = (stream: Stream, { path }: { path: string }): StreamOwner => {
+    const call = new ServedCall(loop, stream);
+    serve(path, call);
+    return call;
+  };
   const accept = (socket: Socket): void => {
-    const onStream = (stream: Stream, { path }: { path: string }): StreamOwner => {
-      const call = new ServedCall(loop, stream);
-      serve(path, call);
-      return call;
-    };
     // Exempts the connection from the scheduler, which measures real time.
     new ServerConnection(socket, onStream, new Memory(MEMORY_BYTES)).memory.isOfServer = true;
   };
