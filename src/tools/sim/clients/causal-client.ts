@@ -23,7 +23,7 @@ const PATIENCE_MS = 20_000;
 /** Errors of the client's clock, ms. No server relies on the clocks of clients. */
 const WALL_ERRORS_MS = [0, 0, -5, 200, -3_600_000, 600_000, 100_000_000_000];
 
-/** An application that reads, writes and deletes a few causal keys, in one session after another. */
+/** An application that reads, writes and deletes a few causal keys, in changing sessions. */
 export class CausalClient {
   idle = false;
   private store!: HashedStore;
@@ -114,7 +114,7 @@ export class CausalClient {
       this.world.watch.violations.push({ promise: 'D5', what, keys: [] });
   }
 
-  /** Sends a request to the bucket of `key`. Servers allow that in a session, unlike the library. */
+  /** Sends a request to the bucket of `key` in the session, which only servers allow. */
   private async askBucket(
     kind: OperationKind,
     key: Key,

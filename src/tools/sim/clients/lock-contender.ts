@@ -18,8 +18,8 @@ const TTL_MS = [300, 900];
 const DIES = 0.1;
 
 /**
- * Takes a lock again and again. Sometimes it dies as a waiter or a holder, or writes after its lease
- * has ended. The history gets every request that the library makes for the lock.
+ * Takes a lock again and again. Sometimes it dies as a waiter or a holder, or writes after its
+ * lease has ended. The history gets every request that the library makes for the lock.
  */
 export class LockContender {
   idle = false;

@@ -39,7 +39,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'copies-stamped-anew',
     breaks: 'D4: a server chooses the clock of a write, so that each copy takes effect',
-settings: threeCopies({ weather: { ...CALM, loss: 0.1 }, attemptMs: 100, thinkMs: 15 }),
+    settings: threeCopies({ weather: { ...CALM, loss: 0.1 }, attemptMs: 100, thinkMs: 15 }),
     causal: CLIENTS,
     install: () =>
       wrap(CausalWrites.prototype, 'take', (original, _, [request, operation, bucket]) =>
@@ -95,16 +95,20 @@ settings: threeCopies({ weather: { ...CALM, loss: 0.1 }, attemptMs: 100, thinkMs
   {
     name: 'expired-by-own-clock',
     breaks: 'D5: a replica serves what its reader has already seen to expire',
-settings: threeCopies({ chaosMs: 20_000, thinkMs: 60, attemptMs: 100 }),
-faults: [crashOne],
+    settings: threeCopies({ chaosMs: 20_000, thinkMs: 60, attemptMs: 100 }),
+    faults: [crashOne],
     causal: CLIENTS,
     install: () => wrap(CausalClock.prototype, 'timeFor', (_, { time }) => time),
   },
   {
     name: 'comparison-ends-early',
     breaks: 'D5: a comparison stops after the first range of keys, as if there were no other',
-settings: stormy(({ server }) => ({ server: { ...server, chunkBytes: 1 }, clients: 1, thinkMs: 150 })),
-faults: [crashAlone, crashOne],
+    settings: stormy(({ server }) => ({
+      server: { ...server, chunkBytes: 1 },
+      clients: 1,
+      thinkMs: 150,
+    })),
+    faults: [crashAlone, crashOne],
     causal: CLIENTS,
     install: () =>
       wrap(RecordComparison.prototype, 'onStamps', (original, _, [from, message, bucket]) => {

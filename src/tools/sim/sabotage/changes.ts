@@ -70,8 +70,8 @@ export const CHANGES: readonly Sabotage[] = [
   {
     name: 'handover-without-tail',
     breaks: 'V4: a bucket is handed over with its snapshot, without what was written since',
-settings: replicated(({ server }) => ({ server: { ...server, chunkBytes: 1 } })),
-faults: [changeView],
+    settings: replicated(({ server }) => ({ server: { ...server, chunkBytes: 1 } })),
+    faults: [changeView],
     install: () =>
       wrap(CatchUpSender.prototype, 'onChunkAck', (original, self, [from, message]) => {
         const primary = self['primary'];

@@ -4,7 +4,12 @@ import { NextView } from '../../../core/view-leader/next-view.js';
 import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
-import { crashAfterCheck, cutPowerOfTwo, DISK_FAULTS, restoreLoneCopy } from '../faults/disk-faults.js';
+import {
+  crashAfterCheck,
+  cutPowerOfTwo,
+  DISK_FAULTS,
+  restoreLoneCopy,
+} from '../faults/disk-faults.js';
 import { changeView, crashOne } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
 import { together, wrap, wrapGetter } from './patch.js';
@@ -29,8 +34,8 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-disk',
     breaks: 'D2: a server that started again leads and acknowledges with whatever its disk has',
-settings: replicated(),
-faults: DISK_FAULTS,
+    settings: replicated(),
+    faults: DISK_FAULTS,
     install: () => wrap(LogCheck.prototype, 'tick', () => true),
   },
   {
@@ -77,8 +82,8 @@ faults: DISK_FAULTS,
   {
     name: 'answer-below-floor',
     breaks: 'D2: a write is acknowledged by fewer replicas than --min-in-sync',
-settings: replicated(({ view }) => ({ view: { ...view, replicaCount: 2, minInSync: 2 } })),
-faults: [crashOne],
+    settings: replicated(({ view }) => ({ view: { ...view, replicaCount: 2, minInSync: 2 } })),
+    faults: [crashOne],
     install: () => wrapGetter(Primary.prototype, 'hasEnough', () => true),
   },
 ];
