@@ -6,7 +6,7 @@ import { type LogRow, NO_CHANGE, tableOf } from '../../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
 import { changeView, crashLeader, crashOne } from '../faults/faults.js';
 import { together, wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { replicated, type Sabotage, stormy } from './sabotage.js';
 
 function aimless(row: LogRow): LogRow {
   return { ...row, target: row.replicas };
@@ -70,6 +70,8 @@ export const CHANGES: readonly Sabotage[] = [
   {
     name: 'handover-without-tail',
     breaks: 'V4: a bucket is handed over with its snapshot, without what was written since',
+    settings: replicated(({ server }) => ({ server: { ...server, chunkBytes: 1 } })),
+    faults: [changeView],
     install: () =>
       wrap(CatchUpSender.prototype, 'onChunkAck', (original, self, [from, message]) => {
         const primary = self['primary'];

@@ -4,12 +4,17 @@ import { NextView } from '../../../core/view-leader/next-view.js';
 import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
-import { crashAfterCheck, cutPowerOfTwo, restoreLoneCopy } from '../faults/disk-faults.js';
-import { changeView } from '../faults/faults.js';
+import {
+  crashAfterCheck,
+  cutPowerOfTwo,
+  DISK_FAULTS,
+  restoreLoneCopy,
+} from '../faults/disk-faults.js';
+import { changeView, crashOne } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
 import { together, wrap, wrapGetter } from './patch.js';
 import { type Settings, twoReplicas } from '../settings.js';
-import type { Sabotage } from './sabotage.js';
+import { replicated, type Sabotage } from './sabotage.js';
 
 /** One bucket on two servers, each of which may continue alone. No checkpoint has its commits. */
 function onePair(drawn: Settings): Settings {
@@ -29,6 +34,8 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-disk',
     breaks: 'D2: a server that started again leads and acknowledges with whatever its disk has',
+    settings: replicated(),
+    faults: DISK_FAULTS,
     install: () => wrap(LogCheck.prototype, 'tick', () => true),
   },
   {
@@ -75,6 +82,8 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'answer-below-floor',
     breaks: 'D2: a write is acknowledged by fewer replicas than --min-in-sync',
+    settings: replicated(({ view }) => ({ view: { ...view, replicaCount: 2, minInSync: 2 } })),
+    faults: [crashOne],
     install: () => wrapGetter(Primary.prototype, 'hasEnough', () => true),
   },
 ];
