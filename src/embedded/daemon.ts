@@ -71,7 +71,8 @@ export class Daemon extends Child {
     this.child = spawn(command, args, {
       stdio: ['ignore', log, log],
       detached,
-      env: environment({}),
+      // A killed `--dev` leaves its sockets there.
+      env: environment({ TMPDIR: this.directory }),
     });
     this.onChange();
     this.child.once('exit', () => this.onChange());
