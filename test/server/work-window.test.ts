@@ -13,6 +13,7 @@ import { STALL_MS, USER_BYTES, WINDOW_BYTES } from '../../src/server/gateway/wor
 import type { Inbound } from '../../src/server/inbound.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { Memory } from '../../src/transport/http2/memory.js';
+import { scheduler } from '../../src/transport/scheduler.js';
 import { TRUSTED } from '../../src/transport/security/identity.js';
 import type { Answers } from '../../src/transport/streams/operation-sink.js';
 import { until } from '../transport/support.js';
@@ -45,7 +46,8 @@ function open(user = expect.getState().currentTestName!) {
   };
   const answerAll = async (value: Uint8Array): Promise<void> => {
     for (const one of underWay.splice(0)) one.answer(0, Result.of({ code: Code.Ok, value }));
-    for (let turn = 0; turn < 3; turn += 1) await nextTurn();
+    // The scheduler's turns end by the real time.
+    for (let turn = 0; turn < 3 || scheduler['isScheduled']; turn += 1) await nextTurn();
   };
   return { time, underWay, call, outcomes, send, answerAll };
 }

@@ -150,5 +150,5 @@ test('a cohort is full sooner if more watchers get each change', () => {
     while (!cohort.isFull) cohort.add({ revision: cohort.upTo + 1, versions });
     return cohort.upTo;
   });
-  expect(lengths).toEqual([3072, 6]);
+  expect(lengths).toEqual([1536, 3]);
 });
