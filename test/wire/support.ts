@@ -56,7 +56,9 @@ const body = fc.record({
 });
 
 const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
-  const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : fc.constant(null);
+  const anchor = bytes.map((some) => (some.length > 0 ? some : null));
+  const other = kind === EntryKind.Begin ? anchor : fc.constant(null);
+  const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : other;
   const carried = carriesBody(kind) ? body : fc.constant(null);
   const replaced = fc.oneof(
     fc.constant([]),
@@ -314,6 +316,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     starts,
     used: whole,
     key: fc.tuple(small, small),
+    cutoffs: some(fc.record({ time: clock, numbers: vector })),
   }),
   causalBehind: of('causalBehind', { bucket: small }),
   causalDigest: of('causalDigest', { ...range, leaves: some(whole) }),

@@ -1,9 +1,10 @@
 import { AntiEntropy } from './anti-entropy.js';
 import { CausalBucket, latest, metaOf } from './bucket.js';
-import { type CausalChange, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
+import { type CausalChange, type Cutoff, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
 import { CausalClock, TIME_ERROR } from './clock.js';
 import { Confirmation } from './confirmation.js';
 import { ContextProofs } from './context-proofs.js';
+import { Cutoffs, withCutoff } from './cutoffs.js';
 import { PeerStarts } from './peer-starts.js';
 import { Probes } from './probes.js';
 import type { HashKey } from '../common/keyed-hash.js';
@@ -67,6 +68,7 @@ export interface RecoveredCausal {
   /** Number of the last write that it accepted. */
   readonly number: number;
   readonly clock: number;
+  readonly cutoffs: readonly Cutoff[];
 }
 
 /**
@@ -83,6 +85,7 @@ export class CausalServer {
   private readonly writes: CausalWrites;
   /** The servers from which this process has received a mark. */
   private readonly marked = new Set<Ordinal>();
+  readonly cutoffs: Cutoffs;
   private readonly clock: CausalClock;
   private readonly reads: CausalReads;
   private readonly graves: Tombstones;
@@ -110,7 +113,15 @@ export class CausalServer {
   ) {
     this.buckets = recovered.buckets;
     this.intake = new Intake(host);
-    this.clock = new CausalClock(host.clocks, recovered.clock);
+    this.cutoffs = new Cutoffs(host, recovered.cutoffs, {
+      used: () => this.proofs.used,
+      log: (cutoffs) => {
+        this.bucket(0).dirty = true;
+        const change = { ...NO_CAUSAL_CHANGE, cutoffs };
+        host.outbox.persist({ type: 'causal', bucket: 0, change });
+      },
+    });
+    this.clock = new CausalClock(host.clocks, this.cutoffs, recovered.clock);
     this.starts = new PeerStarts(host, secret, (server) => this.onStarted(server));
     this.probes = new Probes(host, this.starts);
     const ask = (bucket: CausalBucket, to: Ordinal): void =>
@@ -281,6 +292,7 @@ export class CausalServer {
     this.marked.add(from);
     if (mark.asks) this.gossip.markSoon(from);
     this.proofs.onKey(from, mark.key);
+    this.cutoffs.merge(mark.cutoffs);
     this.proofs.onNumber(from, mark.upTo);
     this.proofs.onNumber(this.host.self, mark.used);
     // What an earlier process acknowledged may not be on this disk.
@@ -302,11 +314,14 @@ export class CausalServer {
       starts,
       used,
       key: this.secret,
+      cutoffs: this.cutoffs.running,
     };
   }
 
   private onStarted(server: Ordinal): void {
     this.gossip.onStarted(server);
+    // Its reads wait for our acknowledgements, so they also get our cutoffs first.
+    if (this.cutoffs.running.length > 0) this.gossip.mark(server);
     this.sync.stopWith(server);
     for (const id of this.buckets.keys()) this.antiEntropy.suspect(id);
   }
@@ -351,6 +366,7 @@ export class CausalServer {
 
   /** Call at the end of a batch of inputs. */
   flush(): void {
+    this.cutoffs.flush();
     this.gossip.flush();
     this.antiEntropy.flush();
     this.sync.flush();
@@ -371,6 +387,7 @@ export class CausalServer {
     const { now } = this.host;
     this.intake.tick();
     this.clock.tick();
+    this.cutoffs.tick();
     this.operations.resume();
     this.confirmation.tick();
     this.gossip.tick();
@@ -509,12 +526,16 @@ export class CausalServer {
     // Write numbers must continue even if no bucket is left to store them.
     const nothing = { known: [], marked: [], former: [], unsafe: [], horizon: 0, whole: false };
     const none = { ...nothing, number, clock };
-    for (const id of this.dropped) metas.set(causalHalf(id), metaOf(none));
+    const cutoffs = this.cutoffs.running.reduce(withCutoff, this.cutoffs.shown);
+    const cutoffsOf = (id: BucketId): readonly Cutoff[] => (id === 0 ? cutoffs : []);
+    for (const id of this.dropped) {
+      metas.set(causalHalf(id), metaOf({ ...none, cutoffs: cutoffsOf(id) }));
+    }
     this.dropped.clear();
     for (const bucket of this.buckets.values()) {
       if (!bucket.dirty) continue;
       bucket.dirty = false;
-      metas.set(causalHalf(bucket.id), metaOf(bucket.meta(number, clock)));
+      metas.set(causalHalf(bucket.id), metaOf(bucket.meta(number, clock, cutoffsOf(bucket.id))));
     }
   }
 

@@ -1,5 +1,6 @@
 import { type CausalRecord, isLive, soundClock } from '../protocol/causal-record.js';
 import { type Context, STEPS } from '../common/session-context.js';
+import type { Cutoffs } from './cutoffs.js';
 import type { ServerClocks } from '../protocol/server-clocks.js';
 import { including, joined } from '../common/version-vector.js';
 
@@ -15,6 +16,11 @@ const HOUR = 3_600_000 * STEPS;
  */
 export const TIME_ERROR = 5000 * STEPS;
 
+/** Why a request that depends on the time waits. */
+export const ONE_CLOCK =
+  'this server has reached no second clock since it started or woke; connect it to a process of ' +
+  'another machine, or to the view leader if the cluster has only one machine';
+
 /**
  * The two clocks of a server in causal namespaces, both in 1/1024 ms. Lamport's clock orders writes
  * and never goes back. `time` decides what has expired, and no stamp of a write can change it.
@@ -25,6 +31,7 @@ export class CausalClock {
 
   constructor(
     private readonly servers: ServerClocks,
+    readonly cutoffs: Cutoffs,
     /** Latest clock of any write that this server has received. */
     private highest: number,
   ) {
@@ -46,14 +53,19 @@ export class CausalClock {
 
   /** Returns the time from which the time to live of a new value counts. */
   startFor(context: Context): number {
-    return this.timeFor(context) + Math.ceil(this.servers.doubtMs * STEPS);
+    return Math.max(this.timeFor(context), this.lateTime);
+  }
+
+  /** Like `time`, but of two clocks that disagree it is the later one. */
+  private get lateTime(): number {
+    return this.time + Math.ceil(this.servers.doubtMs * STEPS);
   }
 
   /** True if the value has expired only by a clock that no other one confirms. */
   isInDoubt(record: CausalRecord, context: Context): boolean {
     if (record.expires === 0 || this.isConfirmed) return false;
-    const certain = Math.max(this.servers.certainMs * STEPS, this.soundEnd(context.ended));
-    return isLive(record, certain) && !isLive(record, this.timeFor(context));
+    const certain = Math.max(this.cutoffs.timeOf(record), context.ended);
+    return isLive(record, certain) && !isLive(record, this.time);
   }
 
   /** Returns the clock of a write for which the client chose none. */
@@ -89,19 +101,20 @@ export class CausalClock {
   }
 
   /** Time at which a session sees values, so that what expired for it does not come back. */
-  timeFor({ ended }: Context): number {
-    return Math.max(this.time, this.soundEnd(ended));
+  timeFor({ ended }: Context, record: CausalRecord | null = null): number {
+    const passed = record !== null && record.expires > 0 ? this.cutoffs.timeOf(record) : 0;
+    return Math.max(this.time, this.soundEnd(ended), passed);
   }
 
-  /** Ignores an expiry time far ahead, which comes from a server with a wrong clock. */
+  /** Ignores an expiry time far ahead of two clocks, which comes from clocks that were wrong. */
   soundEnd(ended: number): number {
-    return ended <= this.time + TIME_ERROR ? ended : 0;
+    return ended === 0 || !this.isConfirmed || ended <= this.lateTime + TIME_ERROR ? ended : 0;
   }
 
   /** Returns the context of a session that has also seen this record, alive or expired. */
   contextWith(context: Context, record: CausalRecord): Context {
     const { writer, number, past, value, expires } = record;
-    const hasExpired = value !== null && !isLive(record, this.timeFor(context));
+    const hasExpired = value !== null && !isLive(record, this.timeFor(context, record));
     const ended = [context.ended, record.ended, hasExpired ? expires : 0];
     return {
       ...context,

@@ -2,7 +2,7 @@ import type { Epoch, Ordinal } from '../common/ids.js';
 import { type HashKey, keyedHash } from '../common/keyed-hash.js';
 import type { Context, Proof } from '../common/session-context.js';
 import { raise, serverOf, type Vector } from '../common/version-vector.js';
-import type { CausalChange } from '../protocol/causal-change.js';
+import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { isGivenUp } from '../view/view.js';
 import type { CausalClock } from './clock.js';
@@ -18,7 +18,7 @@ const VERIFIED: Proof = { server: 0, epoch: 0, tag: 0 };
  */
 export class ContextProofs {
   /** For each server, the highest number that it is known to have used. */
-  private readonly used = new Map<Ordinal, number>();
+  readonly used = new Map<Ordinal, number>();
   /** Key of the running process of each server. */
   private readonly keys = new Map<Ordinal, HashKey>();
 
@@ -46,7 +46,9 @@ export class ContextProofs {
 
   /** Call with vectors of servers, never with those of clients. */
   onVector(vector: Vector): void {
-    for (const [entry, number] of vector) this.onNumber(serverOf(entry), number);
+    for (const [entry, number] of vector) {
+      if (entry !== SKIPPED) this.onNumber(serverOf(entry), number);
+    }
   }
 
   onChange({ known, records }: CausalChange): void {

@@ -389,13 +389,13 @@ export class CausalGossip {
     this.host.send(to, { type: 'causalBehind', bucket: bucket.id });
   }
 
-  /** Call when the server waits for a mark, because it needs our clock. */
+  /** Call when the server waits for a mark. */
   markSoon(server: Ordinal): void {
     this.marked.delete(server);
   }
 
   /** Sends a mark. One number covers all buckets, except those with writes still under way. */
-  private mark(server: Ordinal): void {
+  mark(server: Ordinal): void {
     const { host } = this;
     if (server === host.self) return;
     const { epoch } = host.view;

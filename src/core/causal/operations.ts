@@ -1,12 +1,12 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange } from '../protocol/causal-change.js';
-import type { CausalClock } from './clock.js';
+import { type CausalClock, ONE_CLOCK } from './clock.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
 import type { ContextProofs } from './context-proofs.js';
 import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
-import { CausalWrites } from './writes.js';
+import { CausalWrites, ttlOf } from './writes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
@@ -138,6 +138,11 @@ export class CausalOperations {
     if (!host.clocks.isKnown) {
       this.isWaiting = true;
       const why = 'this server has just started or woken, and waits for the clock of another one';
+      host.parking.add(request, operation, bucket, Code.Unavailable, why);
+      return;
+    }
+    if (!host.clocks.isConfirmed && isWrite(operation) && ttlOf(operation, host.view) > 0) {
+      const why = `nothing was written, because the value has a time to live, and ${ONE_CLOCK}`;
       host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }

@@ -2,7 +2,7 @@ import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
-import type { CausalClock } from './clock.js';
+import { type CausalClock, ONE_CLOCK } from './clock.js';
 import { bucketOf } from '../view/key-location.js';
 import { type Completion, DamagedBucket, damageMark } from '../protocol/outbox.js';
 import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
@@ -150,17 +150,23 @@ export class CausalReads {
       this.awaitClock(request, operation, bucket.id);
       return;
     }
-    const time = this.clock.timeFor(context);
+    const time = this.clock.timeFor(context, record);
     const found = isLive(record, time);
     const { value, clock: version, expires } = record;
     const ttlMs = found ? ttlOf(expires, time) : 0;
     const next = this.clock.contextWith(context, record);
-    this.callbacks.answer(
-      request,
-      bucket.id,
-      { found, value: found && !keysOnly ? value : null, version, ttlMs },
-      next,
-    );
+    const answer = { found, value: found && !keysOnly ? value : null, version, ttlMs };
+    if (found) this.callbacks.answer(request, bucket.id, answer, next);
+    else {
+      const isNew = this.clock.cutoffs.show(record);
+      this.when(isNew, () => this.callbacks.answer(request, bucket.id, answer, next));
+    }
+  }
+
+  /** `isNew`: see `Cutoffs.show`. */
+  private when(isNew: boolean, proceed: () => void): void {
+    if (isNew) this.clock.cutoffs.afterLog(proceed);
+    else proceed();
   }
 
   private scan(
@@ -169,6 +175,7 @@ export class CausalReads {
     row: LogRow,
     step: ScanStep,
     context: Context,
+    isNew = false,
   ): void {
     const { host } = this;
     const { bucket: id } = operation;
@@ -184,7 +191,6 @@ export class CausalReads {
         host.route(request, operation);
         return;
       }
-      const time = this.clock.timeFor(context);
       const records: AnsweredRecord[] = [];
       let next = context;
       let isCut = false;
@@ -201,7 +207,11 @@ export class CausalReads {
           return;
         }
         next = this.clock.contextWith(next, record);
-        if (!isLive(record, time)) continue;
+        const time = this.clock.timeFor(context, record);
+        if (!isLive(record, time)) {
+          isNew = this.clock.cutoffs.show(record) || isNew;
+          continue;
+        }
         const { key, value, clock: version, expires } = record;
         records.push(scanned({ key, value, version }, ttlOf(expires, time), operation));
       }
@@ -210,16 +220,12 @@ export class CausalReads {
       // The next page begins after the last returned record, so a page must not be empty.
       if (more && records.length === 0 && last !== undefined) {
         if (host.now < step.untilMs) {
-          this.scan(request, operation, row, nextStep(step, last.key), next);
+          this.scan(request, operation, row, nextStep(step, last.key), next, isNew);
         } else host.refuse(request, id, Code.Unavailable, LATE_SCAN);
         return;
       }
-      this.callbacks.answer(
-        request,
-        id,
-        { found: true, value: null, version: 0, log, records, more },
-        next,
-      );
+      const found = { ...NOTHING, found: true, log, records, more };
+      this.when(isNew, () => this.callbacks.answer(request, id, found, next));
     };
     host.outbox.scan(host.expect(onRead), {
       ...step,
@@ -241,12 +247,13 @@ export class CausalReads {
   private count(request: number, operation: Operation, row: LogRow, context: Context): void {
     const { host } = this;
     const { bucket } = operation;
-    const time = this.clock.timeFor(context);
-    let isInDoubt = false;
+    let [isInDoubt, isNew] = [false, false];
     const isCounted = (stored: StoredRecord): boolean => {
       const record = fromStored(stored);
       isInDoubt ||= this.clock.isInDoubt(record, context);
-      return isLive(record, time);
+      if (isLive(record, this.clock.timeFor(context, record))) return true;
+      isNew = this.clock.cutoffs.show(record) || isNew;
+      return false;
     };
     countStep(host, causalHalves(row.buckets), operation, isCounted, (step) => {
       if (step === null) host.onDamaged(request, operation, bucket);
@@ -254,7 +261,7 @@ export class CausalReads {
       else if (isInDoubt) this.awaitClock(request, operation, bucket);
       else {
         const found = { ...NOTHING, ...step, found: true, log: row.log };
-        this.callbacks.answer(request, bucket, found, context);
+        this.when(isNew, () => this.callbacks.answer(request, bucket, found, context));
       }
     });
   }
@@ -262,9 +269,7 @@ export class CausalReads {
   /** Parks a read that has met a value which only this server's clock shows as expired (TTL). */
   private awaitClock(request: number, operation: Operation, id: BucketId): void {
     const { clocks, parking } = this.host;
-    const why =
-      'a value may have expired, but this server has reached no other clock since it started or ' +
-      'woke; connect it to the view leader or to another server';
+    const why = `a value may have expired, but ${ONE_CLOCK}`;
     if (clocks.isConfirmed) this.host.route(request, operation);
     else parking.add(request, operation, id, Code.Unavailable, why);
   }

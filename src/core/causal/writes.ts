@@ -16,6 +16,7 @@ import { murmur3 } from '../common/hash.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
+import type { View } from '../view/view.js';
 import {
   ConditionKind,
   type Operation,
@@ -117,7 +118,7 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
       return;
     }
-    if (latest !== null && yieldsTo(operation, latest, this.clock.time)) {
+    if (latest !== null && yieldsTo(operation, latest, this.clock.timeFor(NO_CONTEXT, latest))) {
       this.answerWith(latest, request, bucket, context, latest.clock);
       return;
     }
@@ -206,13 +207,12 @@ export class CausalWrites {
     assert(this.first !== null, 'a process skips the numbers of earlier ones before it writes');
     assert(order.clock > context.clock, 'a write is later than all that its session has seen');
     assert(latest !== null || order.clock >= bucket.horizon, 'no write revives a removed record');
-    const time = this.clock.startFor(context);
     this.number += 1;
     const { number } = this;
     const past = new Map(context.seen);
     past.delete(self);
     const value = kind === OperationKind.Delete ? null : (operation.value ?? new Uint8Array(0));
-    const ttlMs = operation.ttlMs || (view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
+    const ttlMs = ttlOf(operation, view);
     const record: CausalRecord = {
       key,
       value,
@@ -221,7 +221,7 @@ export class CausalWrites {
       number,
       past,
       epoch: context.epoch,
-      expires: value !== null && ttlMs > 0 ? time + ttlMs * STEPS : 0,
+      expires: ttlMs > 0 ? this.clock.startFor(context) + ttlMs * STEPS : 0,
       ended: context.ended,
     };
     const entry = this.ports.isConfirmed(bucket) ? self : provisional(self);
@@ -229,6 +229,7 @@ export class CausalWrites {
     outbox.sendAfter(self, { type: 'causalDurable', number });
     const bytes = bytesOf(record);
     this.unsafe.add(user, bytes);
+    const time = this.clock.timeFor(context, latest);
     const previous = isLive(latest, time) ? latest.clock : 0;
     this.pending.push({
       number,
@@ -272,6 +273,12 @@ export class CausalWrites {
   private answer({ request, bucket, found, context }: Pending): void {
     this.ports.answer(request, bucket, found, context);
   }
+}
+
+/** Returns the time to live that a write gives its value, ms; 0 if none. */
+export function ttlOf({ kind, key, ttlMs }: Operation, { namespaces }: View): number {
+  if (kind === OperationKind.Delete) return 0;
+  return ttlMs || (namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
 }
 
 /**

@@ -56,7 +56,7 @@ export class Expiry {
 
   /** Like `stamped`, but with 0 the value never expires. */
   livingFor(key: Key, value: Uint8Array, ttlMs: number): Uint8Array {
-    const expiresMs = ttlMs > 0 ? this.primary.expiryIn(ttlMs) : 0;
+    const expiresMs = ttlMs > 0 ? this.primary.expiryIn(ttlMs, 'hashed key') : 0;
     if (expiresMs > 0) hasten(this.sectionOf(key), expiresMs);
     return withExpiry(value, expiresMs);
   }

@@ -13,6 +13,7 @@ import {
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Expiring, LeaseTime } from '../replication/time-anchor.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
@@ -61,8 +62,8 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.clockMs;
   }
 
-  get skippedMs(): number {
-    return this.primary.skippedMs;
+  get leaseTime(): LeaseTime {
+    return this.primary.leaseTime;
   }
 
   get commitPoint(): Sequence {
@@ -113,8 +114,8 @@ export class OrderedAccess implements OrderedLog {
     return this.known;
   }
 
-  expiryIn(ms: number): number {
-    return this.primary.expiryIn(ms);
+  expiryIn(ms: number, of: Expiring): number {
+    return this.primary.expiryIn(ms, of);
   }
 
   keepTime(): void {

@@ -45,7 +45,7 @@ export class KeyOperations {
       return;
     }
     const { lease } = version;
-    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, lease)) return;
+    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, () => [lease])) return;
     const value = operation.keysOnly ? NO_BYTES : version.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
     if (lease !== 0) result.ttlMs = this.leases.timeLeft(space, lease);
@@ -69,7 +69,7 @@ export class KeyOperations {
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
     const lease = former?.lease ?? 0;
-    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, lease)) return;
+    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, () => [lease])) return;
     const exists = former !== null && former.created > 0;
     const isLost = isUnknown(former, state);
     // Throws, because a condition needs the row.

@@ -2,6 +2,7 @@ import type { Space, Revision } from '../common/ordered.js';
 import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
+import type { Expiring, LeaseTime } from '../replication/time-anchor.js';
 import type { KeySegments } from './key-segments.js';
 
 /** An ordered namespace with the history that it keeps. */
@@ -17,8 +18,7 @@ export interface OrderedLog {
   readonly spaces: readonly KeptSpace[];
   /** Clock of the log, ms. */
   readonly clockMs: number;
-  /** The part of `clockMs` in which the replicas were stopped or suspended, ms. */
-  readonly skippedMs: number;
+  readonly leaseTime: LeaseTime;
   readonly commitPoint: Sequence;
   /** The newest logged version. No revision of a namespace of the log is higher. */
   readonly version: Version;
@@ -33,7 +33,7 @@ export interface OrderedLog {
   /** Returns null if the role has ended. */
   segmentsOf(space: Space): KeySegments | null;
   /** Returns the clock of the log after `ms`, as the end of a lease. May log an entry. */
-  expiryIn(ms: number): number;
+  expiryIn(ms: number, of: Expiring): number;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
   /** Returns false if the write was answered, refused, or waits. */

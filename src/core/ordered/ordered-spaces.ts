@@ -14,6 +14,7 @@ import {
   hasEnded,
   isInFuture,
   type KeyVersion,
+  onlyKeyOf,
   type OrderedAnswer,
   type OrderedRequest,
   type Revision,
@@ -60,7 +61,7 @@ import {
 import { SweepSearch } from './sweep-search.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
-import { OrderedTransactions } from './transactions.js';
+import { OrderedTransactions, rangesOf } from './transactions.js';
 import { covers, deletes, type RangeList } from '../records/range-lists.js';
 
 /** A logged transaction until it is committed. */
@@ -198,11 +199,11 @@ export class OrderedSpaces implements SpaceWriter {
   ): void {
     switch (ordered.type) {
       case 'read':
-        if (this.awaitsOverdue(request, operation, space)) return;
+        if (this.awaitsOverdue(request, operation, space, ordered)) return;
         this.reads.read(request, operation, space, ordered);
         break;
       case 'transact':
-        if (this.awaitsOverdue(request, operation, space)) return;
+        if (this.awaitsOverdue(request, operation, space, ordered)) return;
         this.transactions.submit(request, operation, space, ordered);
         break;
       case 'changes':
@@ -242,9 +243,18 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   /** A transaction with a read set does not wait, because the end of a lease may wait for it. */
-  private awaitsOverdue(request: number, operation: Operation, space: Space): boolean {
+  private awaitsOverdue(
+    request: number,
+    operation: Operation,
+    space: Space,
+    asked: Extract<OrderedRequest, { type: 'read' | 'transact' }>,
+  ): boolean {
     if (this.readSets.has(space, request) || this.restores.isUnderWay(space)) return false;
-    return this.leases.awaitsOverdue(request, operation, space);
+    return this.leases.awaitsOverdue(request, operation, space, () => {
+      const keys = (asked.type === 'read' ? [asked.range] : rangesOf(asked)).map(onlyKeyOf);
+      if (!keys.every((key) => key !== null)) return null;
+      return keys.map((key) => this.rows.formerOf(space, newestRow(key))?.lease ?? 0);
+    });
   }
 
   onTimeSkipped(): void {

@@ -389,7 +389,7 @@ function leaseNeededBy(step: Step): LeaseId {
   return step.type === 'put' && !step.ttlMs ? step.lease : 0;
 }
 
-function rangesOf(transaction: TransactRequest): KeyRange[] {
+export function rangesOf(transaction: TransactRequest): KeyRange[] {
   return [
     ...stepsIn(transaction).map(rangeOfStep),
     ...conditionsIn(transaction).map(({ range }) => range),

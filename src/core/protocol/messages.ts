@@ -1,3 +1,4 @@
+import type { Cutoff } from './causal-change.js';
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
 import type { CommitStall } from './commit-stall.js';
@@ -193,6 +194,8 @@ export interface CausalMeta {
   /** Number and clock of the last causal write that the server had accepted, in any bucket. */
   readonly number: number;
   readonly clock: number;
+  /** Those of the server. Only bucket 0 has them. */
+  readonly cutoffs: readonly Cutoff[];
   /** See `CausalBucket`. */
   readonly horizon: number;
   readonly whole: boolean;

@@ -17,7 +17,7 @@ const LEADER_EVERY_MS = 5000;
 /** A clock was set if a reading differs from the former one by more than this. */
 const STEP_MS = 20;
 /** Right clocks differ by at most this. */
-const SKEW_MS = 2000;
+export const SKEW_MS = 2000;
 
 /** What is known of the wall clock of a process at present, ms since 1970. */
 export interface ClockBounds {
@@ -81,6 +81,8 @@ export class ServerClocks {
   private cached: number[] | null = null;
   /** The last confirmed time before a sleep, minus the monotonic clock. */
   private formerMs = -Infinity;
+  /** True once the view leader has answered from this machine, and not from another one since. */
+  private isLeaderHere = false;
 
   constructor(
     private readonly host: Host,
@@ -95,11 +97,6 @@ export class ServerClocks {
     return this.host.now + (this.isConfirmed ? agreedMs : Math.max(agreedMs, this.formerMs));
   }
 
-  /** The time that is known to have passed. It is behind `wallMs` unless that `isConfirmed`. */
-  get certainMs(): number {
-    return this.isConfirmed ? this.wallMs : this.host.now + this.formerMs;
-  }
-
   /** What a new causal value lives longer, because it is unknown which of two clocks is wrong. */
   get doubtMs(): number {
     const { votes } = this;
@@ -107,19 +104,28 @@ export class ServerClocks {
     return apartMs > SKEW_MS ? apartMs : 0;
   }
 
-  /** True when a second independent clock was read, or the cluster has none that runs. */
+  /** True when a second independent clock was read. */
   get isConfirmed(): boolean {
-    return this.votes.length > 1 || this.hasAll;
+    return this.votes.length > 1;
+  }
+
+  /** True when no further reading is expected soon. */
+  get isSettled(): boolean {
+    return this.host.now - this.sinceMs >= WAIT_MS || this.hasAll;
   }
 
   /** False while causal requests wait for readings. */
   get isKnown(): boolean {
-    if (this.host.now - this.sinceMs >= WAIT_MS || this.hasAll) return true;
-    return this.votes.length > 1 && this.doubtMs === 0;
+    return this.isSettled || (this.isConfirmed && this.doubtMs === 0);
   }
 
-  /** True if all servers, and the view leader as far as it is known, are on one machine. */
+  /** True if all servers and the view leader are known to be on one machine. */
   get isOneMachine(): boolean {
+    return this.isLeaderHere && this.mayBeOneMachine;
+  }
+
+  /** Like `isOneMachine`, but also true if the machine of the view leader is unknown. */
+  get mayBeOneMachine(): boolean {
     const { view } = this.host;
     for (const { machine } of this.readings.values()) if (machine !== this.machine) return false;
     const members = Array.from(view.members.values()).filter(({ givenUp }) => givenUp === 0);
@@ -185,6 +191,7 @@ export class ServerClocks {
     const { now, wallMs: ownMs } = this.host;
     const known = this.readings.get(from);
     if (now - sentMs > WINDOW_MS) return false;
+    if (from === VIEW_LEADER) this.isLeaderHere = machine === this.machine;
     // Wall clocks are rounded down to a millisecond.
     let [leastMs, mostMs] = [wallMs, wallMs + 1 + now - sentMs];
     const isOwnClock = machine === this.machine && leastMs <= ownMs + 1 && ownMs <= mostMs;

@@ -274,7 +274,8 @@ export function answerTail(
   const isPrefix = state.ballotAt(request.last) === request.lastBallot;
   const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
-    const clockMs = clock.at(host.now);
+    // Without the entry that records a skipped stop, leases would count that stop (L1).
+    const clockMs = last === state.last || state.isAnchorCommitted ? clock.at(host.now) : 0;
     host.send(from, {
       type: 'tail',
       log: id,

@@ -27,6 +27,7 @@ import { LOST_REQUESTS } from '../protocol/request-results.js';
 import { versionAfterLoss } from '../view/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { StoppedTime } from './stopped-time.js';
+import type { Expiring, LeaseTime } from './time-anchor.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
 
@@ -194,14 +195,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.state.clock.at(this.host.now);
   }
 
-  /** The part of `clockMs` that only wall clocks have counted. */
-  get skippedMs(): number {
-    return this.time.skippedMs;
+  get leaseTime(): LeaseTime {
+    return this.time.leaseTime;
   }
 
   /** Returns the clock of the log after `ms`, as the expiry time of a value or a lease. */
-  expiryIn(ms: number): number {
-    this.time.beforeExpiry();
+  expiryIn(ms: number, of: Expiring): number {
+    this.time.beforeExpiry(of);
     return this.clockMs + ms;
   }
 
@@ -272,7 +272,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (!isAnew) this.logTime(Math.max(state.version, versionFloor));
     else if (!state.ended) {
       const version = versionAfterLoss(state.version, versionFloor);
-      this.serving.note(EntryKind.Begin, version, LOST_REQUESTS);
+      this.serving.note(EntryKind.Begin, version, LOST_REQUESTS, this.time.afterLoss());
     }
     return state.last;
   }

@@ -203,6 +203,10 @@ export class ReplicaState {
     return this.decisions.get(ANCHOR)?.value ?? null;
   }
 
+  get isAnchorCommitted(): boolean {
+    return this.newestAnchor === (this.decisions.get(ANCHOR)?.value ?? null);
+  }
+
   /** Bucket epoch in which learners may be proposed to the view leader, or 0. */
   get proposedIn(): Epoch {
     return ballotEpoch(this.decisions.get(PROPOSED)?.ballot ?? 0);

@@ -3,7 +3,14 @@ import { ENOUGH_CLOCKS, lowerMedian, VIEW_LEADER, votesOf } from '../protocol/se
 import type { ServerContext } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';
 import type { ReplicaState } from './replica-state.js';
-import { packAnchor, type TimeAnchor, unpackAnchor } from './time-anchor.js';
+import {
+  type Expiring,
+  type LeaseTime,
+  NO_STOPS,
+  packAnchor,
+  type TimeAnchor,
+  unpackAnchor,
+} from './time-anchor.js';
 
 /** Clocks that measure the same time within this agree, and no request waits for a shorter stop. */
 const AGREE_MS = 100;
@@ -51,9 +58,16 @@ export class StoppedTime {
     private readonly callbacks: TimeCallbacks,
   ) {}
 
-  /** See `TimeAnchor`. */
-  get skippedMs(): number {
-    return this.anchor?.skippedMs ?? 0;
+  get leaseTime(): LeaseTime {
+    return this.anchor ?? NO_STOPS;
+  }
+
+  /** Returns the anchor for the first entry after an accepted loss, which renews all leases. */
+  afterLoss(): Uint8Array | null {
+    const { state, host } = this;
+    if (state.newestAnchor === null) return null;
+    const anchor = unpackAnchor(state.newestAnchor);
+    return packAnchor({ ...anchor, lossMs: state.clock.at(host.now) - anchor.skippedMs });
   }
 
   /** Call when the clock of the log may be behind: the machine slept, or another primary ran. */
@@ -123,10 +137,11 @@ export class StoppedTime {
     return isDecided || isCalm || unread.every((one) => one !== VIEW_LEADER && !isUp(view, one));
   }
 
-  /** Call before an expiry time is assigned. A stop that is not confirmed yet is given up. */
-  beforeExpiry(): void {
+  /** Call before an end is assigned. Unless it is that of a lease, an open stop is given up. */
+  beforeExpiry(of: Expiring): void {
     if (this.sinceMs === null) this.count();
-    if (this.isOpen || this.anchor === null) this.log();
+    const isFirstKey = of === 'ordered key' && !this.leaseTime.hasKeys;
+    if (this.anchor === null || isFirstKey || (this.isOpen && of !== 'lease')) this.log(isFirstKey);
     else this.keep();
   }
 
@@ -135,8 +150,8 @@ export class StoppedTime {
     if (this.host.now - this.reviewedMs >= REVIEW_MS) this.count();
   }
 
-  private log(): void {
-    this.anchor = this.present();
+  private log(isFirstKey = false): void {
+    this.anchor = { ...this.present(), ...(isFirstKey && { hasKeys: true }) };
     this.isOpen = false;
     this.reviewedMs = this.host.now;
     this.callbacks.logAnchor(packAnchor(this.anchor));
@@ -150,8 +165,9 @@ export class StoppedTime {
       return [process, Math.ceil(mostMs) + ROUNDING_MS - clockMs] as const;
     });
     return {
-      isOneMachine: clocks.isOneMachine,
-      skippedMs: this.skippedMs,
+      ...(this.anchor ?? NO_STOPS),
+      isOneMachine:
+        clocks.isOneMachine || (clocks.mayBeOneMachine && this.anchor?.isOneMachine !== false),
       offsetsMs: new Map(offsets),
     };
   }

@@ -3,7 +3,8 @@ import { type KeySpace, ReplicaState } from '../replication/replica-state.js';
 import { successorOf } from '../replication/successors.js';
 import type { RecoveredCausal } from '../causal/causal-server.js';
 import { CausalBucket, latest } from '../causal/bucket.js';
-import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
+import { type CausalChange, type Cutoff, SKIPPED } from '../protocol/causal-change.js';
+import { withCutoff } from '../causal/cutoffs.js';
 import { holdersOf } from '../causal/gossip.js';
 import { strongHalf } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
@@ -81,6 +82,7 @@ export class LogReplay {
   /** Number of the last causal write, and latest clock of any. */
   private number = 0;
   private clock = 0;
+  private cutoffs: readonly Cutoff[] = [];
 
   constructor(
     metas: ReadonlyMap<LogId | BucketId, ReplicaMeta>,
@@ -118,6 +120,7 @@ export class LogReplay {
         const bucket: number = id;
         this.number = Math.max(this.number, causal.number);
         this.clock = Math.max(this.clock, causal.clock);
+        this.cutoffs = causal.cutoffs.reduce(withCutoff, this.cutoffs);
         this.causalBucket(strongHalf(bucket)).load(causal, store);
         continue;
       }
@@ -235,13 +238,14 @@ export class LogReplay {
       // Never accept an older ballot than that of the last entry.
       state.promised = state.newestBallot;
     }
-    const { view, logs, unread, number, clock } = this;
+    const { view, logs, unread, number, clock, cutoffs } = this;
     if (view !== null) this.noteWhoLeft(view);
-    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock } };
+    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock, cutoffs } };
   }
 
   private replayCausal(id: BucketId, change: CausalChange): void {
     this.clock = latest(this.clock, change);
+    this.cutoffs = change.cutoffs.reduce(withCutoff, this.cutoffs);
     this.number = Math.max(this.number, change.known.get(SKIPPED) ?? 0);
     for (const { writer, number } of change.records) {
       if (writer === this.self && number > this.number) this.number = number;

@@ -297,6 +297,7 @@ export class StorageServer implements ReplicationContext {
     else if (message.type === 'beat') {
       this.reporter.onDurable(this.replicas, this.disk, this.stalls.present);
     } else if (message.type === 'causalDurable') this.causal.onDurable(message.number);
+    else if (message.type === 'cutoffsDurable') this.causal.cutoffs.onDurable(message.number);
     else if (message.type === 'causalDropped') this.causal.onDropped(message.bucket);
     else if (message.type === 'gaveUp') this.replicas.onGaveUp(message.log);
     else if (message.type === 'installed') {

@@ -1558,6 +1558,11 @@ export const FIELDS = {
     used: [6, 'uint64'],
     keyLow: [7, 'uint32'],
     keyHigh: [8, 'uint32'],
+    cutoffs: [9, 'Cutoff', 'repeated'],
+  },
+  Cutoff: {
+    time: [1, 'uint64'],
+    numbers: [2, 'Seen', 'repeated'],
   },
   UnderWay: {
     bucket: [1, 'uint32'],

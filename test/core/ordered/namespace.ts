@@ -46,8 +46,7 @@ const EVERYTHING = { ms: 1e12, bytes: 1e12 };
 export const SMALL_BLOCKS = { ...EVERYTHING, bytes: 2 ** 23 };
 
 /** Three servers with an ordered namespace; server 1 is its primary. */
-export function ordered(history: HistoryLimits = EVERYTHING): Cluster {
-  const cluster = threeServers();
+export function ordered(history: HistoryLimits = EVERYTHING, cluster = threeServers()): Cluster {
   const { view } = cluster.node(1).machine;
   const settings = { mode: Mode.Strong, ttlMs: 0, replicas: 0, pool: 0, deleted: false, history };
   const space: Namespace = { number: FIRST_ORDERED, name: 'ordered', ...settings };

@@ -1,9 +1,11 @@
 // Time in which all servers were stopped or suspended, with at most one wrong clock (TTL).
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Ordinal } from '../../../src/core/common/ids.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { RangeReader } from '../../../src/core/ordered/range-reader.js';
+import { Row } from '../../../src/core/ordered/rows.js';
 import { VIEW_LEADER } from '../../../src/core/protocol/server-clocks.js';
 import {
   joinedAnchor,
@@ -51,6 +53,11 @@ function minutesLeft(cluster: Cluster, keys: readonly string[], server = 1): (nu
     expect(code).toBe(Code.Ok);
     return found ? Math.round(ttlMs / 60_000) : null;
   });
+}
+
+function leaseLeftMs(cluster: Cluster, server: Ordinal): number {
+  const result = cluster.run(server, asked({ type: 'timeToLive', lease: 1, withKeys: false }));
+  return result?.ordered?.leases[0]?.remainingMs ?? 0;
 }
 
 function stop(cluster: Cluster, ms: number): void {
@@ -102,6 +109,15 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     const cluster = threeServers();
     cluster.isLeaderDown = true;
     expect(afterAnHour(cluster)).toEqual([null, 120]);
+  });
+
+  test('does not count by two servers of one machine, if the view leader has another', () => {
+    const cluster = clusterOn('baa');
+    cluster.isLeaderDown = true;
+    expect(afterAnHour(cluster, [0, DAY_MS, DAY_MS])).toEqual([30, 180]);
+    cluster.isLeaderDown = false;
+    cluster.pass(500);
+    expect(minutesLeft(cluster, ['short', 'long'])).toEqual([null, 120]);
   });
 
   test('counts once a second clock confirms it, and ends nothing before', () => {
@@ -210,6 +226,84 @@ test('a secondary that takes over after a stop counts it', () => {
   expect(minutesLeft(cluster, ['k'], 2)).toEqual([120]);
 });
 
+test('a lease that gets a checkpoint does not give up a stop that is not confirmed yet', () => {
+  const cluster = clusterOn('ab');
+  ordered(undefined, cluster);
+  write(cluster, 'k', 3 * HOUR_MS);
+  cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 60_000 }));
+  cluster.isLeaderDown = true;
+  stop(cluster, HOUR_MS);
+  cluster.pass(5000);
+  cluster.isLeaderDown = false;
+  cluster.pass(500);
+  expect(minutesLeft(cluster, ['k'])).toEqual([120]);
+  expect(leaseLeftMs(cluster, 1)).toBeGreaterThan(50_000);
+});
+
+test('a replica that lacks the entry of a skipped stop does not take its time (L1)', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 60_000 }));
+  cluster.pass(6000);
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  sleep(cluster, HOUR_MS);
+  cluster.pass(300);
+  cluster.restart(2, 2);
+  cluster.register();
+  cluster.pass(300);
+  const { members, namespaces } = cluster.node(1).machine.view;
+  cluster.nodes.delete(1);
+  cluster.lost = () => false;
+  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3]), [1, 2, 3]), members, namespaces });
+  cluster.pass(2000);
+  expect(leaseLeftMs(cluster, 2)).toBeGreaterThan(40_000);
+});
+
+describe('while a new primary loads the leases', () => {
+  const value = toBytes('v');
+  const brief = (key: string, lease: number) => {
+    return asked(transaction([{ type: 'put', key, value, lease, ttlMs: HOUR_MS }]));
+  };
+
+  /** Restarts all servers. The pages of leases are read, but arrive only with the returned call. */
+  function holdLeases(cluster: Cluster): () => void {
+    const held: (() => void)[] = [];
+    const { names } = RangeReader.prototype;
+    const spy = jest.spyOn(RangeReader.prototype, 'names');
+    spy.mockImplementation(function (this: RangeReader, space, after, done, ...rest) {
+      const hold: typeof done = (...page) => held.push(() => done(...page));
+      names.call(this, space, after, after === Row.lease ? hold : done, ...rest);
+    });
+    stop(cluster, 1000);
+    cluster.pass(2000);
+    spy.mockRestore();
+    expect(held).toHaveLength(1);
+    return held[0]!;
+  }
+
+  test('no request waits if no key ever had a time to live', () => {
+    const cluster = ordered();
+    cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 60_000 }));
+    cluster.run(1, asked(transaction([put('k', 'v', 1)])));
+    cluster.pass(6000);
+    holdLeases(cluster);
+    expect(keysOf(cluster.run(1, asked(read())))).toEqual(['k']);
+  });
+
+  test('only ranges wait, and a lease that ends meanwhile gets no timer', () => {
+    const cluster = ordered();
+    cluster.run(1, brief('k', 1));
+    const release = holdLeases(cluster);
+    const range = cluster.submit(1, asked(read()));
+    expect(cluster.run(1, brief('k', 2))?.code).toBe(Code.Ok);
+    expect(cluster.results.has(range)).toBe(false);
+    release();
+    cluster.pass(100);
+    expect(keysOf(cluster.results.get(range))).toEqual(['k']);
+    const renewed = cluster.run(1, asked({ type: 'renew', leases: [1] }));
+    expect(renewed?.ordered?.leases).toEqual([{ lease: 1, ttlMs: 0 }]);
+  });
+});
+
 test('clocks that are set one after the other do not look like a stop', () => {
   const cluster = clusterOn('abcd');
   write(cluster, 'k', HOUR_MS);
@@ -226,6 +320,8 @@ test('a joined log advances no further than any former one, and any bytes are an
   const one = {
     isOneMachine: true,
     skippedMs: 7,
+    lossMs: 3,
+    hasKeys: false,
     offsetsMs: new Map([
       [0, -5],
       [1, 10],
@@ -235,6 +331,8 @@ test('a joined log advances no further than any former one, and any bytes are an
   const other = {
     isOneMachine: false,
     skippedMs: 9,
+    lossMs: 4,
+    hasKeys: true,
     offsetsMs: new Map([
       [0, -8],
       [1, 20],

@@ -40,6 +40,29 @@ function lose(cluster: Cluster, lost: number, to: number, epoch: number, floor =
   cluster.pass(5000);
 }
 
+test('a lease whose renewal was lost has its whole time to live, but only once (L1)', () => {
+  const cluster = ordered();
+  const leftMs = (): number => {
+    const result = cluster.run(2, asked({ type: 'timeToLive', lease: 1, withKeys: false }));
+    return result!.ordered!.leases[0]!.remainingMs ?? 0;
+  };
+  cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 20_000 }));
+  cluster.pass(6000);
+  leaveAlone(cluster);
+  cluster.pass(10_000);
+  const renewed = cluster.run(1, asked({ type: 'renew', leases: [1] }));
+  expect(renewed?.ordered?.leases).toEqual([{ lease: 1, ttlMs: 20_000 }]);
+  const endMs = cluster.now + 20_000;
+  lose(cluster, 1, 2, 4);
+  expect(leftMs()).toBeGreaterThanOrEqual(endMs - cluster.now);
+  cluster.pass(6000);
+  cluster.restart(2, 2);
+  cluster.register();
+  cluster.pass(2000);
+  // The log has the time every 5 s.
+  expect(cluster.now + leftMs()).toBeLessThan(endMs + 5500);
+});
+
 describe.each([
   ['an older copy', 2, 3],
   ['nothing', 4, 5],

@@ -100,6 +100,8 @@ test('a cluster counts a sleep and a stop, and the wrong clock that starts first
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await fill(kvs, { a: HOUR_MS, b: 3 * HOUR_MS, c: 10 * HOUR_MS });
   const keys = ['a', 'b', 'c'];
+  const ordered = kvs.namespace('ordered');
+  const { id } = await ordered.lease(HOUR_MS);
 
   for (const daemon of cluster.daemons) daemon.signal('SIGSTOP');
   for (const { name } of cluster.daemons) shift(name, name === 'server-1' ? -100 : 2);
@@ -115,4 +117,5 @@ test('a cluster counts a sleep and a stop, and the wrong clock that starts first
   const second = hoursLeft(kvs, keys);
   for (const server of others) server.spawn();
   expect(await second).toEqual(inEach([null, null, 6, 1]));
+  expect(await ordered.inspectLease(id)).not.toBeNull();
 });

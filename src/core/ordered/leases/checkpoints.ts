@@ -8,16 +8,20 @@ type Kind = Pick<LeaseRow, 'endsWithKeys'>;
  * (TTL). Other leases do not, so that no wall clock ends a lock (L1).
  */
 function uncountedMs(log: OrderedLog, { endsWithKeys }: Kind): number {
-  return endsWithKeys ? 0 : log.skippedMs;
+  return endsWithKeys ? 0 : log.leaseTime.skippedMs;
 }
 
 /** Returns the end of a lease by the clock of the log, rounded up. The clock is rounded, too. */
 export function checkpointIn(log: OrderedLog, lease: Kind, leftMs: number): number {
-  return log.expiryIn(Math.ceil(leftMs) + 1) - uncountedMs(log, lease);
+  const endMs = log.expiryIn(Math.ceil(leftMs) + 1, lease.endsWithKeys ? 'ordered key' : 'lease');
+  return endMs - uncountedMs(log, lease);
 }
 
 /** Returns the time that a stored lease has left. Joining logs may set their clock back. */
 export function leftOf(log: OrderedLog, row: LeaseRow): number {
-  const { ttlMs, endMs } = row;
-  return endMs === 0 ? ttlMs : Math.min(ttlMs, endMs + uncountedMs(log, row) - log.clockMs);
+  const { ttlMs, endMs, endsWithKeys } = row;
+  if (endMs === 0) return ttlMs;
+  // The entry that cleared this checkpoint may be lost, so a loss counts as a renewal (L1).
+  const leastMs = endsWithKeys ? 0 : log.leaseTime.lossMs + ttlMs + 1;
+  return Math.min(ttlMs, Math.max(endMs, leastMs) + uncountedMs(log, row) - log.clockMs);
 }

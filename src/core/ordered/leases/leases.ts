@@ -84,6 +84,8 @@ interface Table {
   stoppedAfter: string | null;
   /** Passes over the stored leases that are under way. */
   loads: number;
+  /** The leases that have ended during the first pass, whose pages may still have them. */
+  ended: Set<LeaseId> | null;
   /** The last tick or pass, monotonic ms. */
   tickedMs: number;
   /** Time of a takeover or a stop, until the leases that were over then have ended; or null. */
@@ -200,10 +202,14 @@ export class Leases {
     if (table === undefined) return;
     for (const { key, value } of written) {
       if (value !== null || !key.startsWith(Row.lease, prefix.length)) continue;
-      const lease = leaseIn(key.slice(prefix.length));
-      table.timers.delete(lease);
-      table.unlogged.delete(lease);
+      this.forget(table, leaseIn(key.slice(prefix.length)));
     }
+  }
+
+  private forget({ timers, unlogged, ended }: Table, lease: LeaseId): void {
+    timers.delete(lease);
+    unlogged.delete(lease);
+    ended?.add(lease);
   }
 
   /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if lost. */
@@ -503,12 +509,18 @@ export class Leases {
 
   /**
    * Parks a request until the leases that were over at a takeover or after a stop have ended, so
-   * that it meets no expired key (TTL). `lease`: the only one that matters. True if it waits.
+   * that it meets no expired key (TTL). `met` returns the leases of its keys, or null if it has a
+   * range. True if it waits.
    */
-  awaitsOverdue(request: number, operation: Operation, space: Space, lease?: LeaseId): boolean {
+  awaitsOverdue(
+    request: number,
+    operation: Operation,
+    space: Space,
+    met: () => readonly LeaseId[] | null,
+  ): boolean {
     const table = this.tableOf(space);
-    if (!this.isBehind(table)) return false;
-    if (lease !== undefined && this.timeLeft(space, lease) > 1) return false;
+    if (!this.log.leaseTime.hasKeys || !this.isBehind(table)) return false;
+    if (met()?.every((lease) => lease === 0 || this.timeLeft(space, lease) !== 1)) return false;
     const why = 'keys that have expired during a stop or a failover are being deleted';
     this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
     return true;
@@ -610,6 +622,7 @@ export class Leases {
       ending: new Map(),
       stoppedAfter: null,
       loads: 0,
+      ended: new Set(),
       tickedMs: this.host.now,
       behindMs: this.host.now,
       endedAt: 0,
@@ -629,22 +642,29 @@ export class Leases {
       if (this.tables.get(space.prefix) !== table) return;
       table.loads -= 1;
       if (rows === null) table.stoppedAfter = after;
-      const names = (rows ?? []).map(({ name }) => name).filter((one) => one.startsWith(Row.lease));
-      for (const name of names) this.resume(table, leaseIn(name));
-      if (hasMore && names.length > 0 && names.length === rows?.length) {
-        this.load(space, table, names.at(-1)!);
+      const leases = (rows ?? []).filter(({ name }) => name.startsWith(Row.lease));
+      for (const { name, bytes, damage } of leases) {
+        const lease = leaseIn(name);
+        const isNewest = table.ended?.has(lease) === false && !table.timers.has(lease) && !damage;
+        this.resume(table, lease, isNewest ? unpackLease(bytes) : undefined);
       }
+      if (hasMore && leases.length > 0 && leases.length === rows?.length) {
+        this.load(space, table, leases.at(-1)!.name);
+      } else table.ended = null;
       this.catchUp(table);
     });
   }
 
-  private resume({ space, timers, unlogged }: Table, lease: LeaseId): void {
-    // It may have ended since the page was read. A lost one stays until it is revoked.
-    const row = this.spaces.rows.intactLeaseOf(space, lease) ?? null;
+  /** `row`: null if the lease has ended or is lost. A lost one stays until it is revoked. */
+  private resume(
+    { space, timers, unlogged }: Table,
+    lease: LeaseId,
+    row = this.spaces.rows.intactLeaseOf(space, lease) ?? null,
+  ): void {
     const timer = timers.get(lease);
     if (row === null || timer?.ttlMs === 0) return;
     if (timer !== undefined && !(row.endsWithKeys && row.endMs > 0)) return;
-    this.start(space, lease, row.ttlMs, leftOf(this.log, row));
+    timers.start(lease, row.ttlMs, this.host.now - row.ttlMs + leftOf(this.log, row), row.owner);
     // At once, so that primaries that fail in quick succession do not prolong the lease.
     if (row.endMs === 0) unlogged.start(lease, 0, this.host.now);
   }
@@ -804,8 +824,7 @@ export class Leases {
     { user, isExpiry }: { readonly user: string; readonly isExpiry: boolean },
   ): void {
     const table = this.tableOf(space);
-    table.timers.delete(lease);
-    table.unlogged.delete(lease);
+    this.forget(table, lease);
     if (deleted.length === 0) return;
     table.endedAt = this.spaces.rows.pendingIn(space);
     const keys = deleted.map(({ key }) => space.prefix + key);

@@ -45,7 +45,10 @@ export enum EntryKind {
   ENTRY_KIND_COMMIT = 8,
   /** ENTRY_KIND_END - The last entry of a log, whose buckets get other logs. */
   ENTRY_KIND_END = 9,
-  /** ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time. */
+  /**
+   * ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time.
+   * The value, if there is one, relates the clock of the log to wall clocks.
+   */
   ENTRY_KIND_BEGIN = 10,
   /** ENTRY_KIND_PROPOSE - The primary may propose learners to the view leader from here on. */
   ENTRY_KIND_PROPOSE = 11,
@@ -587,6 +590,14 @@ export interface CausalMark {
   /** The two halves of the key with which the sender signs contexts. */
   keyLow: number;
   keyHigh: number;
+  cutoffs: Cutoff[];
+}
+
+/** The writes up to these numbers existed at that time, so they stay expired if clocks go back. */
+export interface Cutoff {
+  /** In 1/1024 milliseconds since 1970. */
+  time: number;
+  numbers: Seen[];
 }
 
 /** The sender's writes to the bucket, up to that number. */
@@ -6083,6 +6094,7 @@ function createBaseCausalMark(): CausalMark {
     used: 0,
     keyLow: 0,
     keyHigh: 0,
+    cutoffs: [],
   };
 }
 
@@ -6114,6 +6126,9 @@ export const CausalMark: MessageFns<CausalMark> = {
     }
     if (message.keyHigh !== 0) {
       writer.uint32(64).uint32(message.keyHigh);
+    }
+    for (const v of message.cutoffs) {
+      Cutoff.encode(v!, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -6203,6 +6218,14 @@ export const CausalMark: MessageFns<CausalMark> = {
             message.keyHigh = reader.uint32();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.cutoffs.push(Cutoff.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6231,6 +6254,74 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.used = object.used ?? 0;
     message.keyLow = object.keyLow ?? 0;
     message.keyHigh = object.keyHigh ?? 0;
+    message.cutoffs = object.cutoffs?.map((e) => Cutoff.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseCutoff(): Cutoff {
+  return { time: 0, numbers: [] };
+}
+
+export const Cutoff: MessageFns<Cutoff> = {
+  encode(message: Cutoff, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.time !== 0) {
+      writer.uint32(8).uint64(message.time);
+    }
+    for (const v of message.numbers) {
+      Seen.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Cutoff {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCutoff();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.time = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.numbers.push(Seen.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Cutoff>): Cutoff {
+    return Cutoff.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Cutoff>): Cutoff {
+    const message = createBaseCutoff();
+    message.time = object.time ?? 0;
+    message.numbers = object.numbers?.map((e) => Seen.fromPartial(e)) || [];
     return message;
   },
 };
