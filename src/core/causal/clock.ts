@@ -61,11 +61,12 @@ export class CausalClock {
     return this.time + Math.ceil(this.servers.doubtMs * STEPS);
   }
 
-  /** True if the value has expired only by a clock that no other one confirms. */
+  /** True if no clock confirms one that ends the value, or that is behind the stored writes. */
   isInDoubt(record: CausalRecord, context: Context): boolean {
     if (record.expires === 0 || this.isConfirmed) return false;
     const certain = Math.max(this.cutoffs.timeOf(record), context.ended);
-    return isLive(record, certain) && !isLive(record, this.time);
+    if (!isLive(record, certain)) return false;
+    return !isLive(record, this.time) || this.time + TIME_ERROR < this.highest;
   }
 
   /** Returns the clock of a write for which the client chose none. */

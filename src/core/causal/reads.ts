@@ -266,7 +266,7 @@ export class CausalReads {
     });
   }
 
-  /** Parks a read that has met a value which only this server's clock shows as expired (TTL). */
+  /** Parks a read that has met a value which this server's clock cannot judge alone (TTL). */
   private awaitClock(request: number, operation: Operation, id: BucketId): void {
     const { clocks, parking } = this.host;
     const why = `a value may have expired, but ${ONE_CLOCK}`;

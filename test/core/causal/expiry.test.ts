@@ -56,7 +56,8 @@ describe('causal values with a time to live, when a clock is wrong', () => {
     carts.cluster.pass(300);
     // The clock that is behind counts where there are two, so server 1 must not receive it.
     carts.cut(1, 2);
-    restart(carts, 2, 2, -4000);
+    carts.cluster.node(2).machine.readWall(carts.cluster.now - 1800, carts.cluster.now);
+    carts.cluster.pass(2000);
     expect(carts.held('k')).toEqual([null, 'A']);
     expect(anna.get(1, 'k')).toBeNull();
     expect(anna.get(2, 'k')).toBeNull();
@@ -168,6 +169,20 @@ describe('when clocks are set back', () => {
 });
 
 describe('a server that has just started', () => {
+  test('serves no value by a clock alone that is behind its stored writes', () => {
+    const carts = new Carts([1, 2, 3]);
+    new Session(carts, 'anna').set(1, 'k', 'A', 1000);
+    carts.cluster.pass(300);
+    carts.cut(1);
+    carts.cluster.isLeaderDown = true;
+    restart(carts, 1, 2, -DAY_MS);
+    const request = carts.cluster.submit(1, new Session(carts, 'ben').read('k'));
+    carts.cluster.pass(100);
+    expect(carts.cluster.results.has(request)).toBe(false);
+    carts.heal();
+    expect(carts.cluster.results.get(request)).toMatchObject({ code: Code.Ok, found: false });
+  });
+
   test('assigns no time to live by its own clock alone, but takes other writes', () => {
     const carts = new Carts([1, 2, 3]);
     const { cluster } = carts;
