@@ -9,6 +9,8 @@ const AHEAD = 2000 * STEPS;
 /** How far the clock of a session may be ahead, because it has met a server with a wrong clock. */
 const AHEAD_HOURS = 24;
 const HOUR = 3_600_000 * STEPS;
+/** A wall clock that is this far behind the clock of writes is probably wrong. */
+const BEHIND = 60_000 * STEPS;
 
 /**
  * Tolerated difference between the times of two servers, in 1/1024 ms. What a session has seen
@@ -66,7 +68,7 @@ export class CausalClock {
     if (record.expires === 0 || this.isConfirmed) return false;
     const certain = Math.max(this.cutoffs.timeOf(record), context.ended);
     if (!isLive(record, certain)) return false;
-    return !isLive(record, this.time) || this.time + TIME_ERROR < this.highest;
+    return !isLive(record, this.time) || this.time + BEHIND < this.highest;
   }
 
   /** Returns the clock of a write for which the client chose none. */

@@ -165,7 +165,7 @@ export class Stops {
       this.send(isRange ? orderedFields(key, read) : { kind: OperationKind.Get, key }, (result) => {
         const isFound = isRange ? result.ordered!.results[0]!.versions.length > 0 : result.found;
         this.answers += 1;
-        // The known failure "Causal values and a clock that is behind".
+        // Of two clocks that disagree, the one that is behind counts, and no session has seen more.
         const isMisled = lifetimes.lateMs === Infinity || sentMs < this.misledUntilMs;
         if (isFound && isMisled && namespaceOf(key) === CAUSAL) return;
         lifetimes.seen(key, { sentMs, answeredMs: world.clock.now, isFound, leftMs: result.ttlMs });
