@@ -253,6 +253,9 @@ export class OrderedSpaces implements SpaceWriter {
     return this.leases.awaitsOverdue(request, operation, space, () => {
       const keys = (asked.type === 'read' ? [asked.range] : rangesOf(asked)).map(onlyKeyOf);
       if (!keys.every((key) => key !== null)) return null;
+      // A read sees the committed version, whose end may be logged already.
+      const isRead = operation.kind === OperationKind.OrderedRead;
+      if (isRead && keys.some((key) => this.rows.pendingAt(space, newestRow(key)) > 0)) return null;
       return keys.map((key) => this.rows.formerOf(space, newestRow(key))?.lease ?? 0);
     });
   }

@@ -3,6 +3,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Ordinal } from '../../../src/core/common/ids.js';
+import { only } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
 import { Row } from '../../../src/core/ordered/rows.js';
@@ -168,6 +169,7 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     cluster.pass(6000);
     interrupt(cluster, HOUR_MS);
     const range = cluster.submit(1, asked(read()));
+    const single = cluster.submit(1, asked(read(only('k1'))));
     expect(
       minutesLeft(
         cluster,
@@ -176,6 +178,7 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     ).toEqual([null, 120, 1]);
     cluster.pass(200);
     expect(keysOf(cluster.results.get(range))).toEqual(['lock', 'long']);
+    expect(keysOf(cluster.results.get(single))).toEqual([]);
   });
 
   test('ends a causal value, but not by the only clock that a server knows', () => {

@@ -509,8 +509,8 @@ export class Leases {
 
   /**
    * Parks a request until the leases that were over at a takeover or after a stop have ended, so
-   * that it meets no expired key (TTL). `met` returns the leases of its keys, or null if it has a
-   * range. True if it waits.
+   * that it meets no expired key (TTL). `met` returns the leases of its keys, or null if they are
+   * unknown. True if it waits.
    */
   awaitsOverdue(
     request: number,
