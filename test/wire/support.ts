@@ -56,7 +56,7 @@ const body = fc.record({
 });
 
 const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
-  const anchor = bytes.map((some) => (some.length > 0 ? some : null));
+  const anchor = bytes.map((one) => (one.length > 0 ? one : null));
   const other = kind === EntryKind.Begin ? anchor : fc.constant(null);
   const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : other;
   const carried = carriesBody(kind) ? body : fc.constant(null);
