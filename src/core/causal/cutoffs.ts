@@ -30,7 +30,7 @@ export class Cutoffs {
   private own: Cutoff = { time: -Infinity, numbers: NOTHING_SEEN };
   /** Earlier ones and those of other servers, as far as they are ahead of the clocks. */
   private ahead: readonly Cutoff[] = [];
-  /** Those by which reads have found values expired. Their times stand still. */
+  /** The cutoffs by which reads have found values expired. Their times stand still. */
   shown: readonly Cutoff[];
   private durable: readonly Cutoff[];
   /** Answers that wait for the next record of the log, and for those under way by their number. */

@@ -194,7 +194,7 @@ export interface CausalMeta {
   /** Number and clock of the last causal write that the server had accepted, in any bucket. */
   readonly number: number;
   readonly clock: number;
-  /** Those of the server. Only bucket 0 has them. */
+  /** The cutoffs of the server. Only bucket 0 has them. */
   readonly cutoffs: readonly Cutoff[];
   /** See `CausalBucket`. */
   readonly horizon: number;

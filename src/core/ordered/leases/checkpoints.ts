@@ -22,6 +22,7 @@ export function leftOf(log: OrderedLog, row: LeaseRow): number {
   const { ttlMs, endMs, endsWithKeys } = row;
   if (endMs === 0) return ttlMs;
   // The entry that cleared this checkpoint may be lost, so a loss counts as a renewal (L1).
-  const leastMs = endsWithKeys ? 0 : log.leaseTime.lossMs + ttlMs + 1;
+  const { lossMs } = log.leaseTime;
+  const leastMs = endsWithKeys || lossMs === 0 ? 0 : lossMs + ttlMs + 1;
   return Math.min(ttlMs, Math.max(endMs, leastMs) + uncountedMs(log, row) - log.clockMs);
 }
