@@ -31,8 +31,11 @@ import { namesOf } from './transaction-writes.js';
 
 /** Interval at which a namespace is looked at that has nothing to remove, ms. */
 const LOOK_MS = 1000;
-/** One entry removes no further block when it removes this number of rows, or of bytes. */
-const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
+/**
+ * One entry removes no further block when it removes this number of rows, or of bytes. Each replica
+ * reads and removes the rows in one step, which takes about 10 ms.
+ */
+const ENOUGH = { rows: 512, bytes: 1024 * 1024 } as const;
 /** Entries in one tick while the history is too large, because writes may outrun a single one. */
 const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */

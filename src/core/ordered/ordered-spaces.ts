@@ -541,6 +541,7 @@ export class OrderedSpaces implements SpaceWriter {
 
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
     const why = 'the keys of a large delete are still being removed';
+    this.sweeps.hurry(prefix);
     this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
   }
 

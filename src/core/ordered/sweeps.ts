@@ -14,6 +14,8 @@ import type { SpaceWriter } from './space-writer.js';
 
 /** Keys of an entry. Each replica reads their rows in one step, which takes about 10 ms. */
 const PART_KEYS = 256;
+/** A part that takes longer shows that the replicas are short of CPU time or their disks busy. */
+const EASY_MS = 20;
 
 /** How far this primary has come with the sweep of a namespace. */
 interface Progress {
@@ -26,7 +28,24 @@ interface Progress {
   isReading: boolean;
   /** The last entry that was logged. */
   sequence: Sequence;
+  /** When the last page was requested, monotonic ms. */
+  beganMs: number;
+  /** The end of the pause before the next page; null while a part is under way. */
+  nextMs: number | null;
+  /** True once a request waits for the end of the sweep. */
+  isAwaited: boolean;
 }
+
+/** The progress of a sweep that begins. */
+const BEGUN = {
+  range: 0,
+  after: null,
+  isReading: false,
+  sequence: 0,
+  beganMs: 0,
+  nextMs: 0,
+  isAwaited: false,
+} as const;
 
 interface SweepCallbacks {
   /** See `HistoryTrimmer.delaysSweep`. */
@@ -38,6 +57,9 @@ interface SweepCallbacks {
  * Moves the keys that a range tombstone hides into the history: see `Sweep`. One page or one entry
  * of a namespace is under way at a time, so other requests get their turns. A new primary begins at
  * the first range again, where it finds only the rows that are left.
+ *
+ * After a slow part the sweep pauses for as long, so that it leaves half of the time of busy
+ * servers to clients (H2). It makes no pauses while a request waits for its end.
  */
 export class Sweeps {
   private readonly running = new Map<Key, Progress>();
@@ -61,6 +83,12 @@ export class Sweeps {
     if (space !== undefined) this.host.guarded(() => this.advance(space));
   }
 
+  /** Call when a request begins to wait for the sweep of the namespace. */
+  hurry(prefix: Key): void {
+    const progress = this.running.get(prefix);
+    if (progress !== undefined) progress.isAwaited = true;
+  }
+
   end(): void {
     this.running.clear();
   }
@@ -75,10 +103,7 @@ export class Sweeps {
     }
     const { revision } = sweep;
     const known = running.get(space.prefix);
-    const progress =
-      known?.revision === revision
-        ? known
-        : { space, revision, range: 0, after: null, isReading: false, sequence: 0 };
+    const progress: Progress = known?.revision === revision ? known : { ...BEGUN, space, revision };
     running.set(space.prefix, progress);
     if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
     const range = sweep.ranges[progress.range];
@@ -87,7 +112,11 @@ export class Sweeps {
       this.callbacks.onEnded(space);
       return;
     }
+    const tookMs = host.now - progress.beganMs;
+    progress.nextMs ??= tookMs > EASY_MS ? host.now + tookMs : 0;
+    if (host.now < progress.nextMs && !progress.isAwaited) return;
     if (this.callbacks.isDelayed(space)) return;
+    [progress.beganMs, progress.nextMs] = [host.now, null];
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       progress.isReading = false;
       // Otherwise the next tick reads the page again.

@@ -3,6 +3,7 @@ import { Buffer } from 'node:buffer';
 import { type ChainedBatch, ClassicLevel, type DatabaseOptions } from 'classic-level';
 
 import type { BatchMark } from './batch-mark.js';
+import { HeldFiles } from './held-files.js';
 import { ALL_BATCHES, batchKey, batchOf, CHAIN_KEY } from './rows.js';
 
 const NO_BYTES = Buffer.alloc(0);
@@ -22,6 +23,7 @@ const NO_BYTES = Buffer.alloc(0);
 export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   /** Grows when the write of a batch begins, and when it ends. */
   writeCount = 0;
+  readonly held = new HeldFiles(this.location);
   /** Number of the last batch. */
   private number = 0;
   /** End of the last batch. Stays rejected after a failure. */
@@ -58,8 +60,14 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     return this.last;
   }
 
+  override async close(): Promise<void> {
+    await this.held.close();
+    await super.close();
+  }
+
   private async writeNext(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
     const number = ++this.number;
+    this.held.onWrite();
     if (number === 1) batch.put(CHAIN_KEY, NO_BYTES);
     else batch.del(batchKey(number - 1));
     this.writeCount += 1;

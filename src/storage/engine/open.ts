@@ -195,6 +195,7 @@ export async function compactRows(
   for (const end of [...ends, LAST_KEY]) {
     if (isDone()) return true;
     if (!(await hasRoom())) return false;
+    database.held.onWrite();
     await database.compactRange(start, end);
     start = end;
   }

@@ -28,8 +28,8 @@ import {
 const KEYS = 3000;
 const RANGE = { start: 'k', end: 'l' };
 const LARGE = 'v'.repeat(2000);
-/** This cluster commits one part of a sweep in each tick. */
-const SWEEP_MS = 400;
+/** This cluster commits at most one part of a sweep in each tick, and the sweep pauses then. */
+const SWEEP_MS = 800;
 
 afterEach(() => {
   jest.restoreAllMocks();
@@ -172,10 +172,41 @@ test('a second large delete waits for the sweep, while leases are renewed and en
   expect(keysOf(settled(cluster, asked(read({ start: 'b', end: 'k' }))))).toEqual(['b']);
   expect([second, inspection].map((one) => cluster.results.has(one))).toEqual([false, false]);
   release();
-  cluster.pass(SWEEP_MS);
+  cluster.pass(SWEEP_MS / 2);
   expect(cluster.results.get(second)?.ordered?.results[0]?.count).toBe(1500);
   expect(cluster.results.get(inspection)?.ordered?.leases[0]?.held).toEqual(['b']);
   expect(rowsIn(cluster, Row.held)).toBe(1);
+});
+
+test('a sweep on slow replicas pauses half of the time, unless a request waits for it (H2)', () => {
+  const ticksOf = (isAwaited: boolean): number => {
+    const cluster = filled();
+    const release = holdSweeps();
+    settled(cluster, asked(transaction([removal({ start: 'k', end: nameOf(1500) })])));
+    release();
+    cluster.pass(1);
+    if (isAwaited) cluster.submit(1, asked(transaction([removal()])));
+    let ticks = 0;
+    for (; rowsIn(cluster, 'k') > 1500 && ticks < 100; ticks += 1) cluster.pass(1);
+    return ticks;
+  };
+  expect([ticksOf(false), ticksOf(true)]).toEqual([6, 3]);
+});
+
+test('a compaction removes the rows of deleted keys in small entries (H2)', () => {
+  const cluster = filled(KEYS, 'v'.repeat(400));
+  for (let first = 0; first < KEYS; first += 50) {
+    const range = { start: nameOf(first), end: nameOf(first + 50) };
+    settled(cluster, asked(transaction([removal(range)])));
+  }
+  const { revision } = settled(cluster, asked(transaction([put('a', '')])))!.ordered!;
+  const before = entriesIn(cluster.node(1).log).length;
+  settled(cluster, asked({ type: 'compact', revision }));
+  cluster.pass(SWEEP_MS);
+  const entries = entriesIn(cluster.node(1).log).slice(before);
+  const rows = entries.map(({ transaction }) => transaction?.writes.length ?? 0);
+  expect(rows.reduce((sum, one) => sum + one)).toBeGreaterThan(KEYS);
+  expect(Math.max(...rows)).toBeLessThan(700);
 });
 
 test('a compaction leaves only the deleted names, even before the sweep, and the next one none', () => {
