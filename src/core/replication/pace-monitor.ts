@@ -231,7 +231,8 @@ export class PaceMonitor {
     if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs ?? 0, mate.othersMs);
     else if (waitedMs >= patience * view.parameters.slowAfterMs) {
       const othersMs = this.ofOthers(mate, (other) => other.recentMs(now));
-      const tailMs = this.ofOthers(mate, (other) => other.tailMs);
+      // A load that has just begun is not in the tail yet, and reaches the primary first.
+      const tailMs = this.ofOthers(mate, (other) => (patience > 1 ? other.worstMs : other.tailMs));
       const isFar = waitedMs >= FAR * othersMs && waitedMs >= patience * BEYOND_TAIL * tailMs;
       if (isFar) this.report(mate, waitedMs, othersMs);
     }

@@ -79,6 +79,11 @@ export class RoundTrips {
     return Math.max(now - (this.open[0]?.sentMs ?? now), this.lastMs, this.fadedPeakMs(now));
   }
 
+  /** Like `tailMs`, but one long delay raises it at once, until the end of the next window. */
+  get worstMs(): number {
+    return Math.max(this.tailMs, this.longestMs, this.longest.at(-1) ?? 0);
+  }
+
   /** Ends a window, and computes its median and the tail. */
   endWindow(): void {
     this.medianMs = this.window.length < LEAST_TIMED ? null : medianOf(this.window);

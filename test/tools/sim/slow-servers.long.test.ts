@@ -182,6 +182,17 @@ describe('a primary', () => {
     expect(weather.epoch).toBe(epoch);
   });
 
+  test('that answers late once stays if its secondaries have just begun to be late, too', () => {
+    const weather = new Weather();
+    weather.pass(4000);
+    const { epoch, row } = weather;
+    for (const server of row.replicas.slice(1)) weather.host(server).process?.pause(80);
+    weather.pass(200);
+    weather.host(row.replicas[0]!).process?.pause(300);
+    weather.pass(2000);
+    expect(weather.epoch).toBe(epoch);
+  });
+
   test('that is busy with clients leaves if its link is slow, and it is a secondary, too', () => {
     const weather = new Weather({ bucketCount: 4 });
     weather.readEveryMs = Infinity;
