@@ -19,7 +19,7 @@ const WINDOW_PULSES = 8;
 /** A server is far behind when it takes this many times as long as the others. */
 const FAR = 3;
 /** A single wait must also be this many times the tail of the others. */
-const BEYOND_TAIL = 4;
+const BEYOND_TAIL = 6;
 /** A lasting lag must exceed this share of `slowAfterMs`. */
 const LASTING_SHARE = 1 / 10;
 
