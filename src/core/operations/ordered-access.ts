@@ -13,7 +13,7 @@ import {
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { Expiring, LeaseTime } from '../replication/time-anchor.js';
+import type { Expiring, StopTotals } from '../replication/time-anchor.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
@@ -62,7 +62,7 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.clockMs;
   }
 
-  get leaseTime(): LeaseTime {
+  get leaseTime(): StopTotals {
     return this.primary.leaseTime;
   }
 

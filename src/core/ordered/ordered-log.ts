@@ -2,7 +2,7 @@ import type { Space, Revision } from '../common/ordered.js';
 import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { Expiring, LeaseTime } from '../replication/time-anchor.js';
+import type { Expiring, StopTotals } from '../replication/time-anchor.js';
 import type { KeySegments } from './key-segments.js';
 
 /** An ordered namespace with the history that it keeps. */
@@ -18,7 +18,7 @@ export interface OrderedLog {
   readonly spaces: readonly KeptSpace[];
   /** Clock of the log, ms. */
   readonly clockMs: number;
-  readonly leaseTime: LeaseTime;
+  readonly leaseTime: StopTotals;
   readonly commitPoint: Sequence;
   /** The newest logged version. No revision of a namespace of the log is higher. */
   readonly version: Version;

@@ -27,7 +27,7 @@ import { LOST_REQUESTS } from '../protocol/request-results.js';
 import { versionAfterLoss } from '../view/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { StoppedTime } from './stopped-time.js';
-import type { Expiring, LeaseTime } from './time-anchor.js';
+import type { Expiring, StopTotals } from './time-anchor.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
 
@@ -195,7 +195,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.state.clock.at(this.host.now);
   }
 
-  get leaseTime(): LeaseTime {
+  get leaseTime(): StopTotals {
     return this.time.leaseTime;
   }
 

@@ -5,7 +5,7 @@ import { isGivenUp, isUp } from '../view/view.js';
 import type { ReplicaState } from './replica-state.js';
 import {
   type Expiring,
-  type LeaseTime,
+  type StopTotals,
   NO_STOPS,
   packAnchor,
   type TimeAnchor,
@@ -58,7 +58,7 @@ export class StoppedTime {
     private readonly callbacks: TimeCallbacks,
   ) {}
 
-  get leaseTime(): LeaseTime {
+  get leaseTime(): StopTotals {
     return this.anchor ?? NO_STOPS;
   }
 

@@ -8,7 +8,7 @@ const HEAD_BYTES = 4 * NUMBER_BYTES;
 export type Expiring = 'hashed key' | 'ordered key' | 'lease';
 
 /** What the leases of ordered namespaces need to know about the clock of their log. */
-export interface LeaseTime {
+export interface StopTotals {
   /** Sum of the stops that the clock of the log has skipped, ms. Leases do not count them. */
   readonly skippedMs: number;
   /** The clock minus `skippedMs` at the last accepted loss, which may have lost renewals; or 0. */
@@ -17,10 +17,10 @@ export interface LeaseTime {
   readonly hasKeys: boolean;
 }
 
-export const NO_STOPS: LeaseTime = { skippedMs: 0, lossMs: 0, hasKeys: false };
+export const NO_STOPS: StopTotals = { skippedMs: 0, lossMs: 0, hasKeys: false };
 
 /** Relates the clock of a log to wall clocks. It is the value of a Begin entry. */
-export interface TimeAnchor extends LeaseTime {
+export interface TimeAnchor extends StopTotals {
   /** See `ServerClocks.isOneMachine`. It is stored because a boot renames the machine. */
   readonly isOneMachine: boolean;
   /** Upper bound of the wall clock of each process minus the clock of the log, ms. */
