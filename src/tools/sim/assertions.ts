@@ -5,6 +5,9 @@ import type { Clock } from './clock.js';
 /** The `promise` of a violation that an assertion has found, and not a checker. */
 export const ASSERTION = 'assertion';
 
+/** The `promise` of a run that an exception has ended. */
+export const BUG = 'bug';
+
 /**
  * Records the first failed assertion of a run. The run continues as if the assertion did not exist,
  * so it also shows whether the checkers find the fault.
@@ -34,5 +37,5 @@ export class FailedAssertion {
 
 /** True if a checker has found one of the violations. */
 export function isCaughtByChecker(violations: readonly Violation[]): boolean {
-  return violations.some(({ promise }) => promise !== ASSERTION);
+  return violations.some(({ promise }) => promise !== ASSERTION && promise !== BUG);
 }

@@ -189,18 +189,19 @@ export class LongMove {
   }
 
   /** Pauses or kills one server after another. */
-  private disturb(): void {
+  private disturb(busyMs = 0): void {
     const { random, world } = this;
-    world.clock.after(random.between(1500, 4000), () => {
+    world.clock.after(Math.max(busyMs + 100, random.between(1500, 4000)), () => {
       if (this.isOver) return;
       const host = random.pick(world.hosts);
-      const forMs = random.pick([50, 300, 1400]);
+      // After the longest time, no log has all entries that the server has missed.
+      const forMs = random.pick([50, 300, 1400, 2400]);
       if (random.chance(0.3)) host.process?.pause(forMs);
       else {
         host.crash();
         world.clock.after(forMs, () => host.start());
       }
-      this.disturb();
+      this.disturb(forMs);
     });
   }
 

@@ -187,7 +187,7 @@ async function runRanges(
 
 /**
  * Returns the first of `CATCH_WITHIN` seeds in which a checker catches the sabotage, or null. A
- * failed assertion is printed, but is not enough, because sabotages are the test of the checkers.
+ * failed assertion or an exception is not enough, because sabotages are the test of the checkers.
  */
 async function catchOne(
   sabotage: Sabotage,

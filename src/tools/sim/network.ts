@@ -70,6 +70,8 @@ export class Network {
   duplicated = 0;
   /** For faults: called when a message arrives. */
   onArrival: ((kind: string, from: Node, to: Node) => void) | null = null;
+  /** For faults: returns true for messages that are lost. */
+  loses: ((kind: string, from: Node) => boolean) | null = null;
   readonly connections = new Set<Connected>();
   /** Machines of clients with a limit for each direction, bytes per ms. */
   readonly bandwidths = new Map<Node, number>();
@@ -98,7 +100,8 @@ export class Network {
   sendOnce(from: Node, to: Node, kind: string, deliver: () => void, onLost?: () => void): void {
     this.sent += 1;
     if (this.sent > STORM) throw new Error(`a storm of messages: ${kind} from ${from} to ${to}`);
-    if (this.isLost(from, to) || this.random.chance(this.weather.loss)) this.lose(onLost);
+    const isLost = this.isLost(from, to) || this.loses?.(kind, from) === true;
+    if (isLost || this.random.chance(this.weather.loss)) this.lose(onLost);
     else this.carry(from, to, kind, deliver, onLost);
   }
 
@@ -144,6 +147,7 @@ export class Network {
   /** Ends every fault. */
   calm(): void {
     this.weather = CALM;
+    this.loses = null;
     this.cuts.clear();
     this.deaf.clear();
     this.slow.clear();

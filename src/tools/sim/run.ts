@@ -22,7 +22,7 @@ import { WatchHistory } from '../checkers/watches.js';
 import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checkers/transactions.js';
 import { keyIn, Mode } from '../../core/view/namespace.js';
 import { bucketOf } from '../../core/view/key-location.js';
-import { FailedAssertion } from './assertions.js';
+import { BUG, FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { BackupClient } from './clients/backup-client.js';
 import { ContextForger } from './clients/context-forger.js';
@@ -223,7 +223,7 @@ class Run {
       this.stopAll();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      this.violations.push({ promise: 'bug', what, keys: [] });
+      this.violations.push({ promise: BUG, what, keys: [] });
     }
     this.violations.push(...(this.world.users?.checker.violations ?? []));
     this.violations.push(...this.world.watch.violations);

@@ -47,6 +47,8 @@ export interface Settings {
   readonly thinkMs: number;
   readonly attemptMs: number;
   readonly slowness?: Slowness;
+  /** True if every client sends through a `Balancer`; otherwise half of them do. */
+  readonly isBalanced?: boolean;
 }
 
 /** Slowness that lasts for the whole run, also after the faults have healed. */

@@ -20,6 +20,9 @@ export const CAUSAL_NAMESPACE = 1;
 
 /** Time after the last fault until a session must be able to read everything, ms. */
 const PATIENCE_MS = 20_000;
+const READS_AT_END = 5;
+/** More keys than a run has. */
+const SCAN_LIMIT = 100;
 /** Errors of the client's clock, ms. No server relies on the clocks of clients. */
 const WALL_ERRORS_MS = [0, 0, -5, 200, -3_600_000, 600_000, 100_000_000_000];
 
@@ -66,8 +69,22 @@ export class CausalClient {
     const draw = random.real();
     if (draw < 0.02) await this.count(key);
     else if (draw < 0.1) await this.scan(key);
+    else if (draw < 0.12) await this.outlive();
     else if (draw < 0.5) await this.read(key);
-    else await this.write(key, draw < 0.85 ? `${this.index}:${++this.writes}` : null);
+    else await this.write(key, draw < 0.85 ? this.nextValue() : null);
+  }
+
+  /** Reads a value repeatedly as it expires. Other clients would overwrite a shared key before. */
+  private async outlive(): Promise<void> {
+    const key = `own${this.index}`;
+    const ttlMs = this.random.whole(1, 50);
+    await this.write(key, this.nextValue(), ttlMs);
+    await sleep(ttlMs);
+    for (let reads = 0; reads < READS_AT_END; reads += 1) await this.read(key);
+  }
+
+  private nextValue(): string {
+    return `${this.index}:${++this.writes}`;
   }
 
   /** After the healing the session must be able to read every key (D5). */
@@ -88,9 +105,8 @@ export class CausalClient {
     return true;
   }
 
-  private async write(key: Key, value: string | null): Promise<void> {
+  private async write(key: Key, value: string | null, ttlMs = value === null ? 0 : this.drawTtl()): Promise<void> {
     const { history, session, timeoutMs } = this;
-    const ttlMs = value === null ? 0 : this.drawTtl();
     const write = history.begin(this.number, key, value, ttlMs);
     const bytes = value === null ? null : toBytes(value);
     const result = await this.outcomeOf(session.write(key, bytes, { ttlMs, timeoutMs }, asItIs));
@@ -100,7 +116,7 @@ export class CausalClient {
   /** Reads a key by a scan of its log. A page shows no versions of deleted keys. */
   private async scan(key: Key): Promise<void> {
     const prefix = keyIn(CAUSAL_NAMESPACE, '');
-    const parts = { prefix, limit: this.keys.length, isReverse: this.random.chance(0.5) };
+    const parts = { prefix, limit: SCAN_LIMIT, isReverse: this.random.chance(0.5) };
     const result = await this.askBucket(OperationKind.ScanLog, key, '', parts);
     const found = result?.records.find((record) => record.key === prefix + key);
     if (found) this.history.read(this.number, key, toText(found.value), found.version);

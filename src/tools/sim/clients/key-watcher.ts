@@ -9,6 +9,7 @@ import { intentFor } from '../../../core/operations/entry-changes.js';
 import { bucketOf } from '../../../core/view/key-location.js';
 import { LogPositions } from '../../../core/view/log-positions.js';
 import { keyIn, storedRange } from '../../../core/view/namespace.js';
+import { sleep } from '../../../runtime/clock.js';
 import type { Prng } from '../../checkers/prng.js';
 import { copyOf, type WatchedStretch, type WatchHistory } from '../../checkers/watches.js';
 import { Application, refusalIn } from '../library/application.js';
@@ -18,6 +19,9 @@ import type { World } from '../world.js';
 
 /** Probability that a new watch continues with the token, for each event. */
 const HANDED_OVER = 0.03;
+/** Probability that the new watch begins late, so that it needs older entries or former logs. */
+const LATE = 0.15;
+const MOST_LATE_MS = 1500;
 const LOOK_MS = 100;
 
 export interface KeyWatcherOptions {
@@ -98,6 +102,7 @@ export class KeyWatcher {
         if (this.idle || random.chance(HANDED_OVER)) break;
       }
       stop.abort();
+      if (!this.idle && random.chance(LATE)) await sleep(random.between(0, MOST_LATE_MS));
     }
   }
 

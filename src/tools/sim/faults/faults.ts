@@ -148,7 +148,10 @@ const drainServer: Injector = (world, random) => {
   return `drain server on host ${host.node} for ${forMs} ms`;
 };
 
-/** Cuts off and drains the next server that takes a causal write, which only it then has. */
+/**
+ * Drains the next server that takes a causal write, and loses its gossip, so that only it has the
+ * write. A cut would also hold up the release of its copy (M2).
+ */
 export const drainWriter: Injector = (world, _, defer) => {
   const onHappened = defer();
   const aloneMs = 2_500;
@@ -160,12 +163,12 @@ export const drainWriter: Injector = (world, _, defer) => {
     if (!isArmed || !host || !change.records.some(({ writer }) => writer === server)) return;
     isArmed = false;
     onHappened();
-    const others = world.hosts.filter((other) => other !== host).map(({ node }) => node);
-    cutGroups(world, [host.node], others, aloneMs, false);
+    world.network.loses = (kind, from) => from === host.node && kind.startsWith('causal');
+    world.clock.after(aloneMs, () => (world.network.loses = null));
     world.clock.after(200, () => world.leader.drain(host.disk.id, false));
     world.clock.after(aloneMs + 1_000, () => world.leader.drain(host.disk.id, true));
   };
-  return `the next server with a causal write alone for ${aloneMs} ms, and drained`;
+  return `the next server with a causal write is drained, and its gossip lost for ${aloneMs} ms`;
 };
 
 /** An operator cancels a rebalance, or pauses it and changes its rate. */
@@ -309,7 +312,7 @@ const lossBurst: Injector = (world, random) => {
   return `${loss * 100} % of messages lost for ${forMs} ms`;
 };
 
-const stepWall: Injector = (world, random) => {
+export const stepWall: Injector = (world, random) => {
   const { running } = world;
   if (running.length === 0) return null;
   const process = random.pick(running);
@@ -409,7 +412,7 @@ export class Faults {
   ) {
     this.draws = random.fork('each fault');
     const others = rots(settings, random) ? ROT : INJECTORS;
-    const isDrawn = !early && random.fork('restarts').chance(0.1);
+    const isDrawn = !early && chosen === undefined && random.fork('restarts').chance(0.1);
     world.isPunctual = isDrawn || chosen === RESTARTS;
     if (world.isPunctual) world.network.weather = { ...settings.weather, tail: 0, loss: 0 };
     const known = world.isPunctual ? RESTARTS : others;

@@ -13,8 +13,8 @@ export const LASTING = 0;
 /** The kinds of lasting faults, with their cumulative probabilities. */
 const KINDS = { removed: 0.25, dead: 0.5, deaf: 0.75, cut: 1 } as const;
 export const LASTING_KINDS = Object.keys(KINDS);
-/** `learner` is never drawn; a sabotage chooses it. */
-export type LastingKind = keyof typeof KINDS | 'learner';
+/** `learner` and `behind` are never drawn; a sabotage chooses them. */
+export type LastingKind = keyof typeof KINDS | 'learner' | 'behind';
 
 /** A fault that continues while clients expect answers. */
 export interface LastingFault {
@@ -42,6 +42,7 @@ export async function beginLastingFault(
   const victim = random.pick(spare);
   const who = `until the end: server on host ${victim.node}`;
   if (chosen === 'learner') return restartProposedLearner(world, victim);
+  if (chosen === 'behind') return leaveBehind(world, victim);
   const draw = chosen === undefined ? random.real() : KINDS[chosen];
   if (draw <= KINDS.dead) {
     victim.crash();
@@ -110,6 +111,18 @@ async function restartProposedLearner(world: World, victim: Host): Promise<Lasti
   await clock.pass(LONGEST_WAIT_MS);
   network.onArrival = null;
   const what = `until the end: the view leader dead; the learner on host ${victim.node} restarts`;
+  return { what, end: () => world.restartLeader() };
+}
+
+/** The view leader dies after all servers but one have received its last epoch. */
+async function leaveBehind(world: World, victim: Host): Promise<LastingFault> {
+  const { clock, network, leader, leaders, settings } = world;
+  network.cut(leader.node, victim.node);
+  leader.steer({ rateBytes: 1_000_000 });
+  await clock.pass(settings.leader.downAfterMs / 2);
+  for (const process of leaders.all) process.crash();
+  network.calm();
+  const what = `until the end: the view leader dead; host ${victim.node} has missed its last epoch`;
   return { what, end: () => world.restartLeader() };
 }
 

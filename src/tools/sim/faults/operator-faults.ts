@@ -38,7 +38,7 @@ const removeMost: Injector = (world, random) => {
  * One server continues alone, then its disk is lost. The others return, and an operator accepts the
  * loss of data that only this server had. See `losesNothing`.
  */
-const loseTheLast: Injector = (world, random, defer) => {
+export const loseTheLast: Injector = (world, random, defer) => {
   const onHappened = defer();
   const last = random.pick(world.hosts);
   const others = world.hosts.filter((host) => host !== last);

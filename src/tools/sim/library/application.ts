@@ -59,6 +59,10 @@ export function isUnanswered(world: World, { code }: Result, tookMs: number): bo
     : CODES[code].retryable;
 }
 
+function drawRoute({ settings }: World, random: Prng): Route {
+  return settings.isBalanced === true ? 'balancer' : random.pick(ROUTES);
+}
+
 /** A process with the shipped client library, from `connect` down to its HTTP/2 frames. */
 export class Application implements Runner {
   alive = true;
@@ -72,7 +76,7 @@ export class Application implements Runner {
     readonly world: World,
     readonly node: Node,
     random: Prng,
-    { route = random.pick(ROUTES), wallErrorMs = 0, failFast }: ApplicationOptions = {},
+    { route = drawRoute(world, random), wallErrorMs = 0, failFast }: ApplicationOptions = {},
   ) {
     const machines = machinesFor(world, node);
     const balancer = listeningServer(world, IMMORTAL, new Balancer(world, node, random.fork('lb')));

@@ -3,15 +3,10 @@ import type { Socket } from 'node:net';
 
 import type { Operation, Result } from '../../../core/common/operation.js';
 import { isUp, type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
-import {
-  ACCEPTED_FIELD,
-  CODE_FIELD,
-  LEADER_FIELD,
-  STANDBY,
-  STATUS,
-} from '../../../transport/grpc/call-error.js';
+import { CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { MessageReader } from '../../../transport/grpc/message-reader.js';
+import { ACCEPTED_BLOCK, HEAD_BLOCK } from '../../../transport/grpc/status-fields.js';
 import { encodeFields, type HeaderField } from '../../../transport/http2/hpack.js';
 import { Memory } from '../../../transport/http2/memory.js';
 import { ServerConnection } from '../../../transport/http2/server-connection.js';
@@ -37,7 +32,6 @@ const HEAD: readonly HeaderField[] = [
   [':status', '200'],
   ['content-type', 'application/grpc'],
 ];
-const HEAD_BLOCK = encodeFields([...HEAD, [ACCEPTED_FIELD, '1']]);
 const out = new ProtobufWriter();
 
 /** The listener's end of one gRPC call. Its methods may be called from any event. */
@@ -59,9 +53,8 @@ class ServedCall implements StreamOwner {
     this.reader.read(chunk, start, end);
   }
 
-  /** Accepts the call. */
-  begin(): void {
-    if (!this.hasHead) this.loop.enter(() => this.stream.head(HEAD_BLOCK));
+  begin(head = HEAD_BLOCK): void {
+    if (!this.hasHead) this.loop.enter(() => this.stream.head(head));
     this.hasHead = true;
   }
 
@@ -111,7 +104,7 @@ export interface KeyValues {
 }
 
 function serveExchange(call: ServedCall, submit: KeyValues['submit']): void {
-  call.begin();
+  call.begin(ACCEPTED_BLOCK);
   call.onMessage = (frame) => {
     readRequest(frame, null, (operation, id) => {
       submit(operation, (result) => {

@@ -7,11 +7,12 @@ import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
 import { ServerClocks } from '../../../core/protocol/server-clocks.js';
 import { loneServer } from '../clients/lone-writer.js';
+import { restartWithoutLeader } from '../faults/clock-faults.js';
 import { delayCausalRequests } from '../faults/link-faults.js';
 import { dayAheadForGood } from '../faults/wrong-day.js';
 import { CALM } from '../network.js';
 import type { Settings } from '../settings.js';
-import { crashAlone, crashOne } from '../faults/faults.js';
+import { crashAlone, crashOne, stepWall } from '../faults/faults.js';
 import { wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
@@ -50,7 +51,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     name: 'horizon-forgotten',
     breaks: 'D4: a late copy of a write brings back what was deleted',
     // Writes are rare, so that a deleted key is still absent when the copy arrives.
-    settings: threeCopies({ orderedLinks: false, chaosMs: 20_000, thinkMs: 300, attemptMs: 100 }),
+    settings: threeCopies({ orderedLinks: false, chaosMs: 20_000, thinkMs: 300, attemptMs: 100, isBalanced: true }),
     faults: [delayCausalRequests(CLIENTS)],
     causal: CLIENTS,
     install: () =>
@@ -89,14 +90,17 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'expires-by-order',
     breaks: 'TTL: what pulls the clock of writes ahead moves the ends of values',
+    // While most clocks are ahead, servers accept writes from the future.
+    settings: threeCopies({ chaosMs: 3_000, faultEveryMs: 200, thinkMs: 60 }),
+    faults: [stepWall],
     causal: CLIENTS,
     install: () => wrapGetter(CausalClock.prototype, 'time', (_, clock) => latestOf(clock)),
   },
   {
     name: 'expired-by-own-clock',
     breaks: 'D5: a replica serves what its reader has already seen to expire',
-    settings: threeCopies({ chaosMs: 20_000, thinkMs: 60, attemptMs: 100 }),
-    faults: [crashOne],
+    settings: threeCopies({ chaosMs: 8_000, faultEveryMs: 1_000, thinkMs: 30, isBalanced: true }),
+    faults: [restartWithoutLeader],
     causal: CLIENTS,
     install: () => wrap(CausalClock.prototype, 'timeFor', (_, { time }) => time),
   },

@@ -141,8 +141,22 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'expiry-not-agreed',
     breaks: 'TTL: the primary answers that a value has expired, and does not log that',
-    causal: CLIENTS,
-    settings: stormy(() => ({ clients: 1, thinkMs: 150 })),
+    causal: 1,
+    // The log has few other entries, which would keep its time, and is served again quickly.
+    settings: ({ view, server, disk, ...drawn }) => ({
+      ...drawn,
+      servers: 1,
+      joinsLater: 0,
+      clients: 0,
+      view: { ...view, policy: 'ring', shardCount: 0, minInSync: 1, leaseMs: 60, graceMs: 75 },
+      server: { ...server, digestEveryMs: 60_000 },
+      disk: { ...disk, stall: 0 },
+      weather: CALM,
+      chaosMs: 30_000,
+      faultEveryMs: 600,
+      thinkMs: 60,
+      attemptMs: 100,
+    }),
     faults: [crashSeveral],
     install: () =>
       together(
@@ -160,8 +174,8 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'leaves-with-its-writes',
     breaks: 'D5: a server drops a bucket although others lack what it took for it',
-    // Gossip is much faster than a move, so only a server that is cut off leaves with writes. Any
-    // later write to the key hides the loss, so there is one session, whose reads outlast the cut.
+    // Gossip is much faster than a move, so a server leaves with writes only if its gossip is lost.
+    // Any later write to the key hides the loss, so there is one session, whose reads are patient.
     causal: 1,
     settings: ({ view, ...drawn }) => ({
       ...drawn,
@@ -170,7 +184,7 @@ export const CAUSAL: readonly Sabotage[] = [
       clients: 1,
       view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
       weather: CALM,
-      chaosMs: 60_000,
+      chaosMs: 30_000,
       faultEveryMs: 5000,
       thinkMs: 50,
       attemptMs: 4000,

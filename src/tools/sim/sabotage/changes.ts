@@ -5,6 +5,7 @@ import { Replicas } from '../../../core/server/replicas.js';
 import { type LogRow, NO_CHANGE, tableOf } from '../../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
 import { changeView, crashLeader, crashOne } from '../faults/faults.js';
+import { CALM } from '../network.js';
 import { together, wrap } from './patch.js';
 import { replicated, type Sabotage, stormy } from './sabotage.js';
 
@@ -43,7 +44,17 @@ export const CHANGES: readonly Sabotage[] = [
   {
     name: 'page-overwrites-entries',
     breaks: 'D2: a learner applies entries while an older page is under way',
-    settings: stormy(({ weather }) => ({ weather: { ...weather, tail: 0.02 } })),
+    // Writes commit faster than a page is read, and digests are compared before the next write.
+    settings: stormy(({ view, server }) => ({
+      clients: 6,
+      keys: 24,
+      thinkMs: 10,
+      chaosMs: 4_000,
+      view: { ...view, replicaCount: 2, policy: 'ring', shardCount: 0, rebalanceRateBytes: 0 },
+      server: { ...server, chunkBytes: 4096, digestEveryMs: 100 },
+      disk: { minFlushMs: 0.1, maxFlushMs: 0.5, stall: 0 },
+      weather: { ...CALM, minDelayMs: 0.1, maxDelayMs: 0.5 },
+    })),
     faults: [changeView],
     install: () =>
       together(

@@ -11,10 +11,11 @@ import { Scans } from '../../../core/operations/scans.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { crashAtVote } from '../faults/vote-faults.js';
 import { CALM } from '../network.js';
+import { resetConnections } from '../faults/client-faults.js';
 import { crashSeveral } from '../faults/faults.js';
 import { twoReplicas } from '../settings.js';
 import { wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { contended, type Sabotage, stormy } from './sabotage.js';
 
 /** One replica on a slow disk, so that a crash loses the entry that was just logged. */
 const slowSingleCopies = stormy(({ view }) => ({
@@ -146,6 +147,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'commit-past-locks',
     breaks: 'D3: a commit of one bucket does not wait for another that holds one of its keys',
+    settings: contended,
     install: () =>
       wrap(Serving.prototype, 'blocked', (original, _self, args) => {
         return args[1].kind === OperationKind.SetR ? false : original(...args);
@@ -155,6 +157,8 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'commit-unrecorded',
     breaks:
       'D3: a commit of one bucket is refused by what may never be committed, and leaves no trace',
+    settings: (drawn) => ({ ...contended(drawn), servers: 1, keys: 1, faultEveryMs: 400 }),
+    faults: [crashSeveral],
     install: () =>
       wrap(Serving.prototype, 'commit', (original, self, args) => {
         const [request, operation] = args;
@@ -185,6 +189,8 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'forget-sums',
     breaks: 'D4: a retry of an add does not get the sum that the first attempt made',
+    settings: stormy(() => ({ clients: 6, chaosMs: 3_000, faultEveryMs: 100 })),
+    faults: [resetConnections],
     install: () =>
       wrap(ReplicaState.prototype, 'applyAdd', (_original, self, [entry, bucket, store]) => {
         const { key, value, version } = entry;

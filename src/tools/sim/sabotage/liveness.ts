@@ -39,6 +39,7 @@ export const LIVENESS: readonly Sabotage[] = [
     name: 'views-from-leader-only',
     breaks: 'V3: servers do not send their view to peers that are behind',
     ...SETUP,
+    lasting: 'behind',
     install: () => wrap(ViewExchange.prototype, 'onEpoch', () => undefined),
   },
   {

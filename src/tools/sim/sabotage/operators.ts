@@ -2,17 +2,19 @@ import { Spread } from '../../../core/placement/spread.js';
 import { ViewLeader } from '../../../core/view-leader/view-leader.js';
 import { ServerRemoval } from '../../../core/view-leader/server-removal.js';
 import { crashLeader } from '../faults/faults.js';
-import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
+import { loseTheLast, OPERATOR_FAULTS } from '../faults/operator-faults.js';
 import { wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { quiet, type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the checks of operator commands. */
 export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
-    settings: stormy(),
-    faults: OPERATOR_FAULTS,
+    // The operator accepts the loss only if the last server has logged no write alone. With two
+    // servers, the one that is left would keep its copy anyway.
+    settings: quiet({ servers: 4, faultEveryMs: 3_000, thinkMs: 500 }),
+    faults: [loseTheLast],
     install: () =>
       wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
         const orphans = original(...args);

@@ -101,9 +101,7 @@ export const ORDERED: readonly Sabotage[] = [
     faults: [crashAlone, partition],
     ordered: CLIENTS,
     install: () =>
-      wrap(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
-        rows.versionOf(space, key, false),
-      ),
+      wrap(SpaceRows.prototype, 'peek', (original, _, [space, key]) => original(space, key, false)),
   },
   {
     name: 'compacted-served',

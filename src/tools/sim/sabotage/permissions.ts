@@ -6,7 +6,7 @@ import { Revocations } from '../../../core/server/revocations.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { twoReplicas } from '../settings.js';
 import { during, together, type Undo, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { contended, type Sabotage } from './sabotage.js';
 
 /** Skips both checks of a revocation: when it arrives, and when the keys are deleted. */
 function revokeUnchecked(): Undo {
@@ -38,6 +38,8 @@ export const PERMISSIONS: readonly Sabotage[] = [
     name: 'permission-on-arrival',
     breaks: 'S2: a write that waited takes effect without a permission',
     users: true,
+    // Writes often wait for the locks of transactions, and get them a moment later.
+    settings: (drawn) => ({ ...contended(drawn), chaosMs: 15_000 }),
     install: checkOnArrival,
   },
   {

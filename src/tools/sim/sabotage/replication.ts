@@ -72,6 +72,8 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'skip-reconciliation',
     breaks: 'D1: a new primary takes the logs of the others to be like its own',
+    settings: replicated(),
+    faults: [crashAlone, crashOne],
     install: () =>
       wrap(Primary.prototype, 'follow', (original, self, args) => {
         original(...args);

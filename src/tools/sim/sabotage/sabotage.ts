@@ -1,5 +1,6 @@
 import type { Injector } from '../faults/injector.js';
 import type { LastingKind } from '../faults/lasting-faults.js';
+import { CALM } from '../network.js';
 import type { ProcessSabotage } from '../server-process.js';
 import type { Settings } from '../settings.js';
 
@@ -71,4 +72,37 @@ export function replicated(
     view: { ...drawn.view, replicaCount: 3, minInSync: 1, policy: 'ring', shardCount: 0 },
     ...more(drawn),
   }));
+}
+
+/** Two servers and replicas, one client, a calm network and rare digests, with `more` changes. */
+export function quiet(more: Partial<Settings>, minInSync = 2): (drawn: Settings) => Settings {
+  return ({ view, server, leader, disk, ...drawn }) => ({
+    ...drawn,
+    servers: 2,
+    joinsLater: 0,
+    clients: 1,
+    chaosMs: 15_000,
+    view: { ...view, replicaCount: 2, minInSync, policy: 'ring', shardCount: 0 },
+    server: { ...server, digestEveryMs: 60_000 },
+    leader: { ...leader, replaceAfterMs: 60_000 },
+    disk: { ...disk, stall: 0 },
+    weather: CALM,
+    ...more,
+  });
+}
+
+/** Six busy clients on three keys in different logs, with slow disks and without faults. */
+export function contended({ view, ...drawn }: Settings): Settings {
+  return {
+    ...drawn,
+    servers: 3,
+    clients: 6,
+    keys: 3,
+    thinkMs: 4,
+    attemptMs: 1_500,
+    faultEveryMs: 100_000,
+    view: { ...view, bucketCount: 16, replicaCount: 1, minInSync: 1, policy: 'ring', shardCount: 0 },
+    disk: { minFlushMs: 20, maxFlushMs: 40, stall: 0 },
+    weather: CALM,
+  };
 }

@@ -3,9 +3,8 @@ import { Primary } from '../../../core/replication/primary.js';
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { wrap, wrapGetter } from './patch.js';
-import { restartPrimary } from '../faults/clock-faults.js';
-import { DISK_FAULTS } from '../faults/disk-faults.js';
-import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
+import { changeView, crashOne } from '../faults/faults.js';
+import { CALM } from '../network.js';
 import type { Sabotage } from './sabotage.js';
 
 /** Sabotages of the logs that buckets share, and of their division and joining. */
@@ -44,16 +43,21 @@ export const SHARING: readonly Sabotage[] = [
   {
     name: 'replay-over-copies',
     breaks: 'D2: after a crash, old entries of a former log overwrite what was copied since',
-    // A log is divided, buckets move, and the crash comes before a checkpoint.
+    // A log is divided, buckets move, and the crash comes before a checkpoint. With many keys,
+    // no later write hides the old value.
     settings: (drawn) => ({
       ...drawn,
       servers: 3,
       joinsLater: 1,
-      view: { ...drawn.view, replicaCount: 2, bucketCount: 8, policy: 'ring', shardCount: 0 },
-      leader: { ...drawn.leader, replaceAfterMs: 500 },
+      clients: 2,
+      keys: 40,
+      thinkMs: 30,
+      faultEveryMs: 600,
+      view: { ...drawn.view, replicaCount: 2, bucketCount: 8, policy: 'ring', shardCount: 0, rebalanceRateBytes: 0 },
+      weather: CALM,
       checkpointEveryMs: 60_000,
     }),
-    faults: [...OPERATOR_FAULTS, ...DISK_FAULTS, restartPrimary],
+    faults: [changeView, crashOne],
     install: () =>
       wrap(LogReplay.prototype, 'replaced', (original, _, [one]) =>
         original({ ...one, buckets: [] }),

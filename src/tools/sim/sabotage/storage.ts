@@ -7,7 +7,7 @@ import { Repair } from '../../../core/server/repair.js';
 import { SimulatedStore } from '../store.js';
 import { changeView, damageRecord } from '../faults/faults.js';
 import { wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { quiet, type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the protection of stored data. */
 export const STORAGE: readonly Sabotage[] = [
@@ -70,6 +70,8 @@ export const STORAGE: readonly Sabotage[] = [
   {
     name: 'drop-unreleased',
     breaks: 'M2: a copy is deleted although those that stay may be damaged',
+    // No read finds the damage before the replica set shrinks to one server.
+    settings: quiet({ faultEveryMs: 400, thinkMs: 200 }, 1),
     faults: [damageRecord, damageRecord, changeView],
     install: () => wrap(CopyRelease.prototype, 'isReleased', () => true),
   },

@@ -5,8 +5,9 @@ import { ReplacedValues } from '../../../core/operations/replaced-values.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { LogPositions } from '../../../core/view/log-positions.js';
+import { changeView } from '../faults/faults.js';
 import { during, together, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 const WATCHERS = 2;
 
@@ -22,6 +23,10 @@ export const WATCHES: readonly Sabotage[] = [
   {
     name: 'watch-gap-at-regrouping',
     breaks: 'W1: what a watch has not seen of a log is skipped when its buckets get another one',
+    settings: stormy(({ view }) => ({
+      view: { ...view, bucketCount: 8, replicaCount: 2, policy: 'ring', shardCount: 0 },
+    })),
+    faults: [changeView],
     watchers: WATCHERS,
     install: () =>
       wrap(LogFeed.prototype, 'submit', (original, self, [request, operation]) => {
@@ -34,6 +39,10 @@ export const WATCHES: readonly Sabotage[] = [
   {
     name: 'watch-gap-in-history',
     breaks: 'W1: a watch continues with what is left of the history, without an error',
+    settings: stormy(({ server }) => ({
+      server: { ...server, cacheBytes: 1000 },
+      checkpointEveryMs: 200,
+    })),
     watchers: WATCHERS,
     install: () =>
       wrap(ChangeHistory.prototype, 'askNext', (original, self, [search]) => {
