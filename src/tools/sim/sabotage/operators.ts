@@ -11,9 +11,12 @@ export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
-    // The operator accepts the loss only if the last server has logged no write alone. With two
-    // servers, the one that is left would keep its copy anyway.
-    settings: quiet({ servers: 4, faultEveryMs: 3_000, thinkMs: 500 }),
+    // The operator accepts the loss only if the last server has logged no write alone. On a ring,
+    // the server with the live copy stays a replica, and so keeps that copy anyway.
+    settings: (drawn) => {
+      const { view, ...rest } = quiet({ servers: 4, faultEveryMs: 3_000, thinkMs: 500 })(drawn);
+      return { ...rest, view: { ...view, policy: 'modulo', bucketCount: 16 } };
+    },
     faults: [loseTheLast],
     install: () =>
       wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {

@@ -22,9 +22,9 @@ import { Watchers } from '../../../core/watches/watchers.js';
 import type { EntryWrite } from '../../../core/protocol/entry.js';
 import { recordsIn } from '../../../core/records/history-block.js';
 import { STAMP_BYTES } from '../../../core/records/stored-value.js';
-import { crashAlone, partition, pauseServer } from '../faults/faults.js';
+import { pauseServer } from '../faults/faults.js';
 import { during, together, type Undo, wrap } from './patch.js';
-import { replicated, type Sabotage, stormy } from './sabotage.js';
+import { contended, type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 3;
 
@@ -97,11 +97,13 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'logged-value-read',
     breaks: 'O1: a read of a key returns a value that is logged and not committed',
-    settings: replicated(() => ({ clients: 1 })),
-    faults: [crashAlone, partition],
+    // With slow disks, the next read of a range is still at an older revision.
+    settings: (drawn) => ({ ...contended(drawn), clients: 1 }),
     ordered: CLIENTS,
     install: () =>
-      wrap(SpaceRows.prototype, 'peek', (original, _, [space, key]) => original(space, key, false)),
+      wrap(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
+        rows.versionOf(space, key, false),
+      ),
   },
   {
     name: 'compacted-served',

@@ -12,7 +12,7 @@ import { crashAlone, crashOne, crashSeveral, partition, pauseServer } from '../f
 import { isolateAfterProposal } from '../faults/late-proposals.js';
 import { twoReplicas } from '../settings.js';
 import { wrap } from './patch.js';
-import { replicated, type Sabotage, stormy } from './sabotage.js';
+import { contended, replicated, type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the log, the flush and the catch-up. */
 export const REPLICATION: readonly Sabotage[] = [
@@ -35,13 +35,13 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'count-unlogged',
-    breaks: 'D2: a primary counts entries as durable that its log has not got yet',
+    breaks: 'D2: a primary counts entries as durable that its log has not flushed yet',
+    settings: (drawn) => ({ ...contended(drawn), chaosMs: 3_000, faultEveryMs: 400 }),
+    faults: [crashOne],
     install: () =>
-      wrap(Primary.prototype, 'confirmDurable', (original, self) => {
-        const persisted = self['persisted'];
-        self['persisted'] = self.state.last;
+      wrap(Primary.prototype, 'flush', (original, self) => {
         original();
-        self['persisted'] = persisted;
+        self.onLogged(self.ballot, self.state.last);
       }),
   },
   {
