@@ -317,6 +317,9 @@ export class OrderedTransactions {
     isWrite: boolean,
   ): void {
     const { host, log, reads, spaces } = this;
+    // No request waits for a read set that begins and ends in one call. A retry of the waiting ones
+    // would include this transaction, if it waits for something else, and so never end.
+    let mayBeAwaited = spaces.readSets.has(space, request);
     if (isWrite && !this.beginsReadSet(request, operation, space, transaction)) return;
     const { revision } = spaces.rows.stateOf(space, true);
     const run = { space, revision, untilMs: host.now + operation.timeoutMs };
@@ -338,8 +341,9 @@ export class OrderedTransactions {
           rangeQueueOf(space),
         );
       }
-      if (isWrite) spaces.onFree(space);
+      if (isWrite && mayBeAwaited) spaces.onFree(space);
     });
+    mayBeAwaited = true;
   }
 
   /** Returns false if the transaction waits, because it reads only committed keys. */

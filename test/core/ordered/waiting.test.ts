@@ -23,6 +23,26 @@ test('a revocation that had no effect by its answer deletes no keys', () => {
   });
 });
 
+test('a transaction that counts from memory waits for the end of its lease', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: 7, ttlMs: 3_600_000 }));
+  const revision = cluster.run(1, asked(transaction([put('a', '1')])))!.ordered!.revision;
+  cluster.run(1, asked(transaction([put('b', '1')])));
+  const options = { ...PLAIN_READ, revision, countOnly: true };
+  const count = { type: 'read', range: ALL, options } as const;
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  cluster.submit(1, asked({ type: 'revoke', lease: 7 }));
+  cluster.pass(50);
+  const requests = ['c', 'd'].map((key) => {
+    return cluster.submit(1, asked(transaction([count, put(key, '1', 7)])));
+  });
+  cluster.pass(100);
+  cluster.lost = () => false;
+  cluster.pass(1000);
+  const codes = requests.map((request) => cluster.results.get(request)?.code);
+  expect(codes).toEqual([Code.LeaseEnded, Code.LeaseEnded]);
+});
+
 test('a renewal that came in time keeps the lease', () => {
   const cluster = ordered();
   const renewal = () => asked({ type: 'renew', leases: [7] });

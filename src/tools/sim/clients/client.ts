@@ -118,6 +118,7 @@ export class Recorder {
 
 function conditionIn({ condition, ifVersion }: Pick<Wish, 'condition' | 'ifVersion'>): object {
   if (condition === ConditionKind.IfAbsent) return { ifAbsent: true };
+  if (condition === ConditionKind.IfNotNegative) return { ifNotNegative: true };
   return condition === ConditionKind.IfVersion ? { ifVersion } : {};
 }
 

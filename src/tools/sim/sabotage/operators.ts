@@ -14,8 +14,13 @@ export const OPERATORS: readonly Sabotage[] = [
     // The operator accepts the loss only if the last server has logged no write alone. On a ring,
     // the server with the live copy stays a replica, and so keeps that copy anyway.
     settings: (drawn) => {
-      const { view, ...rest } = quiet({ servers: 4, faultEveryMs: 3_000, thinkMs: 500 })(drawn);
-      return { ...rest, view: { ...view, policy: 'modulo', bucketCount: 16 } };
+      const { view, leader, ...rest } = quiet({ servers: 4, accounts: 24, thinkMs: 2_000 })(drawn);
+      return {
+        ...rest,
+        view: { ...view, policy: 'modulo', bucketCount: 16, leaseMs: 60, graceMs: 75 },
+        leader: { ...leader, downAfterMs: 300 },
+        faultEveryMs: 3_000,
+      };
     },
     faults: [loseTheLast],
     install: () =>
