@@ -105,7 +105,11 @@ export class CausalClient {
     return true;
   }
 
-  private async write(key: Key, value: string | null, ttlMs = value === null ? 0 : this.drawTtl()): Promise<void> {
+  private async write(
+    key: Key,
+    value: string | null,
+    ttlMs = value === null ? 0 : this.drawTtl(),
+  ): Promise<void> {
     const { history, session, timeoutMs } = this;
     const write = history.begin(this.number, key, value, ttlMs);
     const bytes = value === null ? null : toBytes(value);

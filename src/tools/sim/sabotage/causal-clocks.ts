@@ -51,7 +51,13 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     name: 'horizon-forgotten',
     breaks: 'D4: a late copy of a write brings back what was deleted',
     // Writes are rare, so that a deleted key is still absent when the copy arrives.
-    settings: threeCopies({ orderedLinks: false, chaosMs: 20_000, thinkMs: 300, attemptMs: 100, isBalanced: true }),
+    settings: threeCopies({
+      orderedLinks: false,
+      chaosMs: 20_000,
+      thinkMs: 300,
+      attemptMs: 100,
+      isBalanced: true,
+    }),
     faults: [delayCausalRequests(CLIENTS)],
     causal: CLIENTS,
     install: () =>

@@ -11,23 +11,26 @@ export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
-    // The operator accepts the loss only if the last server has logged no write alone. On a ring,
-    // the server with the live copy stays a replica, and so keeps that copy anyway.
+    // The operator accepts the loss only if the last server has logged no write alone.
     settings: (drawn) => {
       const { view, leader, ...rest } = quiet({ servers: 4, accounts: 24, thinkMs: 2_000 })(drawn);
       return {
         ...rest,
-        view: { ...view, policy: 'modulo', bucketCount: 16, leaseMs: 60, graceMs: 75 },
+        view: { ...view, bucketCount: 8, leaseMs: 60, graceMs: 75 },
         leader: { ...leader, downAfterMs: 300 },
         faultEveryMs: 3_000,
       };
     },
     faults: [loseTheLast],
     install: () =>
-      wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
-        const orphans = original(...args);
-        return orphans.map((orphan) => ({ ...orphan, survivors: null, isEnding: false }));
-      }),
+      wrap(ServerRemoval.prototype, 'orphans', (original, _, [only, live]) =>
+        original(only, live).map(({ row, survivors }) => {
+          // A server with a copy would keep it if it were among the new replicas.
+          const empty = live.find(({ ordinal }) => !survivors?.replicas.includes(ordinal));
+          const chosen = empty && { replicas: [empty.ordinal], records: 0, unfinished: false };
+          return { row, survivors: chosen ?? null, isEnding: false };
+        }),
+      ),
   },
   {
     name: 'copies-share-a-machine',

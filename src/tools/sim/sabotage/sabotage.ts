@@ -101,7 +101,14 @@ export function contended({ view, ...drawn }: Settings): Settings {
     thinkMs: 4,
     attemptMs: 1_500,
     faultEveryMs: 100_000,
-    view: { ...view, bucketCount: 16, replicaCount: 1, minInSync: 1, policy: 'ring', shardCount: 0 },
+    view: {
+      ...view,
+      bucketCount: 16,
+      replicaCount: 1,
+      minInSync: 1,
+      policy: 'ring',
+      shardCount: 0,
+    },
     disk: { minFlushMs: 20, maxFlushMs: 40, stall: 0 },
     weather: CALM,
   };
