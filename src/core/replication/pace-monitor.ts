@@ -19,7 +19,7 @@ const WINDOW_PULSES = 8;
 /** A server is far behind when it takes this many times as long as the others. */
 const FAR = 3;
 /** A single wait must also be this many times the tail of the others. */
-const BEYOND_TAIL = 4;
+const BEYOND_TAIL = 6;
 /** A lasting lag must exceed this share of `slowAfterMs`. */
 const LASTING_SHARE = 1 / 10;
 
@@ -231,7 +231,8 @@ export class PaceMonitor {
     if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs ?? 0, mate.othersMs);
     else if (waitedMs >= patience * view.parameters.slowAfterMs) {
       const othersMs = this.ofOthers(mate, (other) => other.recentMs(now));
-      const tailMs = this.ofOthers(mate, (other) => other.tailMs);
+      // A load that has just begun is not in the tail yet, and reaches the primary first.
+      const tailMs = this.ofOthers(mate, (other) => (patience > 1 ? other.worstMs : other.tailMs));
       const isFar = waitedMs >= FAR * othersMs && waitedMs >= patience * BEYOND_TAIL * tailMs;
       if (isFar) this.report(mate, waitedMs, othersMs);
     }
