@@ -2,22 +2,35 @@ import { Spread } from '../../../core/placement/spread.js';
 import { ViewLeader } from '../../../core/view-leader/view-leader.js';
 import { ServerRemoval } from '../../../core/view-leader/server-removal.js';
 import { crashLeader } from '../faults/faults.js';
-import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
+import { loseTheLast, OPERATOR_FAULTS } from '../faults/operator-faults.js';
 import { wrap } from './patch.js';
-import { type Sabotage, stormy } from './sabotage.js';
+import { quiet, type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the checks of operator commands. */
 export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
-    settings: stormy(),
-    faults: OPERATOR_FAULTS,
+    // The operator accepts the loss only if the last server has logged no write alone.
+    settings: (drawn) => {
+      const { view, leader, ...rest } = quiet({ servers: 4, accounts: 24, thinkMs: 2_000 })(drawn);
+      return {
+        ...rest,
+        view: { ...view, bucketCount: 8, leaseMs: 60, graceMs: 75 },
+        leader: { ...leader, downAfterMs: 300 },
+        faultEveryMs: 3_000,
+      };
+    },
+    faults: [loseTheLast],
     install: () =>
-      wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
-        const orphans = original(...args);
-        return orphans.map((orphan) => ({ ...orphan, survivors: null, isEnding: false }));
-      }),
+      wrap(ServerRemoval.prototype, 'orphans', (original, _, [only, live]) =>
+        original(only, live).map(({ row, survivors }) => {
+          // A server with a copy would keep it if it were among the new replicas.
+          const empty = live.find(({ ordinal }) => !survivors?.replicas.includes(ordinal));
+          const chosen = empty && { replicas: [empty.ordinal], records: 0, unfinished: false };
+          return { row, survivors: chosen ?? null, isEnding: false };
+        }),
+      ),
   },
   {
     name: 'copies-share-a-machine',
