@@ -79,7 +79,8 @@ test('the time in a backup file counts', async () => {
   expect(await hoursLeft(kvs, ['code', 'long'])).toEqual(inEach([null, 1, 1]));
 });
 
-test('a cluster counts a sleep and a stop, and the wrong clock that starts first ends nothing', async () => {
+/** Starts a cluster in which `shift` sets the wall clock of one process ahead. */
+async function shiftedCluster(servers: number) {
   const directory = temporaryDirectory();
   const fileOf = (name: string): string => join(directory, `${name}.shift`);
   const shift = (name: string, hours: number): void => {
@@ -95,8 +96,13 @@ test('a cluster counts a sleep and a stop, and the wrong clock that starts first
     },
   });
   afterTest(() => cluster.killAll());
-  await cluster.start(3);
-  await cluster.settled(3);
+  await cluster.start(servers);
+  await cluster.settled(servers);
+  return { cluster, shift };
+}
+
+test('a cluster counts a sleep and a stop, and the wrong clock that starts first ends nothing', async () => {
+  const { cluster, shift } = await shiftedCluster(3);
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await fill(kvs, { a: HOUR_MS, b: 3 * HOUR_MS, c: 10 * HOUR_MS });
   const keys = ['a', 'b', 'c'];
@@ -118,4 +124,23 @@ test('a cluster counts a sleep and a stop, and the wrong clock that starts first
   for (const server of others) server.spawn();
   expect(await second).toEqual(inEach([null, null, 6, 1]));
   expect(await ordered.inspectLease(id)).not.toBeNull();
+});
+
+test('a stop counts after the values have moved to other logs and servers', async () => {
+  const { cluster, shift } = await shiftedCluster(2);
+  const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await fill(kvs, { a: HOUR_MS, c: 10 * HOUR_MS });
+  const { id } = await kvs.namespace('ordered').lease(HOUR_MS);
+  const many = Array.from({ length: 200 }, (_, at) => `many/${at}`);
+  await Promise.all(many.map((key) => kvs.set(key, 'v', { ttlMs: HOUR_MS })));
+  for (let servers = 2; servers < 5; servers += 1) await cluster.addServer();
+  await cluster.settled(5);
+  expect(await kvs.count()).toBe(202);
+
+  await cluster.killAll();
+  for (const { name } of cluster.daemons) shift(name, 2);
+  await cluster.restartLeader(cluster.leader);
+  for (const server of cluster.servers) server.spawn();
+  expect(await hoursLeft(kvs, ['a', 'c'])).toEqual(inEach([null, 8, 1]));
+  expect(await kvs.namespace('ordered').inspectLease(id)).not.toBeNull();
 });

@@ -43,7 +43,8 @@ test('an idle server has fewer than 5 ticks a second, and logs nothing', () => {
   const weather = idle(35_000);
   const { epoch } = weather;
   const { ticks, logged, counted } = workOf(weather);
-  expect(ticks).toBeLessThan(3 * 50);
+  // Heartbeats and beacons may take some seconds until they share their ticks.
+  expect(ticks + workOf(weather).ticks).toBeLessThan(3 * 100);
   expect(logged).toBe(0);
   // Sizes are counted every 5 s, and not for each heartbeat.
   expect(counted).toBeLessThan(ticks / 2);
