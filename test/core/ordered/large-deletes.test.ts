@@ -204,7 +204,7 @@ test('a compaction removes the rows of deleted keys in small entries (H2)', () =
   settled(cluster, asked({ type: 'compact', revision }));
   cluster.pass(SWEEP_MS);
   const entries = entriesIn(cluster.node(1).log).slice(before);
-  const rows = entries.map(({ transaction }) => transaction?.writes.length ?? 0);
+  const rows = entries.map((entry) => entry.transaction?.writes.length ?? 0);
   expect(rows.reduce((sum, one) => sum + one)).toBeGreaterThan(KEYS);
   expect(Math.max(...rows)).toBeLessThan(700);
 });
