@@ -106,7 +106,7 @@ test('a cluster counts a sleep and a stop, and the wrong clock that starts first
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await fill(kvs, { a: HOUR_MS, b: 3 * HOUR_MS, c: 10 * HOUR_MS });
   const keys = ['a', 'b', 'c'];
-  const ordered = kvs.namespace('ordered');
+  const ordered = kvs.namespace('ordered', { kind: 'ordered' });
   const { id } = await ordered.lease(HOUR_MS);
 
   for (const daemon of cluster.daemons) daemon.signal('SIGSTOP');
@@ -130,7 +130,7 @@ test('a stop counts after the values have moved to other logs and servers', asyn
   const { cluster, shift } = await shiftedCluster(2);
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await fill(kvs, { a: HOUR_MS, c: 10 * HOUR_MS });
-  const { id } = await kvs.namespace('ordered').lease(HOUR_MS);
+  const { id } = await kvs.namespace('ordered', { kind: 'ordered' }).lease(HOUR_MS);
   const many = Array.from({ length: 200 }, (_, at) => `many/${at}`);
   await Promise.all(many.map((key) => kvs.set(key, 'v', { ttlMs: HOUR_MS })));
   for (let servers = 2; servers < 5; servers += 1) await cluster.addServer();
@@ -142,5 +142,5 @@ test('a stop counts after the values have moved to other logs and servers', asyn
   await cluster.restartLeader(cluster.leader);
   for (const server of cluster.servers) server.spawn();
   expect(await hoursLeft(kvs, ['a', 'c'])).toEqual(inEach([null, 8, 1]));
-  expect(await kvs.namespace('ordered').inspectLease(id)).not.toBeNull();
+  expect(await kvs.namespace('ordered', { kind: 'ordered' }).inspectLease(id)).not.toBeNull();
 });
