@@ -62,7 +62,8 @@ The heavy requests go to a member that does not lead. Every ${PROBE.everyMs} ms,
 reads a key, renews a lease, and waits for the event of its update; it asks the members in turn, and
 fails after ${PROBE.patienceMs / 1000} s. CPU time is that of all processes of the store. Memory is
 the peak of the largest member, without mapped files. Each cell has kvs before etcd. The p99 of all
-rows leaves out those that kill a member.
+rows leaves out those that kill a member. That of etcd comes from its failed probes, so also compare
+the single rows. The last row ends before kvs has removed the deleted rows in the background.
 
 ${rowsTable(rounds)}
 
