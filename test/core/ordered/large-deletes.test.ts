@@ -178,11 +178,17 @@ test('a second large delete waits for the sweep, while leases are renewed and en
   expect(rowsIn(cluster, Row.held)).toBe(1);
 });
 
-test('a sweep on slow replicas pauses half of the time, unless a request waits for it (H2)', () => {
+test('a sweep on slow replicas pauses after each part, unless a request waits for it (H2)', () => {
   const ticksOf = (isAwaited: boolean): number => {
     const cluster = filled();
     const release = holdSweeps();
     settled(cluster, asked(transaction([removal({ start: 'k', end: nameOf(1500) })])));
+    const { store } = cluster.node(1);
+    const scan = store.scan.bind(store);
+    jest.spyOn(store, 'scan').mockImplementation((request) => {
+      cluster.now += 40;
+      return scan(request);
+    });
     release();
     cluster.pass(1);
     if (isAwaited) cluster.submit(1, asked(transaction([removal()])));
@@ -190,7 +196,7 @@ test('a sweep on slow replicas pauses half of the time, unless a request waits f
     for (; rowsIn(cluster, 'k') > 1500 && ticks < 100; ticks += 1) cluster.pass(1);
     return ticks;
   };
-  expect([ticksOf(false), ticksOf(true)]).toEqual([6, 3]);
+  expect([ticksOf(false), ticksOf(true)]).toEqual([5, 2]);
 });
 
 test('a compaction removes the rows of deleted keys in small entries (H2)', () => {
