@@ -28,7 +28,7 @@ import {
 const KEYS = 3000;
 const RANGE = { start: 'k', end: 'l' };
 const LARGE = 'v'.repeat(2000);
-/** This cluster commits at most one part of a sweep in each tick, and the sweep pauses then. */
+/** Longer than any sweep of these tests. */
 const SWEEP_MS = 800;
 
 afterEach(() => {
