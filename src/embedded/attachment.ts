@@ -117,7 +117,8 @@ export class Attachment {
   private link: OwnerLink | null = null;
   private takeover: Promise<void> = Promise.resolve();
   private releasing: Promise<void> | null = null;
-  private crashes = 0;
+  /** Crashes in a row of the stores that this user has started, before and after they served. */
+  private readonly crashes = { starting: 0, serving: 0 };
 
   /** `timeoutMs`: time for which a silent owner is awaited. */
   constructor(
@@ -179,6 +180,8 @@ export class Attachment {
       await link.release(this.order.dataDir);
       throw this.replaced();
     }
+    // The store can start, also if another user has started it.
+    this.crashes.starting = 0;
     this.link = link;
     void link.ended.promise.then((failure) => this.onEnded(failure));
     return true;
@@ -227,8 +230,10 @@ export class Attachment {
     child.on('error', ({ message }) => (text = message));
     child.on('close', (code, signal) => {
       const wasEnded = signal === 'SIGKILL' || code === 0;
-      if (link.hasServed && (wasEnded || clock.now() - startedMs > HEALTHY_MS)) this.crashes = 0;
-      else if (link.failure === null && ++this.crashes >= MOST_CRASHES) {
+      const phase = link.hasServed ? 'serving' : 'starting';
+      const wasHealthy = link.hasServed && (wasEnded || clock.now() - startedMs > HEALTHY_MS);
+      if (wasHealthy) this.crashes.serving = 0;
+      else if (link.failure === null && ++this.crashes[phase] >= MOST_CRASHES) {
         const how = `${MOST_CRASHES} times, last with ${signal ?? `code ${code}`}`;
         const what = `the store in ${dataDir} has crashed ${how}: ${text.trim()}`;
         link.failure = failed(what, 'acknowledged writes are kept; remove the cause');
