@@ -351,9 +351,9 @@ export class StorageServer implements ReplicationContext {
     this.enter(now, outbox);
     this.clocks.refresh();
     this.throttle.tick(now, this.view);
-    const { earlyMs } = this.ticks;
+    const { earlyMs, joiningMs } = this.ticks;
     this.beacons.tick(this.replicas.primaries, earlyMs);
-    const pulseMs = this.pace.tick(earlyMs);
+    const pulseMs = this.pace.tick(joiningMs);
     const tellCommit = now - this.toldMs >= TELL_COMMIT_MS;
     if (tellCommit) this.toldMs = now;
     if (tellCommit) this.replicas.sweep();
@@ -380,7 +380,7 @@ export class StorageServer implements ReplicationContext {
     this.segments.tick();
     this.scrub.tick(this.replicas.primaries);
     this.quotas.tick();
-    this.reporter.tick(earlyMs);
+    this.reporter.tick(joiningMs);
     this.leave();
     const routineMs = Math.min(this.beacons.dueMs, pulseMs, this.reporter.nextMs);
     this.ticks.onTicked(this.isWaiting, routineMs);

@@ -37,6 +37,14 @@ export class TickSchedule {
     return this.isResting ? this.host.settings.tickMs : 0;
   }
 
+  /**
+   * Like `earlyMs`, for heartbeats and pulses. Their interval is longer than that of beacons, so with
+   * the same margin a beacon could leave one of them behind each time that it meets the other.
+   */
+  get joiningMs(): number {
+    return 2 * this.earlyMs;
+  }
+
   onMessage(message: PeerMessage | SelfMessage): void {
     if (!isRoutine(message)) this.onActivity();
   }

@@ -43,14 +43,24 @@ test('an idle server has fewer than 5 ticks a second, and logs nothing', () => {
   const weather = idle(35_000);
   const { epoch } = weather;
   const { ticks, logged, counted } = workOf(weather);
-  // Heartbeats and beacons may take some seconds until they share their ticks.
-  expect(ticks + workOf(weather).ticks).toBeLessThan(3 * 100);
+  expect(ticks).toBeLessThan(3 * 50);
   expect(logged).toBe(0);
   // Sizes are counted every 5 s, and not for each heartbeat.
   expect(counted).toBeLessThan(ticks / 2);
   expect(weather.epoch).toBe(epoch);
   weather.writeEveryMs = 50;
   expect(workOf(weather).ticks).toBeGreaterThan(3 * 180);
+});
+
+test('beacons, heartbeats and pulses share their ticks, whenever the rest begins', () => {
+  const weather = idle(35_000);
+  for (let busyMs = 100; busyMs < 700; busyMs += 50) {
+    weather.readEveryMs = 50;
+    weather.pass(busyMs);
+    weather.readEveryMs = Infinity;
+    weather.pass(35_000);
+    expect(workOf(weather).ticks).toBeLessThan(3 * 50);
+  }
 });
 
 test('the view leader rests only if it has a single server, which cannot fail over', () => {
