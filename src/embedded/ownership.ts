@@ -1,5 +1,14 @@
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { access, constants, mkdir, readdir, realpath } from 'node:fs/promises';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -63,6 +72,8 @@ export class Ownership {
 
   /** Lets other processes attach. The address stays that of the former owner, for its users. */
   async listen(directory: string): Promise<void> {
+    // The name of the sockets has the inode, which no other directory gets while this one is open.
+    openSync(directory, 'r');
     this.sockets = makeSockets(directory);
     await this.accept(USERS_SOCKET, (socket) => this.add(socket, socket));
     const owner: Owner = { pid: process.pid, sockets: this.sockets };
@@ -147,9 +158,7 @@ function send(user: Writable, report: OwnerReport): void {
  * path may be too long, whose file system may have no sockets, and which `fs.cp` could not copy.
  */
 function makeSockets(directory: string): string {
-  const usual = tmpdir();
-  const fits = Buffer.byteLength(usual) <= MOST_TMPDIR_BYTES && /^\/[\w./-]*$/.test(usual);
-  const fresh = join(fits ? usual : '/tmp', socketsPrefix(directory));
+  const fresh = join(socketsParent(), socketsPrefix(directory));
   const { sockets: former = '', hasSockets = false } = readOwner(directory) ?? {};
   try {
     if (hasSockets) {
@@ -171,7 +180,34 @@ function makeSockets(directory: string): string {
   }
 }
 
-/** Resolves to the real path. Throws if the directory holds anything but a store. */
+function socketsParent(): string {
+  const usual = tmpdir();
+  const fits = Buffer.byteLength(usual) <= MOST_TMPDIR_BYTES && /^\/[\w./-]*$/.test(usual);
+  return fits ? usual : '/tmp';
+}
+
+/**
+ * True if a process of this user listens as the owner of the directory. Emptying a directory removes
+ * its lock, but not these sockets, which the system closes only when the owner can no longer write.
+ */
+async function hasListener(directory: string): Promise<boolean> {
+  const [parent, prefix] = [socketsParent(), socketsPrefix(directory)];
+  for (const name of await readdir(parent).catch(() => [])) {
+    if (!name.startsWith(prefix)) continue;
+    const found = lstatSync(join(parent, name), { throwIfNoEntry: false });
+    if (found?.uid !== process.geteuid?.()) continue;
+    const socket = connect(join(parent, name, USERS_SOCKET));
+    const isConnected = await once(socket, 'connect').then(Boolean, () => false);
+    socket.destroy();
+    if (isConnected) return true;
+  }
+  return false;
+}
+
+/**
+ * Resolves to the real path. Throws if the directory holds anything but a store, or was emptied
+ * while an owner that still runs had it open.
+ */
 export async function makeDirectory(path: string): Promise<string> {
   try {
     await mkdir(path, OWNER_ONLY);
@@ -181,6 +217,13 @@ export async function makeDirectory(path: string): Promise<string> {
         'NOT_A_DATA_DIRECTORY',
         `${path} holds other things (${foreign.slice(0, 3).join(', ')}); nothing was changed`,
         'name an empty or a new directory, or one that `open` or --dev has made',
+      );
+    }
+    if (readOwner(path) === null && (await hasListener(path))) {
+      throw KvsError.ofProcess(
+        'IN_USE',
+        `${path} is in use by another process, and has no ${OWNER_FILE}; nothing was changed`,
+        'stop the process that had it open before its files were removed',
       );
     }
     for (const name of [LEADER, SERVER]) await mkdir(join(path, name), OWNER_ONLY);

@@ -131,6 +131,22 @@ test('a store whose directory is removed ends, and its client reports that', asy
   expect(existsSync(dataDir)).toBe(false);
 });
 
+test('an emptied directory gets no second owner while the first one can still write (D2)', async () => {
+  const dataDir = temporaryDirectory();
+  const former = await opened(dataDir);
+  await former.add('n');
+  const owner = ownerOf(dataDir);
+  process.kill(owner, 'SIGSTOP');
+  for (const name of readdirSync(dataDir)) rmSync(join(dataDir, name), { recursive: true });
+  const rival = await opened(dataDir).catch((error: unknown) => error);
+  const created = readdirSync(dataDir);
+  process.kill(owner, 'SIGCONT');
+  expect(created).toEqual([]);
+  expect(rival).toMatchObject({ code: 'IN_USE' });
+  expect((await (await opened(dataDir)).add('n')).value).toBe(1);
+  await expect(former.add('n')).rejects.toMatchObject({ code: 'FAILED' });
+});
+
 test.each(['node', 'node24', 'node26'].map(programPath).filter((path) => path !== null))(
   'open works under %s --watch',
   async (node) => {
