@@ -114,6 +114,7 @@ export class CausalServer {
     this.buckets = recovered.buckets;
     this.intake = new Intake(host);
     this.cutoffs = new Cutoffs(host, recovered.cutoffs, {
+      hasReceived: (server) => this.marked.has(server),
       used: () => this.proofs.used,
       log: (cutoffs) => {
         this.bucket(0).dirty = true;

@@ -18,11 +18,6 @@ const BEHIND = 60_000 * STEPS;
  */
 export const TIME_ERROR = 5000 * STEPS;
 
-/** Why a request that depends on the time waits. */
-export const ONE_CLOCK =
-  'this server has reached no second clock since it started or woke; connect it to a process of ' +
-  'another machine, or to the view leader if the cluster has only one machine';
-
 /**
  * The two clocks of a server in causal namespaces, both in 1/1024 ms. Lamport's clock orders writes
  * and never goes back. `time` decides what has expired, and no stamp of a write can change it.
@@ -63,9 +58,21 @@ export class CausalClock {
     return this.time + Math.ceil(this.servers.doubtMs * STEPS);
   }
 
-  /** True if no clock confirms one that ends the value, or that is behind the stored writes. */
+  /** True if the session has seen a far later time, whose cutoff may not have arrived here. */
+  lacksCutoff({ ended }: Context): boolean {
+    return this.soundEnd(ended) !== ended && !this.cutoffs.hasAll;
+  }
+
+  /**
+   * True if no clock confirms one that ends the value, or that is behind the stored writes, or if
+   * the session may have seen the value expire. `context`: as the client has sent it.
+   */
   isInDoubt(record: CausalRecord, context: Context): boolean {
-    if (record.expires === 0 || this.isConfirmed) return false;
+    if (record.expires === 0) return false;
+    if (this.isConfirmed) {
+      if (isLive(record, context.ended) || !this.lacksCutoff(context)) return false;
+      return isLive(record, this.timeFor(context, record));
+    }
     const certain = Math.max(this.cutoffs.timeOf(record), context.ended);
     if (!isLive(record, certain)) return false;
     return !isLive(record, this.time) || this.time + BEHIND < this.highest;

@@ -1,3 +1,4 @@
+import type { Ordinal } from '../common/ids.js';
 import { STEPS } from '../common/session-context.js';
 import { covers, including, joined, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import type { Cutoff } from '../protocol/causal-change.js';
@@ -12,6 +13,8 @@ const SKEW = SKEW_MS * STEPS;
 interface Callbacks {
   /** For each server, the highest number that it is known to have used. */
   used(): Vector;
+  /** True if this process has received the cutoffs of that server. */
+  hasReceived(server: Ordinal): boolean;
   log(cutoffs: readonly Cutoff[]): void;
 }
 
@@ -39,7 +42,7 @@ export class Cutoffs {
   private records = 0;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'clocks' | 'now' | 'outbox' | 'self'>,
+    private readonly host: Pick<ServerContext, 'clocks' | 'now' | 'outbox' | 'self' | 'view'>,
     recovered: readonly Cutoff[],
     private readonly callbacks: Callbacks,
   ) {
@@ -52,6 +55,14 @@ export class Cutoffs {
     return [...this.ahead, this.own]
       .map(({ time, numbers }) => ({ time: time + this.now, numbers }))
       .filter(({ time, numbers }) => time > 0 && numbers.size > 0);
+  }
+
+  /** False while another server may have a cutoff from the time in which this one was down. */
+  get hasAll(): boolean {
+    const { view, self } = this.host;
+    return Array.from(view.members).every(([server, { givenUp }]) => {
+      return server === self || givenUp > 0 || this.callbacks.hasReceived(server);
+    });
   }
 
   private get now(): number {

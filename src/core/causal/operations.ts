@@ -1,6 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange } from '../protocol/causal-change.js';
-import { type CausalClock, ONE_CLOCK } from './clock.js';
+import type { CausalClock } from './clock.js';
+import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
 import type { ContextProofs } from './context-proofs.js';
@@ -142,8 +143,7 @@ export class CausalOperations {
       return;
     }
     if (!host.clocks.isConfirmed && isWrite(operation) && ttlOf(operation, host.view) > 0) {
-      const why = `nothing was written, because the value has a time to live, and ${ONE_CLOCK}`;
-      host.parking.add(request, operation, bucket, Code.Unavailable, why);
+      host.parking.add(request, operation, bucket, Code.Unavailable, NO_TIME_TO_LIVE);
       return;
     }
     if (this.buckets.confirmation.isAwaited(bucket)) {

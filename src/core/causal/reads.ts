@@ -2,7 +2,8 @@ import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
-import { type CausalClock, ONE_CLOCK } from './clock.js';
+import type { CausalClock } from './clock.js';
+import { ONE_CLOCK } from '../protocol/server-clocks.js';
 import { bucketOf } from '../view/key-location.js';
 import { type Completion, DamagedBucket, damageMark } from '../protocol/outbox.js';
 import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
@@ -63,6 +64,9 @@ export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
   Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count' | 'log' | 'ttlMs'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
+const SET_BACK =
+  'clocks were set back, and this server has not reached all others since it started; start or ' +
+  'remove those, or begin a new session';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
 
 /**
@@ -74,6 +78,8 @@ export class CausalReads {
   private readonly marks = new Map<Ordinal, Pick<CausalMark, 'epoch' | 'upTo' | 'isConfirmed'>>();
   /** A mark of each server that does not count yet. */
   private readonly announced = new Map<Ordinal, CausalMark>();
+  /** Buckets with parked reads that the cutoffs in a mark may decide. */
+  private readonly awaitingCutoffs = new Set<BucketId>();
   private isAdopting = false;
 
   constructor(
@@ -146,7 +152,7 @@ export class CausalReads {
       return;
     }
     if (isLost(record)) throw new DamagedBucket(causalHalf(bucket.id), LOST, key);
-    if (this.clock.isInDoubt(record, context)) {
+    if (this.clock.isInDoubt(record, operation.context ?? context)) {
       this.awaitClock(request, operation, bucket.id);
       return;
     }
@@ -202,7 +208,7 @@ export class CausalReads {
           records.push(damageMark(record.key));
           continue;
         }
-        if (this.clock.isInDoubt(record, context)) {
+        if (this.clock.isInDoubt(record, operation.context ?? context)) {
           this.awaitClock(request, operation, id);
           return;
         }
@@ -250,7 +256,7 @@ export class CausalReads {
     let [isInDoubt, isNew] = [false, false];
     const isCounted = (stored: StoredRecord): boolean => {
       const record = fromStored(stored);
-      isInDoubt ||= this.clock.isInDoubt(record, context);
+      isInDoubt ||= this.clock.isInDoubt(record, operation.context ?? context);
       if (isLive(record, this.clock.timeFor(context, record))) return true;
       isNew = this.clock.cutoffs.show(record) || isNew;
       return false;
@@ -269,8 +275,10 @@ export class CausalReads {
   /** Parks a read that has met a value which this server's clock cannot judge alone (TTL). */
   private awaitClock(request: number, operation: Operation, id: BucketId): void {
     const { clocks, parking } = this.host;
-    const why = `a value may have expired, but ${ONE_CLOCK}`;
-    if (clocks.isConfirmed) this.host.route(request, operation);
+    const lacksCutoff = this.clock.lacksCutoff(operation.context ?? NO_CONTEXT);
+    const why = `a value may have expired, but ${lacksCutoff ? SET_BACK : ONE_CLOCK}`;
+    if (lacksCutoff) this.awaitingCutoffs.add(id);
+    if (clocks.isConfirmed && !lacksCutoff) this.host.route(request, operation);
     else parking.add(request, operation, id, Code.Unavailable, why);
   }
 
@@ -370,6 +378,10 @@ export class CausalReads {
     // While gossip has a backlog, each mark would be replaced before it counts.
     if (!isSameRun || this.hasTaken(from, mark)) this.announced.set(from, mark);
     this.takeMarks();
+    for (const id of Array.from(this.awaitingCutoffs)) {
+      this.awaitingCutoffs.delete(id);
+      this.host.parking.retry(id);
+    }
   }
 
   /**

@@ -489,3 +489,12 @@ export function hasEnded(lease: LeaseId): string {
 export function isInFuture(revision: Revision, newest: Revision): string {
   return `revision ${revision} does not exist yet; the newest one is ${newest}`;
 }
+
+/** True if the request may give a key a time to live of its own. */
+export function assignsTtl(request: OrderedRequest): boolean {
+  if (request.type === 'restore') return request.leases.some(({ endsWithKeys }) => endsWithKeys);
+  if (request.type !== 'transact') return false;
+  return stepsIn(request).some((step) => {
+    return step.type === 'put' ? step.ttlMs : step.type === 'expire' && step.grant;
+  });
+}

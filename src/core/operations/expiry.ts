@@ -3,7 +3,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Key } from '../common/ids.js';
 import type { KeyRange } from '../common/ordered.js';
 import { isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
-import { NO_TTL, type StoredRecord } from '../common/operation.js';
+import { type ConditionalWrite, KEPT_TTL, NO_TTL, type StoredRecord } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { walk } from '../records/scan-pages.js';
 import { expiryOf, withExpiry } from '../records/stored-value.js';
@@ -49,9 +49,19 @@ export class Expiry {
 
   /** Returns the stored form of a value. `ttlMs`: 0 for the default of the namespace. */
   stamped(key: Key, value: Uint8Array, ttlMs = 0): Uint8Array {
-    if (ttlMs === NO_TTL) return this.livingFor(key, value, 0);
-    if (ttlMs > 0 || !isNamed(key)) return this.livingFor(key, value, ttlMs);
-    return this.livingFor(key, value, this.host.view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
+    return this.livingFor(key, value, this.ttlFor(key, ttlMs));
+  }
+
+  private ttlFor(key: Key, ttlMs = 0): number {
+    if (ttlMs === NO_TTL) return 0;
+    if (ttlMs > 0 && ttlMs !== KEPT_TTL) return ttlMs;
+    if (!isNamed(key)) return 0;
+    return this.host.view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0;
+  }
+
+  /** True if a write may assign a time to live. */
+  assignsTtl(writes: readonly Pick<ConditionalWrite, 'key' | 'value' | 'ttlMs'>[]): boolean {
+    return writes.some(({ key, value, ttlMs }) => value !== null && this.ttlFor(key, ttlMs) > 0);
   }
 
   /** Like `stamped`, but with 0 the value never expires. */

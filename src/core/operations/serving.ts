@@ -46,7 +46,7 @@ import {
 import { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
 import { transactionKey } from '../replication/replica-state.js';
-import { putsOf } from '../common/ordered.js';
+import { assignsTtl, putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
 import { isOverdue, UpdateTurns } from './update-turns.js';
@@ -58,6 +58,7 @@ import type { Shares, Usage } from '../common/shares.js';
 import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
 import { partResult, TOO_MUCH } from './snapshot-reads.js';
+import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { LIMITS } from '../common/limits.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';
@@ -371,7 +372,7 @@ export class Serving {
     if (isKept)
       return { key, value: record ? this.expiry.livingFor(key, bare(record), ttlMs) : null };
     if (record !== undefined) return { key, value: renewed(record, value) };
-    return { key, value: this.expiry.stamped(key, value, ttlMs === KEPT_TTL ? 0 : ttlMs) };
+    return { key, value: this.expiry.stamped(key, value, ttlMs) };
   }
 
   /** Returns the number of existing keys that the writes delete. */
@@ -887,9 +888,16 @@ export class Serving {
       this.waits.add(last, request, operation, 'again');
       return false;
     }
-    const { kind, ordered } = operation;
-    const single = kind === OperationKind.Expire ? { value: EMPTY } : operation;
+    const { kind, key, ttlMs, ordered } = operation;
+    const single = kind === OperationKind.Expire ? { key, value: EMPTY, ttlMs } : operation;
     const own = operation.writes === null ? [single] : changesOf(operation);
+    if (
+      this.primary.isTimeInDoubt &&
+      (ordered ? assignsTtl(ordered) : this.expiry.assignsTtl(own))
+    ) {
+      this.park(request, operation, NO_TIME_TO_LIVE);
+      return false;
+    }
     // A lease takes a row, too.
     const puts = ordered?.type === 'grant' ? [{ value: EMPTY }] : ordered && putsOf(ordered);
     const writes = puts ?? own;

@@ -16,8 +16,16 @@ const WINDOW_MS = 1000;
 const LEADER_EVERY_MS = 5000;
 /** A clock was set if a reading differs from the former one by more than this. */
 const STEP_MS = 20;
+/** A reading with a longer round trip is rough. An anchor made from it shortens the next stop. */
+const EXACT_MS = 100;
 /** Right clocks differ by at most this. */
 export const SKEW_MS = 2000;
+
+/** Why a request that depends on the time waits. */
+export const ONE_CLOCK =
+  'this server has reached no second clock since it started or woke; connect it to a process of ' +
+  'another machine, or to the view leader if the cluster has only one machine';
+export const NO_TIME_TO_LIVE = `nothing was written, because the value has a time to live, and ${ONE_CLOCK}`;
 
 /** What is known of the wall clock of a process at present, ms since 1970. */
 export interface ClockBounds {
@@ -44,6 +52,10 @@ interface Host {
 /** Returns the number that readings carry instead of the name of a machine. */
 export function machineId(name: string): number {
   return murmur3(name, 1);
+}
+
+function isExact({ leastMs, mostMs }: ClockBounds): boolean {
+  return mostMs - leastMs <= EXACT_MS;
 }
 
 export function lowerMedian(sorted: readonly number[]): number {
@@ -173,8 +185,8 @@ export class ServerClocks {
   /** Returns the value of `Heartbeat.sentMs` for a heartbeat that leaves now. */
   askLeader(): number | null {
     const { now } = this.host;
-    const { atMs = -Infinity } = this.readings.get(VIEW_LEADER) ?? {};
-    if (now - atMs < LEADER_EVERY_MS) return null;
+    const known = this.readings.get(VIEW_LEADER);
+    if (known !== undefined && isExact(known) && now - known.atMs < LEADER_EVERY_MS) return null;
     this.asked = [...this.asked.filter((sentMs) => now - sentMs < WINDOW_MS), now];
     return now;
   }
@@ -185,7 +197,7 @@ export class ServerClocks {
 
   /**
    * Takes the answer to a request that this process has sent since its last sleep. Returns true if
-   * the clock is new, or was set.
+   * the clock is new or was set, or if an exact reading replaces a rough one.
    */
   onReading(from: Ordinal, { sentMs, wallMs, machine }: ClockReading): boolean {
     const { now, wallMs: ownMs } = this.host;
@@ -194,7 +206,10 @@ export class ServerClocks {
     if (from === VIEW_LEADER) this.isLeaderHere = machine === this.machine;
     // Wall clocks are rounded down to a millisecond.
     let [leastMs, mostMs] = [wallMs, wallMs + 1 + now - sentMs];
-    const isOwnClock = machine === this.machine && leastMs <= ownMs + 1 && ownMs <= mostMs;
+    // An embedded store would lose a round trip with each start. In a cluster this guess would give
+    // our clock a second vote, because virtual machines with one `--machine` have different clocks.
+    const isStandalone = machine === this.machine && this.host.view.members.size <= 1;
+    const isOwnClock = isStandalone && leastMs <= ownMs + 1 && ownMs <= mostMs;
     if (isOwnClock) leastMs = mostMs = ownMs;
     const old = known && this.present(known);
     const isSame =
@@ -204,7 +219,7 @@ export class ServerClocks {
     this.readings.set(from, { machine, leastMs, mostMs, atMs: now, atWallMs: ownMs });
     this.refresh();
     if (!isSame && this.doubtMs > 0) this.sinceMs = now;
-    return !isSame;
+    return !isSame || (!isExact(known!) && isExact({ machine, leastMs, mostMs }));
   }
 
   /** Call often, because clocks drift and views change. */

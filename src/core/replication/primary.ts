@@ -195,6 +195,11 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.state.clock.at(this.host.now);
   }
 
+  /** See `StoppedTime.isInDoubt`. */
+  get isTimeInDoubt(): boolean {
+    return this.time.isInDoubt;
+  }
+
   get leaseTime(): StopTotals {
     return this.time.leaseTime;
   }
@@ -207,9 +212,11 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /** Call when a wall clock is new or was set. `hasSlept`: it is that of this machine. */
   onClock(hasSlept: boolean): void {
+    const wasInDoubt = this.time.isInDoubt;
     if (hasSlept) this.time.reopen();
     if (this.begun && !this.time.count() && hasSlept) this.begun = false;
     if (!this.begun) this.host.markDirty(this);
+    else if (wasInDoubt && !this.time.isInDoubt) this.host.parking.retry(this.state.id);
   }
 
   private onSkipped(ms: number): void {
@@ -454,6 +461,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (tellCommit) this.tellCommit(follower);
     }
     this.catchUp.tick();
+    // The removal of the other machines ends the doubt, too.
+    if (this.time.isInDoubt) this.onClock(false);
     this.beginWhenReady();
     if (this.begun) this.serving.tick();
   }
@@ -473,7 +482,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   private get restOfLog(): Primary['rest'] {
     const { last, commitPoint } = this.state;
-    if (last > commitPoint || !this.holdsLease) return 'none';
+    if (last > commitPoint || !this.holdsLease || this.time.isInDoubt) return 'none';
     if (this.isEnding && !this.state.ended) return 'none';
     let rest: 'queued' | 'quiet' = 'quiet';
     for (const { learner, mode, permit, match, applied, toldCommit } of this.followers.values()) {

@@ -1,5 +1,11 @@
 import type { Ordinal } from '../common/ids.js';
-import { ENOUGH_CLOCKS, lowerMedian, VIEW_LEADER, votesOf } from '../protocol/server-clocks.js';
+import {
+  ENOUGH_CLOCKS,
+  lowerMedian,
+  SKEW_MS,
+  VIEW_LEADER,
+  votesOf,
+} from '../protocol/server-clocks.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';
 import type { ReplicaState } from './replica-state.js';
@@ -44,6 +50,11 @@ interface TimeCallbacks {
  * a right clock later shows only time that has passed since, and the median is at most its gap.
  */
 export class StoppedTime {
+  /**
+   * True while the only known clock shows a stop, or was set back. No key may get a time to live
+   * then, because the log could no longer count the stop without ending that key early.
+   */
+  isInDoubt = false;
   /** The newest logged anchor. Null if the log never had a value that expires. */
   private anchor: TimeAnchor | null = null;
   /** True while the anchor may still show a stop, so that only a new value replaces it. */
@@ -83,6 +94,7 @@ export class StoppedTime {
   count(): boolean {
     const { state, host } = this;
     this.reviewedMs = host.now;
+    this.isInDoubt = false;
     if (this.sinceMs === null) {
       this.sinceMs = host.now;
       const bytes = state.newestAnchor;
@@ -131,6 +143,7 @@ export class StoppedTime {
     const isCalm = gaps.every(({ ms }) => ms <= AGREE_MS && ms >= -SET_BACK_MS);
     const isAgreed = votes.length > 1 && votes[1]! - votes[0]! <= AGREE_MS;
     const isDecided = isAgreed || votes.length >= ENOUGH_CLOCKS || unread.length === 0;
+    this.isInDoubt = !clocks.isConfirmed && votes.length === 1 && Math.abs(votes[0]!) > SKEW_MS;
     if (isDecided || (isCalm && clocks.isConfirmed)) this.log();
     else if (skipMs > 0) this.callbacks.logAnchor(packAnchor(this.anchor));
     if (skipMs > AGREE_MS) this.callbacks.onSkipped(skipMs);
@@ -152,7 +165,7 @@ export class StoppedTime {
 
   private log(isFirstKey = false): void {
     this.anchor = { ...this.present(), ...(isFirstKey && { hasKeys: true }) };
-    this.isOpen = false;
+    this.isOpen = this.isInDoubt = false;
     this.reviewedMs = this.host.now;
     this.callbacks.logAnchor(packAnchor(this.anchor));
   }

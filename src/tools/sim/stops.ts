@@ -3,6 +3,7 @@ import type { Key } from '../../core/common/ids.js';
 import { Operation, OperationKind, type Result } from '../../core/common/operation.js';
 import { only, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
+import { SKEW_MS } from '../../core/protocol/server-clocks.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
 import {
   FIRST_ORDERED,
@@ -30,6 +31,8 @@ const TIMEOUT_MS = 10_000;
 const LATE_MS = 400;
 /** Processes that start read each other's clocks within this time. */
 const MEET_MS = 1000;
+/** Longer than a primary waits for other clocks. */
+const ALONE_MS = 4000;
 
 /**
  * A whole cluster is stopped, suspended or paused again and again, while one process or machine may
@@ -92,6 +95,8 @@ export class Stops {
       // Causal writes reach all replicas meanwhile, because the reads have no session.
       this.pass(random.pick([100, 400]));
       if (random.chance(0.5)) this.stop(forMs);
+      // A lone server gives up a stop that is within the difference of right clocks.
+      else if (forMs > SKEW_MS && random.chance(0.5)) this.wakeOneFirst(forMs);
       else this.suspend(forMs);
       for (let left = 6; left > 0; left -= 1) this.readAll(random.pick([10, 300, 1000]));
       this.awaitAnswers();
@@ -131,6 +136,18 @@ export class Stops {
     this.pass(forMs - 10);
     this.setWrongClock();
     this.readAll(0);
+  }
+
+  /** Lets all machines sleep. One server wakes long before the others, and gets new values. */
+  private wakeOneFirst(forMs: number): void {
+    const { world, random } = this;
+    const first = random.pick(world.running);
+    for (const process of [world.leader, ...world.running]) {
+      process.sleep(forMs + (process === first ? 0 : ALONE_MS));
+    }
+    this.pass(forMs);
+    for (const space of [0, 0, 0, CAUSAL, FIRST_ORDERED]) this.write(space, 600_000);
+    this.pass(ALONE_MS + MEET_MS);
   }
 
   private setWrongClock(): void {

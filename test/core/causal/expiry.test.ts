@@ -166,6 +166,28 @@ describe('when clocks are set back', () => {
     restart(carts, 2, 2, -DAY_MS);
     expect(anna.ask(2, 'k')?.found).toBe(false);
   });
+
+  test('a session waits at a replica that was down meanwhile, until that has the cutoffs', () => {
+    const carts = new Carts([1, 2]);
+    const { cluster } = carts;
+    cluster.suspend(2 * DAY_MS);
+    cluster.pass(1100);
+    const anna = new Session(carts, 'anna');
+    anna.set(1, 'k', 'A', 4000);
+    anna.set(1, 'long', 'A', DAY_MS);
+    cluster.pass(300);
+    carts.cut(2);
+    cluster.pass(4000);
+    expect(anna.get(1, 'k')).toBeNull();
+    cluster.wallErrorsMs.set(VIEW_LEADER, -60_000);
+    restart(carts, 2, 2, -60_000);
+    const request = cluster.submit(2, anna.read('k'));
+    expect(anna.ask(2, 'long')?.found).toBe(true);
+    cluster.pass(100);
+    expect(cluster.results.has(request)).toBe(false);
+    carts.heal();
+    expect(cluster.results.get(request)).toMatchObject({ code: Code.Ok, found: false });
+  });
 });
 
 describe('a server that has just started', () => {

@@ -3,6 +3,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Ordinal } from '../../../src/core/common/ids.js';
+import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
@@ -71,6 +72,21 @@ function sleep(cluster: Cluster, ms: number): void {
   cluster.suspend(ms);
 }
 
+const BRIEF = { key: 'k', value: toBytes('v'), lease: 7, ttlMs: HOUR_MS / 2 };
+const TTL = { ttlMs: BRIEF.ttlMs };
+/** Each way to assign a time to live, with the key that gets it. */
+const ASSIGNING: Record<string, [string, (cluster: Cluster) => Operation]> = {
+  set: ['k', (cluster) => as('', cluster.set('k', 'v'), TTL)],
+  add: ['n', (cluster) => as('', cluster.add('n', 1), TTL)],
+  expire: ['k', (cluster) => as('', cluster.delete('k'), { ...TTL, kind: OperationKind.Expire })],
+  setr: ['k', (cluster) => cluster.setr([{ ...BRIEF, condition: 0, ifVersion: 0 }])],
+  'an ordered put': [`${PREFIX}k`, () => asked(transaction([{ type: 'put', ...BRIEF }]), 101)],
+  'an ordered expire': [
+    `${PREFIX}k`,
+    () => asked(transaction([{ type: 'expire', key: 'k', grant: BRIEF }]), 101),
+  ],
+};
+
 describe.each([stop, sleep])('%p', (interrupt) => {
   function afterAnHour(cluster: Cluster, errorsMs: readonly number[] = []): (number | null)[] {
     write(cluster, 'short', HOUR_MS / 2);
@@ -132,16 +148,60 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     expect(minutesLeft(cluster, ['k'])).toEqual([120]);
   });
 
-  test('does not count for a value that is written before it is confirmed', () => {
-    const cluster = clusterOn('ab');
+  function alone(errorMs = 0): Cluster {
+    const cluster = ordered(undefined, clusterOn('ab'));
     write(cluster, 'old', 3 * HOUR_MS);
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.run(1, asked(transaction([put('k', 'v')]), 100));
     cluster.isLeaderDown = true;
+    cluster.wallErrorsMs.set(1, errorMs);
     interrupt(cluster, HOUR_MS);
     cluster.pass(5000);
-    write(cluster, 'new', HOUR_MS / 2);
+    return cluster;
+  }
+
+  test.each(Object.entries(ASSIGNING))('makes %s wait until it is confirmed', (_, [key, make]) => {
+    const cluster = alone();
+    const request = cluster.submit(1, make(cluster));
+    cluster.pass(100);
+    expect(cluster.results.get(request)).toBeUndefined();
     cluster.isLeaderDown = false;
     cluster.pass(500);
-    expect(minutesLeft(cluster, ['new'])).toEqual([30]);
+    expect(cluster.results.get(request)?.code).toBe(Code.Ok);
+    expect(minutesLeft(cluster, ['old', key])).toEqual([120, 30]);
+  });
+
+  test.each([0, -DAY_MS])(
+    'delays only a time to live, and says why: clock off by %d',
+    (errorMs) => {
+      const cluster = alone(errorMs);
+      const request = cluster.submit(1, as('', cluster.set('new', 'v'), { ttlMs: 1 }));
+      const grant = asked({ type: 'grant', lease: 1, ttlMs: 60_000 }, 101);
+      const locked = asked(transaction([put('lock', 'v', 1)]), 102);
+      for (const other of [cluster.set('k', 'w'), cluster.delete('k'), grant, locked]) {
+        expect(cluster.run(1, other)?.code).toBe(Code.Ok);
+      }
+      cluster.pass(10_000);
+      const detail = expect.stringContaining('no second clock');
+      expect(cluster.results.get(request)).toMatchObject({ code: Code.Unavailable, detail });
+    },
+  );
+
+  test('counts when the machine that did not return is removed', () => {
+    const cluster = clusterOn('aab', [1]);
+    write(cluster, 'old', 3 * HOUR_MS);
+    cluster.nodes.delete(2);
+    interrupt(cluster, HOUR_MS);
+    cluster.pass(5000);
+    const request = cluster.submit(1, as('', cluster.set('new', 'v'), { ttlMs: HOUR_MS / 2 }));
+    cluster.pass(100);
+    expect(cluster.results.get(request)).toBeUndefined();
+    const { view } = cluster.node(1).machine;
+    const epoch = view.epoch + 1;
+    const members = new Map(view.members).set(2, { ...view.members.get(2)!, givenUp: epoch });
+    cluster.adopt({ ...view, epoch, members });
+    cluster.pass(200);
+    expect(minutesLeft(cluster, ['old', 'new'])).toEqual([120, 30]);
   });
 
   test('brings no value back when all clocks are set back, and later stops count', () => {

@@ -36,6 +36,17 @@ export const CLOCKS: readonly Sabotage[] = [
     install: ignoreStops,
   },
   {
+    name: 'stop-given-up',
+    breaks: 'TTL: a primary assigns a time to live before a second clock has confirmed a stop',
+    stops: true,
+    install: () =>
+      wrap(StoppedTime.prototype, 'countBy', (original, self, args) => {
+        const mayServe = original(...args);
+        self.isInDoubt = false;
+        return mayServe;
+      }),
+  },
+  {
     name: 'one-clock-confirms',
     breaks: 'TTL: a primary takes the length of a stop from its own clock',
     stops: true,
