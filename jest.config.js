@@ -5,7 +5,7 @@ import process from 'node:process';
 
 // The directory for what all workers of this run share: packages and clusters.
 const shared = join(tmpdir(), `kvs-test-run-${process.pid}-${Date.now()}`);
-process.env.KVS_TEST_RUN = shared;
+process.env.TEST_RUN_DIR = shared;
 process.once('exit', () => rmSync(shared, { recursive: true, force: true }));
 
 // It would lead the commands of tests to the developer's own store.

@@ -23,7 +23,7 @@ writeFileSync(
 
 What \`--help\` of each program prints; \`node scripts/configuration.mjs\` writes this page.
 
-Every option of the daemons except \`--dev\`, and every global option of \`kvs-client\` except \`--data-dir\`, has a variable: \`--data-dir\` is \`KVS_DATA_DIR\`. \`--config FILE\` reads the same names from a YAML file. A flag beats the variable, and the variable beats the file. \`--check-config\` of a daemon checks them without starting.
+Every option of the daemons except \`--dev\`, and every global option of \`kvs-client\` except \`--data-dir\`, has a variable: \`--data-dir\` is \`KVS_DATA_DIR\`. \`--config FILE\` reads the same names from a YAML file. A flag beats the variable, and the variable beats the file. \`--check-config\` of a daemon checks them without starting. Each program warns of a \`KVS_\` variable that none of the three reads.
 
 Options that say "fixed" belong to the cluster from its founding on. Others of the view leader are settings of the cluster, too: \`kvs-client settings\` shows and changes them while it runs.
 

@@ -39,6 +39,7 @@ import {
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
 import { unknownName } from './unknown-names.js';
+import { unknownVariables } from './unknown-variables.js';
 import { childOf, misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
 import { Session, type Surroundings, connectOptionsOf, type Target } from './session.js';
 
@@ -63,6 +64,7 @@ export async function main(argv: string[]): Promise<number> {
   });
   // What goes there is not needed for the work.
   process.stderr.on('error', () => undefined);
+  for (const what of unknownVariables(process.env)) process.stderr.write(`kvs-client: ${what}\n`);
   const code = await run(argv, surroundings);
   // Do not wait for pending work after Ctrl-C.
   if (interrupt.signal.aborted) process.exit(code);

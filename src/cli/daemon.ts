@@ -27,6 +27,7 @@ import {
 } from './options.js';
 import { notifyManager } from './systemd.js';
 import { unknownName } from './unknown-names.js';
+import { unknownVariables } from './unknown-variables.js';
 
 /** After the work is done, a leaked handle keeps the process alive for at most this time. */
 const LINGER_MS = 1000;
@@ -169,6 +170,9 @@ export async function runDaemon<Settings>(
     if (config !== undefined) await applyConfig(program, config);
     refuseUndecoded(program, argv);
     const options = program.opts<CommonOptions>();
+    const log = makeLogger(options.logLevel, options.logFormat, program.name());
+    // Before the settings are checked, because a misspelt variable may be why one is missing.
+    for (const warning of unknownVariables(process.env)) log.warn(warning);
     // A killed process may have left the file.
     if (options.checkConfig !== true && !(await isOfOther(options))) await removePorts(options);
     const settings = daemon.settings(program.opts());
@@ -177,8 +181,6 @@ export async function runDaemon<Settings>(
       process.stdout.write(`${JSON.stringify(settings)}\n`);
       return Exit.Done;
     }
-    const { logLevel, logFormat } = program.opts<CommonOptions>();
-    const log = makeLogger(logLevel, logFormat, program.name());
     const code = await live(program, options, log, () => daemon.start(settings, log));
     setTimeout(() => process.exit(code), LINGER_MS).unref();
     return code;

@@ -49,10 +49,23 @@ export function main(argv: string[]): Promise<number> {
       setting('--move-from <place>', 'first move the view from this store to --view-store'),
     )
     .addOption(
-      setting('--etcd-cacert <file>', 'CA of the etcd view store; default: ETCDCTL_CACERT'),
+      setting(
+        '--etcd-cacert <file>',
+        'CA of the etcd view store; default: etcd-ca.crt in --certs-dir, or ETCDCTL_CACERT',
+      ),
     )
-    .addOption(setting('--etcd-cert <file>', 'client certificate for etcd; default: ETCDCTL_CERT'))
-    .addOption(setting('--etcd-key <file>', 'key of that certificate; default: ETCDCTL_KEY'))
+    .addOption(
+      setting(
+        '--etcd-cert <file>',
+        'client certificate for etcd; default: etcd-client.crt in --certs-dir, or ETCDCTL_CERT',
+      ),
+    )
+    .addOption(
+      setting(
+        '--etcd-key <file>',
+        'key of that certificate; default: etcd-client.key in --certs-dir, or ETCDCTL_KEY',
+      ),
+    )
     .addOption(setting('--etcd-user <name>', 'user in etcd; default: ETCDCTL_USER'))
     .addOption(
       setting(

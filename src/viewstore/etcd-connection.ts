@@ -1,3 +1,5 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { SecureContextOptions } from 'node:tls';
 
 import { status } from '@grpc/grpc-js';
@@ -18,6 +20,8 @@ export interface EtcdOptions {
   readonly user?: string | undefined;
   /** Default: the password is in `ETCDCTL_PASSWORD`, or after a colon in `ETCDCTL_USER`. */
   readonly passwordFile?: string | undefined;
+  /** Its `etcd-ca.crt`, `etcd-client.crt` and `etcd-client.key` come before the variables. */
+  readonly certsDir?: string | undefined;
   /** True for TLS. Default: TLS if there is a certificate or a CA. */
   readonly isSecure?: boolean | undefined;
 }
@@ -96,7 +100,15 @@ export class EtcdConnection {
 function credentialsOf(store: string, options: EtcdOptions, env: NodeJS.ProcessEnv): Credentials {
   const variable = (name: string): string | undefined => env[`ETCDCTL_${name}`] || undefined;
   const [, envUser, envPassword] = /^([^:]+)(?::(.*))?$/s.exec(variable('USER') ?? '') ?? [];
-  const { cacert = variable('CACERT'), cert = variable('CERT'), key = variable('KEY') } = options;
+  const file = (name: string): string | undefined => {
+    const path = options.certsDir && join(options.certsDir, name);
+    return path && existsSync(path) ? path : undefined;
+  };
+  const {
+    cacert = file('etcd-ca.crt') ?? variable('CACERT'),
+    cert = file('etcd-client.crt') ?? variable('CERT'),
+    key = file('etcd-client.key') ?? variable('KEY'),
+  } = options;
   const { user = envUser, passwordFile } = options;
   const given = variable('PASSWORD') ?? envPassword;
   const refuse = (what: string, hint: string): never => {

@@ -14,6 +14,8 @@ const KUBERNETES_URL = /^kubernetes:\/\/([a-z\d-]*)\/([a-z\d][a-z\d.-]*)$/;
 export interface ViewStoreOptions {
   readonly etcd?: EtcdOptions;
   readonly kubernetes?: KubernetesOptions;
+  /** The cluster's certificates. Its `etcd-…` files are the default credentials for etcd. */
+  readonly certsDir?: string;
   /** Source of `ETCDCTL_…`, `KUBECONFIG` and the like. Default: that of this process. */
   readonly env?: NodeJS.ProcessEnv;
 }
@@ -31,7 +33,7 @@ export async function openViewStore(
   if (etcd !== null) {
     const place = { addresses: parseAddresses(etcd[1]!, ETCD_PORT), name: etcd[2]! };
     const { EtcdViewStore } = await import('./etcd.js');
-    return EtcdViewStore.open(url, place, options.etcd ?? {}, env);
+    return EtcdViewStore.open(url, place, { ...options.etcd, certsDir: options.certsDir }, env);
   }
   const kubernetes = KUBERNETES_URL.exec(url);
   if (kubernetes !== null) {

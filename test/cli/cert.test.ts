@@ -227,3 +227,54 @@ test.each([
   expect(code).toBe(2);
   expect(stderr).toContain('USAGE');
 });
+
+describe('create-cluster', () => {
+  const issuersOf = async (file: string): Promise<string[]> => {
+    const read = async (path: string) => new X509Certificate(await readFile(join(dir, path)));
+    const issuers = [];
+    for (const ca of ['ca', 'etcd-ca']) {
+      if ((await read(file)).verify((await read(`${ca}/ca.crt`)).publicKey)) issuers.push(ca);
+    }
+    return issuers;
+  };
+
+  test("gives each machine one directory, and the view's etcd a CA of its own", async () => {
+    await cert('create-cluster', 'db1,127.0.0.1', '10.0.0.2');
+    const signed = { node: 'ca', 'client.backup': 'ca', etcd: 'etcd-ca', 'etcd-client': 'etcd-ca' };
+    const files = Object.keys(signed).flatMap((name) => [`${name}.crt`, `${name}.key`]);
+    expect(new Set(await readdir(join(dir, 'db1')))).toEqual(
+      new Set([...files, 'ca.crt', 'etcd-ca.crt']),
+    );
+    for (const [name, ca] of Object.entries({ ...signed, ca: 'ca', 'etcd-ca': 'etcd-ca' })) {
+      expect(await issuersOf(`10.0.0.2/${name}.crt`)).toEqual([ca]);
+    }
+    for (const user of ['root', 'monitor']) {
+      const client = { dir: join(dir, user), name: `client.${user}` };
+      expect(await handshake({ dir: join(dir, 'db1'), name: 'node' }, client)).toBe('accepted');
+    }
+  });
+
+  test('adds machines and renews certificates under the same CAs', async () => {
+    await cert('create-cluster', 'db1');
+    const before = await contents(join(dir, 'db1'));
+    await cert('create-cluster', 'db1', 'db2');
+    expect(await contents(join(dir, 'db1'))).toEqual(before);
+    expect(await issuersOf('db2/node.crt')).toEqual(['ca']);
+    await cert('create-cluster', 'db1', '--force');
+    const after = await contents(join(dir, 'db1'));
+    expect(Object.keys(after).filter((name) => after[name] === before[name])).toEqual([
+      'ca.crt',
+      'etcd-ca.crt',
+    ]);
+  });
+
+  test('writes nothing if a CA was moved away, or a name is wrong', async () => {
+    await cert('create-cluster', 'db1');
+    await rm(join(dir, 'etcd-ca'), { recursive: true });
+    expect((await cert('create-cluster', 'db2', '--force')).stderr).toContain('FILE_EXISTS');
+    for (const name of ['ca', 'db2', '../up', 'db3,']) {
+      expect((await cert('create-cluster', 'db2', name)).stderr).toContain('USAGE');
+    }
+    expect(await readdir(dir)).toEqual(['ca', 'db1', 'monitor', 'root']);
+  });
+});

@@ -60,7 +60,7 @@ function commit(files: Record<string, string> = {}): void {
     ...dependingOn({ fine: '(Apache-2.0 AND BSD-3-Clause)' }),
     'CHANGELOG.md': '# Changelog\n\n## 1.2.3 (2030-01-01)\n\n## 1.2.2\n',
     'README.md': 'npm install ../kvs/kvsdb-client-1.2.3.tgz\n',
-    Makefile: 'build:\n\ttest ! -e dist\ntest:\n\ttest -e "$$KVS_TARBALLS/packed.tgz"\n',
+    Makefile: 'build:\n\ttest ! -e dist\ntest:\n\ttest -e "$$TEST_TARBALLS/packed.tgz"\n',
     'scripts/pack/main.mjs':
       "(await import('node:fs')).writeFileSync(`${process.argv[2]}/packed.tgz`, 'abc');",
     ...files,

@@ -19,13 +19,13 @@ const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 export type PackageName = 'client' | 'server';
 
 /**
- * Returns the paths of the tarballs: those in the directory KVS_TARBALLS, if that is set. Otherwise
+ * Returns the paths of the tarballs: those in the directory TEST_TARBALLS, if that is set. Otherwise
  * the first call of a test run packs them.
  */
 export function tarballs(): Record<PackageName, string> {
   // jest.config.js names this directory, and removes it at the end.
-  const shared = process.env['KVS_TEST_RUN']!;
-  const given = process.env['KVS_TARBALLS'];
+  const shared = process.env['TEST_RUN_DIR']!;
+  const given = process.env['TEST_TARBALLS'];
   const packed = given ?? join(shared, 'packed');
   if (given === undefined && !existsSync(packed)) {
     mkdirSync(shared, { recursive: true });

@@ -34,7 +34,7 @@ afterAll(() => {
  */
 export async function sharedCluster(kind: 'plain' | 'tls' = 'plain'): Promise<SharedCluster> {
   // jest.config.js names this directory, and removes it at the end.
-  const directory = process.env['KVS_TEST_RUN']!;
+  const directory = process.env['TEST_RUN_DIR']!;
   const path = join(directory, kind);
   let line = await descriptionAt(path);
   if (line === '') {

@@ -25,18 +25,44 @@ To replace the CA of a running cluster:
   2. Create the certificates of all nodes and clients again with --force, and copy them.
   3. kvs-client cert retire-ca, then copy ca.crt to every node and client again.`;
 
+const CLUSTER = `
+Writes these directories into --certs-dir, and keeps the certificates that exist:
+  MACHINE      for that machine: its daemons, its member of the view's etcd, the user backup
+  root         for the administrator
+  monitor      for Prometheus
+  ca, etcd-ca  the CAs of the cluster and of the view's etcd; keep them off the machines
+
+Example:
+  $ kvs-client cert create-cluster 10.0.0.1 10.0.0.2 db3.example.com,10.0.0.3`;
+
 /** Adds `cert`, which creates and lists the certificates for TLS. It needs no cluster. */
 export function addCertCommands(program: Command, session: Session): void {
   const cert = program
     .command('cert')
     .description('create and list certificates for TLS; default for --certs-dir: ./kvs-certs')
     .addHelpText('after', ROTATION);
+  addClusterCommand(cert, session);
   addCaCommands(cert, session);
   addIssueCommands(cert, session);
   cert
     .command('list')
     .description('list the certificates, and warn about those that expire within 30 days')
     .action((_: unknown, command: Command) => list(session, optionsOf(command).certsDir));
+}
+
+function addClusterCommand(cert: Command, session: Session): void {
+  creating(cert.command('create-cluster'), '1 year', 'renew the certificates, but keep the CAs')
+    .description('create all certificates of a cluster, with one directory for each machine')
+    .argument('<machine...>', 'name or IP address of each machine; commas join several of one')
+    .addHelpText('after', CLUSTER)
+    .action(async (machines: string[], _: unknown, command: Command) => {
+      const { certsDir, ...options } = optionsOf(command);
+      const { createCluster } = await import('../files/certs-directory.js');
+      const hosts = machines.map((machine) => machine.split(','));
+      const created = await createCluster(hosts, certsDir, issueOptions(options));
+      for (const file of created) await tellCreated(session, file);
+      if (created.length === 0) session.output.note('all certificates exist; --force renews them');
+    });
 }
 
 function addCaCommands(cert: Command, session: Session): void {

@@ -4,17 +4,23 @@
 //   ca.key                          its key, only where certificates are created
 //   node.crt, node.key              of a view leader or server
 //   client.NAME.crt, client.NAME.key
+//   etcd-ca.crt                     CAs of the view's etcd
+//   etcd.crt, etcd.key              of a member of that etcd, for its clients and its peers
+//   etcd-client.crt, etcd-client.key  of a view leader as its client
 import { X509Certificate, createPrivateKey } from 'node:crypto';
 import { mkdir, readFile, readdir, rename, rm, writeFile } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 
+import { MONITOR, ROOT } from '../../core/view/access.js';
 import { CommandError, Exit, badFile } from '../exit-code.js';
 import type { CertifiedKey, HostName } from './certificate.js';
 
 const DAY_MS = 86_400_000;
 const CA_VALID_MS = 3650 * DAY_MS;
 const VALID_MS = 365 * DAY_MS;
+
+const ETCD_CA = 'etcd-ca';
 
 const KEY_MODE = 0o600;
 const CERTIFICATE_MODE = 0o644;
@@ -110,6 +116,61 @@ export async function createClient(
   });
 }
 
+/**
+ * Creates what is missing of two CAs, a directory for each machine, and those of `root` and
+ * `monitor`. `force` renews all but the CAs. The view's etcd has its own CA, because it admits
+ * every certificate of the CA that it trusts. `machines`: the names and addresses of each.
+ */
+export async function createCluster(
+  machines: readonly (readonly string[])[],
+  dir: string,
+  options: CreateOptions = {},
+): Promise<CertificateFile[]> {
+  const named = machines.map((hosts) => hosts.map(hostName) as [HostName, ...HostName[]]);
+  const folders = ['ca', ETCD_CA, ROOT, MONITOR, ...named.map(([{ value }]) => value)];
+  if (new Set(folders.map((name) => name.toLowerCase())).size < folders.length) {
+    const hint = `begin each with a name of its own, other than ${folders.slice(0, 4).join(', ')}`;
+    throw CommandError.usage('a MACHINE has the name of another directory', hint);
+  }
+  const created = await createMissingCas(dir);
+  const { makeClient, makeNode } = await import('./certificate.js');
+  const add = async (folder: string, name: string, ca: string, make: Make): Promise<void> => {
+    const path = join(dir, folder);
+    if (!options.force && (await textIn(join(path, `${name}.crt`))) !== undefined) return;
+    created.push(await issue(name, path, { ...options, caDir: join(dir, ca) }, make, `${ca}.crt`));
+  };
+  const client =
+    (name: string): Make =>
+    (ca, expires) =>
+      makeClient(ca, name, expires);
+  for (const name of [ROOT, MONITOR]) await add(name, `client.${name}`, 'ca', client(name));
+  for (const hosts of named) {
+    const [{ value: folder }] = hosts;
+    const node: Make = (ca, expires) => makeNode(ca, hosts, expires);
+    await add(folder, 'node', 'ca', node);
+    await add(folder, 'client.backup', 'ca', client('backup'));
+    await add(folder, 'etcd', ETCD_CA, node);
+    await add(folder, 'etcd-client', ETCD_CA, client('kvs-viewleader'));
+  }
+  return created;
+}
+
+/** Refuses to create a CA beside certificates of a former one, whose directory was moved away. */
+async function createMissingCas(dir: string): Promise<CertificateFile[]> {
+  await mkdir(dir, { recursive: true, mode: 0o700 });
+  const entries = await readdir(dir, { withFileTypes: true });
+  const folders = ['.', ...entries.filter((one) => one.isDirectory()).map(({ name }) => name)];
+  const missing: string[] = [];
+  for (const ca of ['ca', ETCD_CA]) {
+    const path = join(dir, ca);
+    if ((await textIn(join(path, 'ca.crt'))) !== undefined) continue;
+    const copies = folders.map((folder) => join(folder, `${ca}.crt`));
+    await refuseExisting(dir, copies, `put its CA into ${path}, or use an empty directory`);
+    missing.push(path);
+  }
+  return Promise.all(missing.map((path) => createCa(path)));
+}
+
 /** Lists the certificates of a directory, each CA of `ca.crt` by itself. */
 export async function listCertificates(dir: string): Promise<CertificateFile[]> {
   const listed: CertificateFile[] = [];
@@ -120,24 +181,28 @@ export async function listCertificates(dir: string): Promise<CertificateFile[]> 
   return listed;
 }
 
+type Make = (ca: CertifiedKey, expires: Date) => Promise<CertifiedKey>;
+
+/** `caFile`: name of the copy of the CA's certificates in `dir`. */
 async function issue(
   name: string,
   dir: string,
   { caDir = dir, validMs = VALID_MS, force = false }: IssueOptions,
-  make: (ca: CertifiedKey, expires: Date) => Promise<CertifiedKey>,
+  make: Make,
+  caFile = 'ca.crt',
 ): Promise<CertificateFile> {
   const { bundle, ca, caExpiresMs } = await readCa(caDir);
   if (!force) await refuseExisting(dir, [`${name}.key`, `${name}.crt`]);
-  const trusted = await textIn(join(dir, 'ca.crt'));
+  const trusted = await textIn(join(dir, caFile));
   if (trusted !== undefined && trusted !== bundle) {
-    if (!force) await refuseExisting(dir, ['ca.crt']);
+    if (!force) await refuseExisting(dir, [caFile]);
     // The CA of `dir` would lose its certificate.
     await refuseExisting(dir, ['ca.key'], 'leave out --ca, or use another directory');
   }
   const expires = new Date(Math.min(Date.now() + validMs, caExpiresMs));
   const { certificate, key } = await make(ca, expires);
   await mkdir(dir, { recursive: true });
-  if (trusted !== bundle) await replace(join(dir, 'ca.crt'), bundle, CERTIFICATE_MODE);
+  if (trusted !== bundle) await replace(join(dir, caFile), bundle, CERTIFICATE_MODE);
   await replace(join(dir, `${name}.key`), key, KEY_MODE);
   const path = join(dir, `${name}.crt`);
   await replace(path, certificate, CERTIFICATE_MODE);

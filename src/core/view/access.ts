@@ -62,6 +62,8 @@ export type Users = ReadonlyMap<string, User>;
 
 /** A client with this name is always an administrator, whatever the view says. */
 export const ROOT = 'root';
+/** A client with this name sees the names and sizes of all namespaces, and the metrics. */
+export const MONITOR = 'monitor';
 
 const USER_NAME = new RegExp(`^[A-Za-z0-9._@-]{1,${LIMITS.userNameBytes}}$`);
 /** Longest key that a refusal repeats. */
