@@ -46,6 +46,12 @@ export function main(argv: string[]): Promise<number> {
       ),
     )
     .addOption(
+      setting(
+        '--insecure-view-store',
+        'with certificates, accept a view store that strangers can write, and so become root',
+      ),
+    )
+    .addOption(
       setting('--move-from <place>', 'first move the view from this store to --view-store'),
     )
     .addOption(
@@ -226,8 +232,11 @@ function placeOptions(
   };
 }
 
-function credentialOptions(options: OptionValues): Pick<Settings, 'etcd' | 'kubernetes'> {
+function credentialOptions(
+  options: OptionValues,
+): Pick<Settings, 'etcd' | 'kubernetes' | 'insecureViewStore'> {
   return {
+    ...(options['insecureViewStore'] === true && { insecureViewStore: true }),
     etcd: etcdOptionsOf(options),
     kubernetes: { kubeconfig: options['kubeconfig'], context: options['kubeContext'] },
   };

@@ -1,11 +1,13 @@
-import { mkdir, mkdtemp, readdir, rename } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rename, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
+import process from 'node:process';
 
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
 import { moveView } from '../viewstore/move.js';
-import { openViewStore, type ViewStoreOptions } from '../viewstore/open.js';
+import { needsAuthentication, openViewStore, type ViewStoreOptions } from '../viewstore/open.js';
 import type { ViewStore } from '../viewstore/port.js';
+import { insecure } from '../viewstore/remote.js';
 
 export interface StoreOptions extends ViewStoreOptions {
   /** A directory, or the URL of a shared store. */
@@ -20,6 +22,8 @@ export interface StoreOptions extends ViewStoreOptions {
 const VIEW = 'view';
 /** Beginning of the names of directories with a damaged store. */
 const ASIDE = 'damaged-';
+/** Longest wait at the start for the finding that a shared store admits strangers. */
+const PROBE_MS = 4000;
 
 export function isShared(store: string): boolean {
   return store.includes('://');
@@ -28,6 +32,9 @@ export function isShared(store: string): boolean {
 /** Opens the view leader's store, and moves the view there if the options say so. */
 export async function openStore(options: StoreOptions, log: Logger): Promise<ViewStore> {
   const { viewStore, moveFrom } = options;
+  if (options.insecureViewStore === true) {
+    log.warn(`--insecure-view-store: every process that can write to ${viewStore} can become root`);
+  }
   const store = await open(viewStore, options).catch(async (error: unknown) => {
     if (options.recover !== true || (error as { code?: string }).code !== 'DAMAGED') throw error;
     const aside = await mkdtemp(resolve(viewStore, ASIDE));
@@ -51,16 +58,45 @@ export async function openStore(options: StoreOptions, log: Logger): Promise<Vie
 }
 
 async function open(place: string, options: ViewStoreOptions): Promise<ViewStore> {
-  if (isShared(place)) return openViewStore(place, options);
+  if (isShared(place)) return openShared(place, options);
   await makeDirectory(place);
+  if (needsAuthentication(options)) await refuseWritable(place, place);
   const { LocalViewStore } = await import('../viewstore/local.js');
   return LocalViewStore.open(join(place, VIEW), resolve(place));
+}
+
+/** An open store ends the start. If it answers only later, it is refused call by call. */
+async function openShared(url: string, options: ViewStoreOptions): Promise<ViewStore> {
+  const store = await openViewStore(url, options);
+  if (!needsAuthentication(options)) return store;
+  await store.read(AbortSignal.timeout(PROBE_MS)).catch(async (error: { code?: string }) => {
+    if (error.code !== 'VIEW_STORE_INSECURE') return;
+    await store.close();
+    throw error;
+  });
+  return store;
+}
+
+/** Throws if another user than this one and root can change `path`, or the view below it (S3). */
+async function refuseWritable(store: string, path: string): Promise<void> {
+  const own = process.geteuid?.();
+  // Windows has no such modes.
+  if (own === undefined) return;
+  const found = await stat(path);
+  if ((found.mode & 0o022) !== 0 || (found.uid !== own && found.uid !== 0)) {
+    const hint = `run \`chown -R ${own} ${store}; chmod -R go-w ${store}\``;
+    throw insecure(store, `other users may write to ${path}`, hint);
+  }
+  if (!found.isDirectory() || (found.mode & 0o011) === 0) return;
+  for (const name of await readdir(path)) {
+    if (path !== store || name === VIEW) await refuseWritable(store, join(path, name));
+  }
 }
 
 async function makeDirectory(path: string): Promise<void> {
   let names: string[];
   try {
-    await mkdir(path, { recursive: true });
+    await mkdir(path, { recursive: true, mode: 0o700 });
     names = await readdir(path);
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error);

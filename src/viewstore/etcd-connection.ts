@@ -55,6 +55,10 @@ export class EtcdConnection {
     return new EtcdConnection(new Routes(name, members), credentials);
   }
 
+  async hasTls(): Promise<boolean> {
+    return (await this.credentials.tls()) !== null;
+  }
+
   close(): void {
     for (const member of this.members.all) member.close();
   }
@@ -128,6 +132,8 @@ function credentialsOf(store: string, options: EtcdOptions, env: NodeJS.ProcessE
     tls: async () => {
       if (!(options.isSecure ?? (cacert ?? cert) !== undefined)) return null;
       return {
+        // Overrides NODE_TLS_REJECT_UNAUTHORIZED.
+        rejectUnauthorized: true,
         ...(cacert !== undefined && { ca: await read(cacert) }),
         ...(cert !== undefined && { cert: await read(cert), key: await read(key!) }),
       };

@@ -52,6 +52,8 @@ export class Refusal {
  * grpc-js keeps its first certificates and reports a failed handshake only as text.
  */
 export class EtcdMember {
+  /** Number of connections so far. After a new one, the member may have other settings. */
+  connections = 0;
   private session: Promise<ClientHttp2Session> | null = null;
   /** Includes those that take no new calls. Only its socket ends a session with a silent peer. */
   private readonly sockets = new Map<ClientHttp2Session, Socket>();
@@ -154,6 +156,7 @@ export class EtcdMember {
       session.on('error', end).on('goaway', onEnd);
       session.once('remoteSettings', () => {
         clearTimeout(late);
+        this.connections += 1;
         resolve(session);
       });
     });

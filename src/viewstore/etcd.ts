@@ -11,8 +11,9 @@ import {
 } from '../wire/gen/etcd/rpc.js';
 import { EtcdConnection, type EtcdOptions } from './etcd-connection.js';
 import type { EtcdMember } from './etcd-member.js';
+import { ETCD_HINT, EtcdProbes } from './etcd-probes.js';
 import type { StoredValue, ViewStore } from './port.js';
-import { storeError } from './remote.js';
+import { insecure, storeError } from './remote.js';
 
 /** The value of the key `/kvs/NAME`. Its version is the key's `mod_revision`. */
 export class EtcdViewStore implements ViewStore {
@@ -24,17 +25,25 @@ export class EtcdViewStore implements ViewStore {
     readonly name: string,
     private readonly key: Buffer,
     private readonly etcd: EtcdConnection,
+    private readonly probes: EtcdProbes | null,
   ) {}
 
   /** Rejects if a file cannot be read. Does not wait for etcd. */
   static async open(
     url: string,
     place: { readonly addresses: readonly string[]; readonly name: string },
-    options: EtcdOptions,
+    options: EtcdOptions & { readonly mustAuthenticate: boolean },
     env: NodeJS.ProcessEnv,
   ): Promise<EtcdViewStore> {
     const etcd = await EtcdConnection.open(url, place.addresses, options, env);
-    return new EtcdViewStore(url, Buffer.from(`/kvs/${place.name}`), etcd);
+    const key = Buffer.from(`/kvs/${place.name}`);
+    if (!options.mustAuthenticate) return new EtcdViewStore(url, key, etcd, null);
+    if (!(await etcd.hasTls())) {
+      const what =
+        'without etcd-ca.crt in --certs-dir, or --etcd-cacert, etcd is reached without TLS';
+      throw insecure(url, what, ETCD_HINT);
+    }
+    return new EtcdViewStore(url, key, etcd, new EtcdProbes(url, key, etcd, options.certsDir!));
   }
 
   async read(signal: AbortSignal): Promise<StoredValue | null> {
@@ -81,7 +90,9 @@ export class EtcdViewStore implements ViewStore {
     return this.etcd.members.first(signal, async (member, attempt) => {
       const request = RangeRequest.create({ key: this.key, keysOnly });
       const answer = await this.etcd.call(member, KVService.range, request, attempt);
-      this.checkCluster(member, answer.header?.clusterId ?? '');
+      const clusterId = answer.header?.clusterId ?? '';
+      this.checkCluster(member, clusterId);
+      await this.probes?.check(member, clusterId);
       return answer;
     });
   }

@@ -6,7 +6,14 @@ import https from 'node:https';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { type Access, findAccess, type KubernetesOptions } from './kubernetes-access.js';
 import type { StoredValue, ViewStore } from './port.js';
-import { connectionError, type Problem, Routes, storeError, unavailable } from './remote.js';
+import {
+  connectionError,
+  insecure,
+  type Problem,
+  Routes,
+  storeError,
+  unavailable,
+} from './remote.js';
 
 /** Marks a Secret as a view store. The API server lets no update change a type. */
 const TYPE = 'kvs/view';
@@ -16,6 +23,8 @@ const REPLACES = 'kvs/replaces';
 const ROUTES = 3;
 const MOST_SECRET_BYTES = 2 ** 20;
 const MOST_ANSWER_BYTES = 8 * 2 ** 20;
+/** Interval at which the Secret is requested without credentials. */
+const PROBE_MS = 60_000;
 const TLS_HINT = 'check the certificates and tls-server-name in the kubeconfig';
 
 /** A Secret, or the Status of a refusal. */
@@ -43,12 +52,14 @@ export class KubernetesViewStore implements ViewStore {
   private readonly agents: Routes<http.Agent>;
   private access: Promise<Access> | null;
   private isClosed = false;
+  private probedMs = -Infinity;
 
   private constructor(
     readonly name: string,
     private readonly place: { readonly namespace: string; readonly name: string },
     access: Access,
     private readonly findAgain: () => Promise<Access>,
+    private readonly mustAuthenticate: boolean,
   ) {
     const { Agent } = access.server.startsWith('https:') ? https : http;
     const create = (): http.Agent => new Agent({ keepAlive: true, maxFreeSockets: 1 });
@@ -60,7 +71,7 @@ export class KubernetesViewStore implements ViewStore {
   static async open(
     url: string,
     place: { readonly namespace: string; readonly name: string },
-    options: KubernetesOptions,
+    { mustAuthenticate, ...options }: KubernetesOptions & { readonly mustAuthenticate: boolean },
     env: NodeJS.ProcessEnv,
   ): Promise<KubernetesViewStore> {
     const access = await findAccess(url, options, env);
@@ -69,7 +80,13 @@ export class KubernetesViewStore implements ViewStore {
     // A change of the current context must not lead a running process to another cluster.
     const again = { ...options, context: access.context };
     const findAgain = (): Promise<Access> => findAccess(url, again, env);
-    return new KubernetesViewStore(url, { ...place, namespace }, access, findAgain);
+    return new KubernetesViewStore(
+      url,
+      { ...place, namespace },
+      access,
+      findAgain,
+      mustAuthenticate,
+    );
   }
 
   async read(signal: AbortSignal): Promise<StoredValue | null> {
@@ -171,7 +188,9 @@ export class KubernetesViewStore implements ViewStore {
           ...(token !== undefined && { authorization: `Bearer ${token}` }),
         };
         const url = method === 'POST' ? secrets : `${secrets}/${name}`;
-        answer = await exchange(url, { ...tls, agent, method, headers, signal }, body);
+        const options = { ...tls, agent, method, headers, signal };
+        if (this.mustAuthenticate) await this.refuseIfOpen(url, options);
+        answer = await exchange(url, options, body);
       } catch (cause) {
         const error = connectionError(this.name, server, cause, TLS_HINT);
         if (!error.retryable) forget();
@@ -181,6 +200,30 @@ export class KubernetesViewStore implements ViewStore {
       if (answer.status !== 401 || !isFirst) return answer;
       forget();
     }
+  }
+
+  /** Rejects if a stranger could pose as the API server, or is given the Secret (S3). */
+  private async refuseIfOpen(url: string, options: https.RequestOptions): Promise<void> {
+    if (!url.startsWith('https:') || options.rejectUnauthorized !== true) {
+      const hint =
+        'use an https address with a certificate-authority, without insecure-skip-tls-verify';
+      throw insecure(this.name, 'the identity of the API server is not verified', hint);
+    }
+    if (options.method !== 'GET' || performance.now() - this.probedMs < PROBE_MS) return;
+    const anonymous = { ...options, cert: undefined, key: undefined, headers: {} };
+    const answer: Answer = await exchange(url, anonymous, null).catch(
+      (error: NodeJS.ErrnoException) => {
+        // A proxy may refuse the handshake of a client without a certificate.
+        if (options.cert === undefined || !/^ERR_SSL_.*ALERT/.test(error.code ?? '')) throw error;
+        return { status: 401, body: {} };
+      },
+    );
+    if (answer.body.kind === 'Secret' || isAbsent(answer)) {
+      const what = 'the API server gives the Secret to callers without credentials';
+      throw insecure(this.name, what, 'take that permission from system:anonymous');
+    }
+    if (this.refusal(answer).retryable) throw this.refusal(answer);
+    this.probedMs = performance.now();
   }
 }
 

@@ -16,8 +16,15 @@ export interface ViewStoreOptions {
   readonly kubernetes?: KubernetesOptions;
   /** The cluster's certificates. Its `etcd-…` files are the default credentials for etcd. */
   readonly certsDir?: string;
+  /** Lets a cluster with certificates use a store that strangers can write. */
+  readonly insecureViewStore?: boolean;
   /** Source of `ETCDCTL_…`, `KUBECONFIG` and the like. Default: that of this process. */
   readonly env?: NodeJS.ProcessEnv;
+}
+
+/** True if a store that strangers can write is refused with `VIEW_STORE_INSECURE` (S3). */
+export function needsAuthentication({ certsDir, insecureViewStore }: ViewStoreOptions): boolean {
+  return certsDir !== undefined && insecureViewStore !== true;
 }
 
 /**
@@ -28,18 +35,19 @@ export async function openViewStore(
   url: string,
   options: ViewStoreOptions = {},
 ): Promise<ViewStore> {
-  const { env = process.env } = options;
+  const { env = process.env, certsDir } = options;
+  const mustAuthenticate = needsAuthentication(options);
   const etcd = ETCD_URL.exec(url);
   if (etcd !== null) {
     const place = { addresses: parseAddresses(etcd[1]!, ETCD_PORT), name: etcd[2]! };
     const { EtcdViewStore } = await import('./etcd.js');
-    return EtcdViewStore.open(url, place, { ...options.etcd, certsDir: options.certsDir }, env);
+    return EtcdViewStore.open(url, place, { ...options.etcd, certsDir, mustAuthenticate }, env);
   }
   const kubernetes = KUBERNETES_URL.exec(url);
   if (kubernetes !== null) {
     const place = { namespace: kubernetes[1]!, name: kubernetes[2]! };
     const { KubernetesViewStore } = await import('./kubernetes.js');
-    return KubernetesViewStore.open(url, place, options.kubernetes ?? {}, env);
+    return KubernetesViewStore.open(url, place, { ...options.kubernetes, mustAuthenticate }, env);
   }
   // The message omits the URL, which may contain a password.
   throw KvsError.ofCode(

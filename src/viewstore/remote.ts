@@ -18,6 +18,7 @@ export type Problem =
   | 'CERTIFICATE'
   | 'LOGIN'
   | 'DENIED'
+  | 'INSECURE'
   | 'FULL'
   | 'TOO_LARGE'
   | 'COMPACTED'
@@ -38,12 +39,26 @@ export function storeError(
 ): KvsError & RemoteProblem {
   const message = `view store ${store}: ${what}`;
   const isRetryable = problem === 'UNAVAILABLE';
-  const error = new KvsError(`VIEW_STORE_${problem}`, message, hint, 1, isRetryable, 'unknown');
+  const exitCode = problem === 'INSECURE' ? 2 : 1;
+  const error = new KvsError(
+    `VIEW_STORE_${problem}`,
+    message,
+    hint,
+    exitCode,
+    isRetryable,
+    'unknown',
+  );
   return Object.assign(error, { problem, what });
 }
 
 export function unavailable(store: string, what: string): KvsError {
   return storeError(store, 'UNAVAILABLE', what, REACH_HINT);
+}
+
+/** Refuses a store in which a stranger could write itself a token of `root` (S3). */
+export function insecure(store: string, what: string, hint: string): KvsError {
+  const why = `${what}, so a stranger could make itself root; the store is not used`;
+  return storeError(store, 'INSECURE', why, `${hint}, or accept that with --insecure-view-store`);
 }
 
 /** Codes of Node.js and OpenSSL for a handshake that one side has refused. */

@@ -25,6 +25,8 @@ export interface EtcdOptions {
   readonly relay?: { readonly address: string; readonly behind: string } | undefined;
   /** Further flags of every member. */
   readonly flags?: readonly string[];
+  /** Returns the command of a member at each of its starts, given the usual one. */
+  readonly edit?: (command: readonly string[], index: number) => readonly string[];
 }
 
 /** One process of the `etcd` on PATH. It keeps its ports and its data across restarts. */
@@ -34,7 +36,7 @@ export class EtcdMember {
   constructor(
     /** `HOST:PORT` for clients. */
     readonly address: string,
-    private readonly command: readonly string[],
+    private readonly command: () => readonly string[],
     readonly logFile: string,
     private readonly certsDir: string | undefined,
   ) {}
@@ -49,7 +51,7 @@ export class EtcdMember {
 
   /** Starts the process unless it runs. `EtcdCluster.leader` waits until it has joined. */
   start(): void {
-    if (!this.isRunning) this.process = spawnLogged(this.command, this.logFile);
+    if (!this.isRunning) this.process = spawnLogged(this.command(), this.logFile);
   }
 
   signal(signal: NodeJS.Signals): void {
@@ -127,7 +129,8 @@ export class EtcdCluster {
         ...(certsDir === undefined ? [] : tlsFlags(certsDir)),
         ...(options.flags ?? []),
       ];
-      return new EtcdMember(address, command, join(directory, `${name}.log`), certsDir);
+      const edited = (): readonly string[] => options.edit?.(command, index) ?? command;
+      return new EtcdMember(address, edited, join(directory, `${name}.log`), certsDir);
     });
     const cluster = new EtcdCluster(members, certsDir);
     try {

@@ -305,7 +305,10 @@ describeWith('etcd')('on a standby', () => {
   test('it accepts a new token, refuses a revoked one, and outlives the active one', async () => {
     const etcd = await EtcdCluster.start({ directory: temporaryDirectory(), members: 1 });
     afterTest(() => etcd.stop());
-    const secure = new SecureCluster(['--replicas', '1', '--view-store', etcd.url()], 2);
+    const secure = new SecureCluster(
+      ['--replicas', '1', '--view-store', etcd.url(), '--insecure-view-store'],
+      2,
+    );
     afterTest(() => secure.stop());
     await secure.start('a');
     const { cluster, tokens, kvs } = secure;

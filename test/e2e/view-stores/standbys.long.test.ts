@@ -70,7 +70,7 @@ describeWith('etcd')('standby view leaders', () => {
       directory,
       certsDir,
       leaders: 3,
-      leaderOptions: ['--view-store', etcd.url(), ...SLOW_TAKEOVER],
+      leaderOptions: ['--view-store', etcd.url(), '--insecure-view-store', ...SLOW_TAKEOVER],
       serverNodeOptions: [NAMES],
       // Commands must outlast a takeover, and run as processes to resolve the names.
       clientEnvironment: { KVS_TIMEOUT: '30s', NODE_OPTIONS: NAMES },
