@@ -16,7 +16,7 @@ import {
   sizeOf,
   stamped,
 } from '../core/common/operation.js';
-import { Mode, namespaceOf } from '../core/view/namespace.js';
+import { Mode, namespaceOf, namespaceText } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { WindowMap } from '../core/common/window-map.js';
 import { Code, CODES } from '../core/common/codes.js';
@@ -310,7 +310,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     for (const [, call] of this.calls.entries()) {
       const space = view.namespaces.get(namespaceOf(call.operation.key));
       if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
-        this.finish(call, refused(Code.WrongNamespace, `namespace ${space.name} was deleted`));
+        this.finish(call, refused(Code.WrongNamespace, `${namespaceText(space.name)} was deleted`));
       }
       if (call.finished || call.refusal !== null || !this.isMisdirected(call, view)) continue;
       this.attempt(call, now, true);

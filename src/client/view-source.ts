@@ -16,6 +16,7 @@ import { LeaderCommands } from './cluster/leader-commands.js';
 import { ViewCache } from './cluster/view-cache.js';
 import { ViewRequests } from './cluster/view-requests.js';
 import { ViewStream } from './cluster/view-stream.js';
+import { unknownNamespace } from './unknown-namespace.js';
 
 const LEADER_PORT = 7400;
 const BACKOFF_MS = { least: 100, most: 200 } as const;
@@ -116,14 +117,20 @@ export class ViewSource extends ViewCache {
     });
   }
 
-  /** Returns the namespace with this name. Waits a moment for one that was just created. */
+  /** Returns the namespace with this name. Waits a moment for one that was just created or granted. */
   async namespace(name: string): Promise<Namespace> {
     const find = async () => namespaceNamed(await this.current(), name);
     let found = await find();
-    if (found === undefined && (await this.changes(NAMESPACE_MS))) found = await find();
+    const endMs = clock.now() + NAMESPACE_MS;
+    while (
+      found === undefined &&
+      clock.now() < endMs &&
+      (await this.changes(endMs - clock.now()))
+    ) {
+      found = await find();
+    }
     if (found !== undefined) return found;
-    const hint = 'create it with `admin.namespaces.create` or `kvs-client namespace create`';
-    throw KvsError.ofCode(Code.Invalid, `there is no namespace ${name}`, hint);
+    throw unknownNamespace(name, this.view?.parameters.partial);
   }
 
   /** Waits a moment for the view of this epoch, so that names are not resolved by a former one. */

@@ -90,7 +90,7 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
     backupMs: answer.backupMs,
     underReplicated: answer.underReplicated,
     unavailable: withoutReads(findings),
-    servers: answer.members.flatMap((member) => serverRows(member, isCounted)),
+    servers: answer.members.flatMap((member) => serverRows(member, isCounted && !answer.partial)),
     leaders: answer.leaders.map((one) => {
       return { address: one.address, role: one.role, isLive: isLive(one) };
     }),

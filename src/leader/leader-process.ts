@@ -206,11 +206,11 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
     const http = new HttpListener(guard, {
       console: openConsole,
-      readiness: (isUser) => ({
+      readiness: (seesAll) => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
         limits: [
           ...roleLines(roles.list()),
-          ...(isUser && gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
+          ...(seesAll && gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
         ],
       }),
       metrics: async () => metrics.text(),

@@ -27,7 +27,9 @@ import { leaderMessageFromWire } from '../wire/convert-leader.js';
 import { viewToWire, viewUpdateToWire } from '../wire/convert-view.js';
 import type { LeaderReply } from '../core/view-leader/view-leader.js';
 import type { ViewUpdate } from '../core/protocol/messages.js';
-import { protocolOf, withoutUsers } from '../core/view/view.js';
+import { seesAll } from '../core/view/access.js';
+import { protocolOf } from '../core/view/view.js';
+import { HIDDEN_REASON, viewFor } from '../core/view/visibility.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
@@ -64,7 +66,7 @@ import type { RecoveryGate } from './recovery-gate.js';
 import { ALONE, type Roles } from './roles.js';
 import { removeWhenKnown } from './removal.js';
 import { previewToWire, shardService } from './shard-service.js';
-import { statusToWire } from './status.js';
+import { statusFor, statusToWire } from './status.js';
 import { userService } from './user-service.js';
 import { encodeShown, shownToWire, VIEW_WATCHES } from './watches.js';
 
@@ -108,9 +110,10 @@ export function leaderService(
       endWithTenure(call, driver);
       serveHeartbeats(call, driver);
     },
-    getView: (_call, done) => {
+    getView: (call, done) => {
       const driver = ready(done);
-      if (driver !== null) done(null, { view: viewToWire(withoutUsers(driver.view)) });
+      if (driver !== null)
+        done(null, { view: viewToWire(viewFor(driver.view, ownerOf(senderOf(call)))) });
     },
     watchView: (call) => {
       const driver = ready((error) => call.emit('error', error));
@@ -132,7 +135,11 @@ export function leaderService(
       call.on('cancelled', stop);
       call.on('close', stop);
       call.on('error', stop);
-      unsubscribe = driver.watch((update) => call.write(shownToWire(update)));
+      let before = driver.view;
+      unsubscribe = driver.watch(({ delta }) => {
+        call.write(shownToWire(user, before, driver.view, delta));
+        before = driver.view;
+      });
       // Sending the first view can end the call.
       if (!isOpen) unsubscribe();
     },
@@ -192,14 +199,18 @@ export function leaderService(
     },
     listEpochs: (call, done) => {
       const driver = ready(done);
-      if (driver !== null) done(null, { epochs: driver.epochs.after(call.request.after) });
+      if (driver === null) return;
+      const epochs = driver.epochs.after(call.request.after);
+      if (seesAll(driver.view.users, ownerOf(senderOf(call)))) done(null, { epochs });
+      else done(null, { epochs: epochs.map((one) => ({ ...one, reason: HIDDEN_REASON })) });
     },
-    getStatus: (_call, done) => {
+    getStatus: (call, done) => {
       const driver = ready(done);
       if (driver === null) return;
       const list = roles.list();
       const upgrade = driver.machine.upgrade(list.leaders);
-      done(null, { ...statusToWire(driver.status(), list), upgrade });
+      const whole = { ...statusToWire(driver.status(), list), upgrade };
+      done(null, statusFor(whole, driver.view, ownerOf(senderOf(call))));
     },
   };
 }

@@ -22,7 +22,7 @@ export function standbyGuard(guard: Guard, roles: Roles): Guard {
     refusal: (rule, sender, method) => {
       const isUnknownToken = bearers.has(sender) && sender.role === Role.Unknown;
       const needsUsers =
-        rule === Rule.Admin
+        rule === Rule.Admin || rule === Rule.Monitor
           ? isUnknownToken || sender.role === Role.User
           : rule === Rule.User && isUnknownToken;
       const list = needsUsers ? roles.list() : null;

@@ -1,6 +1,10 @@
+import { seesAll, seesSize } from '../core/view/access.js';
+import { liveNamespaces } from '../core/view/namespace.js';
+import type { View } from '../core/view/view.js';
+import { HIDDEN_REASON } from '../core/view/visibility.js';
 import type { LeaderStatus } from '../core/view-leader/view-leader.js';
 import { memberToWire } from '../wire/convert-view.js';
-import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderList } from './roles.js';
 
 export function statusToWire(status: LeaderStatus, roles: LeaderList): GetStatusResponse {
@@ -16,4 +20,60 @@ export function statusToWire(status: LeaderStatus, roles: LeaderList): GetStatus
     namespaces: [...status.namespaces],
     poolReplicas: [...status.poolReplicas],
   };
+}
+
+/** The fields that tenants see. A new field is hidden until it is listed here. */
+const SHOWN = {
+  cluster: [
+    'clusterId',
+    'epoch',
+    'bucketCount',
+    'replicaCount',
+    'poolReplicas',
+    'underReplicated',
+    'unavailable',
+    'stalled',
+    'brake',
+    'leaders',
+    'store',
+    'backupMs',
+    'upgrade',
+  ],
+  server: [
+    'member',
+    'buckets',
+    'primaries',
+    'silentMs',
+    'isUnreachable',
+    'isSilent',
+    'isRepairing',
+    'unheardSecondaries',
+  ],
+  change: ['phase', 'number', 'replicasPlanned', 'replicasMoved', 'paused', 'cancelled'],
+} as const;
+
+/** Returns the status as a client gets it (S4). Totals would reveal the sizes of other tenants. */
+export function statusFor(status: GetStatusResponse, view: View, user: string): GetStatusResponse {
+  if (seesAll(view.users, user)) return status;
+  const own = liveNamespaces(view).filter(({ number }) => seesSize(view.users, user, number));
+  const names = new Set(own.map(({ name }) => name));
+  const namespaces = status.namespaces.filter(({ name }) => names.has(name));
+  const isOwn = (warning: string): boolean =>
+    warning.startsWith(`user ${user} uses `) ||
+    names.has(/^namespace (\S+) is (?:nearly )?full /.exec(warning)?.[1] ?? '');
+  const { members, viewChange } = status;
+  return GetStatusResponse.create({
+    ...pick(status, SHOWN.cluster),
+    partial: true,
+    reason: HIDDEN_REASON,
+    members: members.map((one) => pick(one, SHOWN.server)),
+    viewChange: viewChange && { ...pick(viewChange, SHOWN.change), secondsLeft: -1 },
+    namespaces,
+    records: namespaces.reduce((sum, { records }) => sum + records, 0),
+    warnings: status.warnings.filter(isOwn),
+  });
+}
+
+function pick<T, Name extends keyof T>(whole: T, names: readonly Name[]): Pick<T, Name> {
+  return Object.fromEntries(names.map((name) => [name, whole[name]])) as Pick<T, Name>;
 }

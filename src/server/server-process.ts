@@ -165,9 +165,9 @@ export class ServerProcess {
 
   async start(): Promise<{ listen: string; http: string; id: string }> {
     const { storage, options } = this;
-    const readiness = (isUser: boolean): Readiness => {
+    const readiness = (seesAll: boolean): Readiness => {
       const { obstacles, limits } = this.look();
-      const members = (isUser && this.driver?.machine.view.members) || new Map();
+      const members = (seesAll && this.driver?.machine.view.members) || new Map();
       return { obstacles, limits: limits.map((text) => withAddresses(text, members)) };
     };
     this.http = new HttpListener(this.guard, {

@@ -1,9 +1,12 @@
 import type { sendUnaryData } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
-import { type View, withoutUsers } from '../core/view/view.js';
+import type { View } from '../core/view/view.js';
+import { viewFor } from '../core/view/visibility.js';
+import { senderOf } from '../transport/grpc/method.js';
 import { serviceError } from '../transport/grpc-errors.js';
 import type { KEY_VALUE_METHODS } from '../transport/methods.js';
+import { ownerOf } from '../transport/security/identity.js';
 import { ExchangeServer } from '../transport/streams/exchange-server.js';
 import type { FrameCall } from '../transport/streams/frame-call.js';
 import { viewToWire } from '../wire/convert-view.js';
@@ -19,9 +22,10 @@ export function keyValueService(
 ): Record<Exclude<keyof typeof KEY_VALUE_METHODS, 'getActivity'>, unknown> {
   const { inbound, audit: log } = gateway;
   const viewAs =
-    (shown: (view: View) => View) => (_: unknown, done: sendUnaryData<GetServerViewResponse>) => {
+    (shown: (view: View, user: string) => View) =>
+    (call: object, done: sendUnaryData<GetServerViewResponse>) => {
       const { view } = inbound;
-      if (view !== null) done(null, { view: viewToWire(shown(view)) });
+      if (view !== null) done(null, { view: viewToWire(shown(view, ownerOf(senderOf(call)))) });
       else done(serviceError(Code.Unavailable, 'this server has no view yet'));
     };
   return {
@@ -32,7 +36,7 @@ export function keyValueService(
     },
     ...unaryHandlers(gateway),
     watch: (call: WatchCall) => serveWatch(gateway, call),
-    getServerView: viewAs(withoutUsers),
+    getServerView: viewAs(viewFor),
     getWholeView: viewAs((view) => view),
   };
 }

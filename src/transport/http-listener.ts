@@ -52,8 +52,8 @@ export interface Site {
 
 /** The content that a daemon serves over HTTP. */
 export interface HttpPages {
-  /** `isUser`: false for a sender without an identity, which must learn no names of the cluster. */
-  readonly readiness: (isUser: boolean) => Readiness;
+  /** `seesAll`: false for strangers and tenants, which must learn no names of the cluster. */
+  readonly readiness: (seesAll: boolean) => Readiness;
   /** Prometheus text. */
   readonly metrics: () => Promise<string>;
   /** Loads the console, at its first request. Absent if the daemon has none. */
@@ -156,11 +156,11 @@ export class HttpListener {
       return;
     }
     const refusal = this.guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
-    if (refusal !== null) say(401, `${refusal.details}\n`);
+    if (refusal !== null) say(sender.role === Role.Unknown ? 401 : 403, `${refusal.details}\n`);
     else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n');
     else if (path === '/livez') say(200, 'alive\n');
     else if (path === '/readyz' || path === '/healthz') {
-      const { obstacles, limits } = this.pages.readiness(sender.role !== Role.Unknown);
+      const { obstacles, limits } = this.pages.readiness(this.guard.seesAll(sender));
       const lines = [...obstacles.map((why) => `not ready: ${why}`), ...limits];
       if (obstacles.length === 0) lines.unshift('ready');
       say(obstacles.length === 0 ? 200 : 503, `${lines.join('\n')}\n`);

@@ -44,9 +44,15 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
 }
 
 function parametersFromWire(parameters: wire.ViewParameters): View['parameters'] {
-  const { defaultMaxBytes, versionFloor, backupMs, protocol, ...more } = parameters;
+  const { defaultMaxBytes, versionFloor, backupMs, protocol, partial, ...more } = parameters;
   const kept = { ...(defaultMaxBytes && { defaultMaxBytes }), ...(backupMs && { backupMs }) };
-  return { ...more, ...kept, ...(versionFloor && { versionFloor }), ...(protocol && { protocol }) };
+  return {
+    ...more,
+    ...kept,
+    ...(versionFloor && { versionFloor }),
+    ...(protocol && { protocol }),
+    ...(partial && { partial }),
+  };
 }
 
 function changeFromWire(change: wire.ViewChange): ViewChange {

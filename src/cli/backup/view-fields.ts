@@ -41,6 +41,7 @@ export const VIEW_FIELDS = {
     versionFloor: 'own',
     backupMs: 'own',
     protocol: 'own',
+    partial: 'own',
   } satisfies Fates<ViewParameters>,
   namespace: {
     number: 'own',

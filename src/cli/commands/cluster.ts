@@ -138,7 +138,7 @@ function membersOfStatus(answer: GetStatusResponse): MemberLine[] {
     const state = memberStateOf(status);
     const row = { server, id, address, state, zone, machine, weight, buckets, primaries };
     // Only servers that are up report what they hold.
-    const held = heldBy(member.state === MemberState.Up ? status : undefined);
+    const held = heldBy(member.state === MemberState.Up && !answer.partial ? status : undefined);
     return [[row, held, member.build?.name ?? null] as const];
   });
 }

@@ -134,6 +134,7 @@ function screen(output: Output, findings: Observed, warnings: readonly string[])
   const change = answer.viewChange;
   // The reason why a view change does not continue is a warning, too.
   const waitsFor = answer.brake === '' ? (change?.waitsFor ?? '') : '';
+  const whose = answer.partial === true ? ' in the namespaces of this user' : '';
   const lines = [
     ['cluster', answer.clusterId],
     ['health', output.colors[COLORS[health.level]](health.text)],
@@ -148,7 +149,7 @@ function screen(output: Output, findings: Observed, warnings: readonly string[])
     ]),
     ['', `${count(underReplicated)} under-replicated, ${count(unavailable)} unavailable`],
     ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets, answer.stalled)]]),
-    ['records', isLastKnown ? 'not known' : count(answer.records)],
+    ['records', isLastKnown ? 'not known' : count(answer.records) + whose],
     ['last backup', answer.backupMs > 0 ? agoText(Date.now() - answer.backupMs) : 'none'],
     ['view change', change === undefined ? 'not known' : changeLine({ ...change, waitsFor })],
     ...warnings.map((warning) => ['warning', warning]),

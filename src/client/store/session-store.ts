@@ -2,6 +2,7 @@ import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import { isOfBucket, type OperationKind, type Result } from '../../core/common/operation.js';
 import { bothOf, type Context, NO_CONTEXT } from '../../core/common/session-context.js';
+import { namespaceText } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { WireError } from '../../wire/binary.js';
@@ -63,7 +64,7 @@ function contextOf(token: string, { clusterId, namespaces }: View): Context {
   parts.origin.assertCluster(clusterId, 'the token of the session', HINT);
   const space = namespaces.get(parts.origin.namespace);
   if (space?.deleted === true) {
-    const why = `the token of the session is of namespace ${space.name}, which was deleted`;
+    const why = `the token of the session is of ${namespaceText(space.name)}, which was deleted`;
     throw KvsError.ofCode(Code.WrongNamespace, why, HINT);
   }
   const bytes = Buffer.from(parts.position, 'base64');

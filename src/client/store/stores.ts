@@ -8,6 +8,7 @@ import type { Connection } from '../connection.js';
 import { HashedStore } from './hashed-store.js';
 import { OrderedStore } from '../ordered/ordered-store.js';
 import { abortedError, assertNotAborted, onAbort, closedError } from '../signals.js';
+import { unknownNamespace } from '../unknown-namespace.js';
 import type { Store } from './store.js';
 
 /** Pause between two attempts to get the first view, ms. */
@@ -125,7 +126,7 @@ export class Stores {
     if (this.connection.views.checked === null) {
       return this.failure ?? KvsError.ofCode(Code.Unavailable, 'the cluster has not answered yet');
     }
-    return KvsError.ofCode(Code.Invalid, `there is no namespace ${name}`, 'create it first');
+    return unknownNamespace(name, this.connection.views.checked.parameters.partial);
   }
 
   private of(space: Namespace): Store {

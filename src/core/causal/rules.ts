@@ -1,4 +1,5 @@
 import type { Key } from '../common/ids.js';
+import { namespaceTextFor } from '../view/access.js';
 import { isNamed, Mode, namespaceOf } from '../view/namespace.js';
 import {
   ConditionKind,
@@ -35,13 +36,14 @@ export function isForCausal(operation: Operation, { namespaces }: View): boolean
 }
 
 /** Returns what is wrong with the namespaces of the keys, or null. */
-export function namesObjection(operation: Operation, { namespaces }: View): string | null {
+export function namesObjection(operation: Operation, { namespaces, users }: View): string | null {
   for (const key of keysOf(operation)) {
     if (!isNamed(key)) continue;
     const number = namespaceOf(key);
     const namespace = namespaces.get(number);
     if (namespace === undefined) return `there is no namespace with number ${number}`;
-    if (namespace.deleted) return `namespace ${namespace.name} was deleted`;
+    if (namespace.deleted)
+      return `${namespaceTextFor(users, operation.identity, namespace)} was deleted`;
   }
   return null;
 }

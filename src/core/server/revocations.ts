@@ -8,7 +8,13 @@ import {
   stepsThatRan,
 } from '../common/ordered.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { accessObjection, hasLostToken, mayRead, type Users } from '../view/access.js';
+import {
+  accessObjection,
+  hasLostToken,
+  mayRead,
+  namespaceTextFor,
+  type Users,
+} from '../view/access.js';
 import { namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 import type { OpenOperations } from './open-operations.js';
@@ -145,11 +151,14 @@ function withoutSecrets(operation: Operation, result: Result, users: Users): Res
  */
 export function denialOf(
   operation: Operation,
-  { namespaces }: View,
+  { namespaces, users }: View,
   why: string,
 ): { readonly code: Code; readonly detail: string } {
   const spaces = keysOf(operation).map((key) => namespaces.get(namespaceOf(key)));
   const gone = spaces.find((space) => space?.deleted === true);
   if (gone === undefined) return { code: Code.NotAllowed, detail: why };
-  return { code: Code.WrongNamespace, detail: `namespace ${gone.name} was deleted` };
+  return {
+    code: Code.WrongNamespace,
+    detail: `${namespaceTextFor(users, operation.identity, gone)} was deleted`,
+  };
 }

@@ -10,7 +10,14 @@ import {
   rangeOfStep,
   stepsIn,
 } from '../common/ordered.js';
-import { isNamed, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
+import {
+  isNamed,
+  type Namespace,
+  namespaceOf,
+  namespaceText,
+  plainKey,
+  SPACE_BYTES,
+} from './namespace.js';
 
 /** The numbers are those of `AccessRight` on the wire. Neither right includes the other. */
 export const Right = { Read: 1, Write: 2 } as const;
@@ -80,6 +87,35 @@ export function isAdmin(users: Users, name: string): boolean {
   return name === ROOT || users.get(name)?.isAdmin === true;
 }
 
+/** True if no names and sizes are hidden from the client; '' is a server or a trusted client. */
+export function seesAll(users: Users, name: string): boolean {
+  return name === '' || name === MONITOR || isAdmin(users, name);
+}
+
+/** True if the client may know that the namespace exists, and its name and settings (S4). */
+export function sees(users: Users, name: string, space: Namespace): boolean {
+  if (space.number === 0 || seesAll(users, name)) return true;
+  return hasGrantIn(users.get(name)?.grants ?? NO_GRANTS, space.number);
+}
+
+/** The size needs a permission for all keys, because tenants can share a namespace by prefixes. */
+export function seesSize(users: Users, name: string, number: number): boolean {
+  const { grants = NO_GRANTS } = users.get(name) ?? {};
+  return (
+    seesAll(users, name) || grants.some((one) => one.namespace === number && one.prefix === '')
+  );
+}
+
+/** Returns the words for a namespace in a refusal. An operation can carry any number. */
+export function namespaceTextFor(users: Users, name: string, space: Namespace): string {
+  return namespaceText(sees(users, name, space) ? space.name : '');
+}
+
+function hasGrantIn(grants: readonly Grant[], number: number): boolean {
+  for (const { namespace } of grants) if (namespace === number) return true;
+  return false;
+}
+
 /** True when the client `name` may carry out the operation. Allocates nothing. */
 export function mayCarryOut(users: Users, name: string, operation: Operation): boolean {
   return forbiddenKey(users, name, operation) === null;
@@ -131,7 +167,8 @@ export function accessObjection(
   const start = key === '' ? '' : isShown ? ` that begin with${name}` : ' with this prefix';
   const what = isRange ? `all keys${start}` : `the key${name}`;
   const space = namespaces.get(namespaceOf(forbidden));
-  const place = space === undefined ? '' : ` in namespace ${space.name}`;
+  const place =
+    space === undefined || !sees(users, identity, space) ? '' : ` in namespace ${space.name}`;
   return `${identity} may not ${verb} ${what}${place}`;
 }
 
@@ -214,7 +251,8 @@ function forbiddenRange(
         // The answer shows the value.
         if (step.type === 'add' && !isFree(Right.Read, range)) return space + range.start;
       }
-      return null;
+      // The answer to a transaction without keys still shows the revision.
+      return hasGrantIn(grants, namespaceOf(space)) ? null : space;
     }
     case 'compact':
     case 'leases':

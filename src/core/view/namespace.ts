@@ -18,6 +18,7 @@ export const USUAL_HISTORY: HistoryLimits = { ms: 3_600_000, bytes: 2 ** 30 };
 export interface Namespace {
   /** Never used again, so that the keys of a deleted namespace cannot appear in a new one. */
   readonly number: number;
+  /** '' in the view for a user that has no permission in it. */
   readonly name: string;
   readonly mode: Mode;
   /** Lifetime of values that are written without one, ms; 0: unlimited. */
@@ -58,15 +59,23 @@ interface WithNamespaces {
   readonly parameters: { readonly defaultMaxBytes?: number };
 }
 
-/** Returns `default`, then the other namespaces that are not deleted. */
+/** Returns `default`, then the other namespaces that are neither deleted nor hidden. */
 export function liveNamespaces({ namespaces, parameters }: WithNamespaces): Namespace[] {
   const { defaultMaxBytes: maxBytes } = parameters;
   const first = maxBytes === undefined ? DEFAULT_NAMESPACE : { ...DEFAULT_NAMESPACE, maxBytes };
-  return [first, ...Array.from(namespaces.values()).filter(({ deleted }) => !deleted)];
+  return [
+    first,
+    ...Array.from(namespaces.values()).filter(({ deleted, name }) => !deleted && name !== ''),
+  ];
 }
 
 export function namespaceNamed(view: WithNamespaces, name: string): Namespace | undefined {
   return liveNamespaces(view).find((one) => one.name === name);
+}
+
+/** Returns the words for a namespace in a message. '' is the name of a hidden one. */
+export function namespaceText(name: string): string {
+  return name === '' ? 'the namespace' : `namespace ${name}`;
 }
 
 /** Prefix of the keys of all other namespaces. No key of `default` may begin with it. */

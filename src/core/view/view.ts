@@ -154,6 +154,8 @@ export interface ViewParameters {
   readonly backupMs?: number;
   /** See `protocolOf`. */
   readonly protocol?: number;
+  /** True in the view for a user that sees only its own namespaces: see `visibility.ts`. */
+  readonly partial?: boolean;
 }
 
 /** Everything that the processes must agree on, at one epoch. Immutable. */
@@ -280,11 +282,6 @@ export function primaryOf(view: View, bucket: BucketId): Ordinal | undefined {
 /** Returns the active protocol version. No process may use what a later one adds (C1). */
 export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
   return parameters.protocol ?? FIRST_PROTOCOL;
-}
-
-/** Returns the view as clients get it. */
-export function withoutUsers(view: View): View {
-  return view.users.size === 0 ? view : { ...view, users: new Map() };
 }
 
 /** True when the cluster neither waits for the server any more nor accepts its messages. */

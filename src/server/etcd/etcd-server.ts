@@ -1,11 +1,11 @@
 import type { StorageServer } from '../../core/server/storage-server.js';
-import { isAdmin } from '../../core/view/access.js';
-import { Mode, namespaceNamed, USUAL_HISTORY } from '../../core/view/namespace.js';
+import { isAdmin, sees, seesAll } from '../../core/view/access.js';
+import { Mode, type Namespace, namespaceNamed, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import type { Handler } from '../../transport/grpc/method.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
 import type { Guard } from '../../transport/security/guard.js';
-import { type Identity, Role, TRUSTED } from '../../transport/security/identity.js';
+import { type Identity, ownerOf, Role, TRUSTED } from '../../transport/security/identity.js';
 import { Rule } from '../../transport/security/rules.js';
 import type { ResponseHeader } from '../../wire/gen/etcd/rpc.js';
 import { CreateNamespaceRequest } from '../../wire/gen/kvs/v1/leader.js';
@@ -80,8 +80,23 @@ export class EtcdServer {
     return { clusterId: store?.clusterId ?? '0', memberId, revision, raftTerm: view?.epoch ?? 0 };
   }
 
-  /** Returns the store of the sender if it has been opened, and is not deleted. */
+  /** Returns the store of the sender if it has been opened, and is neither deleted nor hidden. */
   storeOf(sender: Identity): ServedStore | undefined {
+    const store = this.openedFor(sender);
+    return store === undefined || this.isHidden(sender, store.space) ? undefined : store;
+  }
+
+  /** True if the sender is not bound, and has no permission in the usual namespace (S4). */
+  private isHidden(sender: Identity, known?: Namespace): boolean {
+    const { view } = this.gateway;
+    const user = ownerOf(sender);
+    if (view === null || seesAll(view.users, user)) return false;
+    if (view.users.get(user)?.bound !== undefined) return false;
+    const space = known ?? namespaceNamed(view, USUAL_NAME);
+    return space === undefined || !sees(view.users, user, space);
+  }
+
+  private openedFor(sender: Identity): ServedStore | undefined {
     const store = this.stores.get(this.nameFor(sender));
     return store?.isDeleted === false ? store : undefined;
   }
@@ -90,6 +105,10 @@ export class EtcdServer {
   async open(sender: Identity, timeoutMs: number): Promise<ServedStore> {
     for (const endMs = clock.now() + timeoutMs; ; await sleep(LOOK_MS)) {
       if (this.isStopped) throw ERRORS.stopped;
+      if (this.isHidden(sender)) {
+        this.host.guard.refusal(Rule.Monitor, sender, 'OpenNamespace');
+        throw ERRORS.permissionDenied;
+      }
       const store = this.storeOf(sender) ?? this.tryToOpen(sender);
       if (store !== undefined) return store;
       if (clock.now() >= endMs) throw ERRORS.noLeader;
@@ -122,7 +141,7 @@ export class EtcdServer {
   }
 
   endIfReplaced(call: WaitingCall): void {
-    if (this.storeOf(call.sender) !== call.served) call.end(replaced(call.served));
+    if (this.openedFor(call.sender) !== call.served) call.end(replaced(call.served));
   }
 
   stop(): void {

@@ -2,8 +2,10 @@ import { createHash } from 'node:crypto';
 
 import { only, PLAIN_READ } from '../../core/common/ordered.js';
 import { sizeIn } from '../../core/protocol/namespace-sizes.js';
+import { seesSize } from '../../core/view/access.js';
 import { sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
+import { ownerOf } from '../../transport/security/identity.js';
 import {
   type AlarmMember,
   AlarmRequest_AlarmAction as AlarmAction,
@@ -28,7 +30,9 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
     const hasLeader = await Promise.race([served.findLeader(), sleep(STATUS_MS, { ref: false })]);
     const header = call.header(served.revision);
     const alarms = alarmsOf(call).map(({ memberID }) => `memberID:${memberID} alarm:NOSPACE `);
-    const { bytes } = sizeIn(server.host.machine(), served.space, [served.bucket]);
+    const { space, bucket } = served;
+    const isShown = seesSize(server.gateway.view!.users, ownerOf(call.sender), space.number);
+    const bytes = isShown ? sizeIn(server.host.machine(), space, [bucket]).bytes : 0;
     return {
       header,
       version: ETCD_VERSION,

@@ -1,10 +1,14 @@
 import { Numbering } from '../../client/numbering.js';
+import { unknownNamespace } from '../../client/unknown-namespace.js';
 import { Code, CODES } from '../../core/common/codes.js';
+import { sees, seesAll } from '../../core/view/access.js';
 import { DEFAULT_NAMESPACE, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
+import { serviceError } from '../../transport/grpc-errors.js';
 import type { AuditLog } from '../../transport/security/audit-log.js';
+import { type Identity, ownerOf } from '../../transport/security/identity.js';
 import type { OperationSink } from '../../transport/streams/operation-sink.js';
 import type { Inbound } from '../inbound.js';
 
@@ -64,26 +68,30 @@ export class Gateway {
     return () => listeners.delete(onView);
   }
 
-  /** Returns the namespace that has the name now, if this server knows one. '' is `default`. */
-  known(name: string): Namespace | undefined {
+  /** Returns the namespace that has the name now, if the sender may see it. '' is `default`. */
+  known(name: string, sender: Identity): Namespace | undefined {
     const { view } = this;
     if (view === null || view.rows.length === 0) return undefined;
-    return name === '' ? DEFAULT_NAMESPACE : namespaceNamed(view, name);
+    const space = name === '' ? DEFAULT_NAMESPACE : namespaceNamed(view, name);
+    return space && sees(view.users, ownerOf(sender), space) ? space : undefined;
   }
 
   /** Waits at most `timeoutMs` for the first view, and a moment for a new namespace. */
-  async awaited(name: string, timeoutMs: number): Promise<Namespace> {
+  async awaited(name: string, sender: Identity, timeoutMs: number): Promise<Namespace> {
     for (const beganMs = clock.now(); ; await sleep(LOOK_MS)) {
-      const space = this.known(name);
+      const space = this.known(name, sender);
       if (space !== undefined) return space;
-      const hasView = this.known('') !== undefined;
+      const hasView = this.known('', sender) !== undefined;
       const mostMs = hasView ? Math.min(timeoutMs, NAMESPACE_MS) : timeoutMs;
       if (clock.now() + LOOK_MS - beganMs < mostMs) continue;
       if (!hasView) {
         throw KvsError.ofCode(Code.Unavailable, 'this server waits for the first view with data');
       }
-      const hint = 'create it with `kvs-client namespace create`';
-      throw KvsError.ofCode(Code.Invalid, `there is no namespace ${name}`, hint);
+      const isTenant = !seesAll(this.view!.users, ownerOf(sender));
+      const error = unknownNamespace(name, isTenant);
+      if (isTenant)
+        this.audit?.refuse(sender, 'OpenNamespace', serviceError(Code.NotAllowed, error.message));
+      throw error;
     }
   }
 }

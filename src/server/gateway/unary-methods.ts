@@ -131,7 +131,8 @@ async function serve(
   try {
     connection = new GatewayCall(gateway, call, timeLeftFor(call), numberedBy(request));
     const store = connection.storeOf(
-      gateway.known(namespace) ?? (await gateway.awaited(namespace, connection.timeoutMs)),
+      gateway.known(namespace, call.sender) ??
+        (await gateway.awaited(namespace, call.sender, connection.timeoutMs)),
     );
     answer = await method(session === undefined ? store : inSession(store, session), request);
   } catch (error) {

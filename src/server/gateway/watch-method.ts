@@ -55,7 +55,7 @@ async function stream(connection: GatewayCall, call: WatchCall): Promise<void> {
   const { signal } = end;
   for (const event of ['cancelled', 'error']) call.on(event, () => end.abort());
   if (snapshot && token !== '') throw invalid('a watch begins with a snapshot or after a token');
-  const space = await connection.views.awaited(namespace, connection.timeoutMs);
+  const space = await connection.views.awaited(namespace, call.sender, connection.timeoutMs);
   const store = connection.storeOf(space);
   if (store.kind === 'causal') {
     const why = `namespace ${space.name} is causal: its writes have no committed order`;

@@ -4,7 +4,7 @@ import type { Server as TlsServer, TlsOptions, TLSSocket } from 'node:tls';
 
 import { type ServiceError, status } from '@grpc/grpc-js';
 
-import { isAdmin, isExpired, type Users } from '../../core/view/access.js';
+import { isAdmin, isExpired, MONITOR, seesAll, type Users } from '../../core/view/access.js';
 import { isLoopback, parseAddress } from '../address.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import { refusalError } from '../grpc-errors.js';
@@ -64,6 +64,8 @@ export interface Guard {
   /** Keeps the certificates of a TLS server current, for new connections. Returns the server. */
   renews<T extends TlsServer>(server: T): T;
   identityOfPeer(socket: Socket): Identity;
+  /** True if the sender may learn the names and sizes of all namespaces and users (S4). */
+  seesAll(sender: Identity): boolean;
   /** Returns the sender of a request. `peer`: the client of its connection. */
   identityOf(peer: Identity, fields: HeaderFields): Identity;
   /**
@@ -132,6 +134,10 @@ export class OpenGuard implements Guard {
 
   identityOf(peer: Identity): Identity {
     return peer;
+  }
+
+  seesAll(): boolean {
+    return true;
   }
 
   refusal(): null {
@@ -238,6 +244,10 @@ export class TlsGuard implements Guard {
     return why;
   }
 
+  seesAll(sender: Identity): boolean {
+    return this.objection(Rule.Monitor, sender) === null;
+  }
+
   private objection(
     rule: Rule,
     { role, name, problem, isOver }: Identity,
@@ -250,7 +260,9 @@ export class TlsGuard implements Guard {
     }
     if (rule === Rule.User) return null;
     if (rule === Rule.Admin && isAdmin(this.users(), name)) return null;
-    const who = rule === Rule.Admin ? 'administrators' : 'servers';
+    if (rule === Rule.Monitor && seesAll(this.users(), name)) return null;
+    const also = rule === Rule.Monitor ? ` and the user ${MONITOR}` : '';
+    const who = rule === Rule.Server ? 'servers' : `administrators${also}`;
     return refusalError(
       status.PERMISSION_DENIED,
       'NOT_ALLOWED',

@@ -2,9 +2,10 @@ import type { REQUESTS } from '../../wire/gen/fields.js';
 
 /**
  * The clients that may call a method. `User`: all with a certificate or a token; operations on keys
- * are judged by the core, key by key. Servers may call everything.
+ * are judged by the core, key by key. `Monitor`: administrators and the user `monitor`.
+ * Servers may call everything.
  */
-export const Rule = { Anyone: 0, User: 1, Admin: 2, Server: 3 } as const;
+export const Rule = { Anyone: 0, User: 1, Admin: 2, Server: 3, Monitor: 4 } as const;
 export type Rule = (typeof Rule)[keyof typeof Rule];
 
 /** A method without a rule does not compile. */
@@ -41,7 +42,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/ChangeSettings': Rule.Admin,
   '/kvs.v1.LeaderService/FinalizeUpgrade': Rule.Admin,
   '/kvs.v1.LeaderService/PreviewPlacement': Rule.Admin,
-  '/kvs.v1.LeaderService/ListShards': Rule.User,
+  '/kvs.v1.LeaderService/ListShards': Rule.Monitor,
   '/kvs.v1.LeaderService/AddShardMember': Rule.Admin,
   '/kvs.v1.LeaderService/Reshard': Rule.Admin,
   '/kvs.v1.LeaderService/RemoveShard': Rule.Admin,
@@ -73,12 +74,12 @@ const ETCD: Readonly<Record<string, Rule>> = {
 };
 const OF_ETCD = /^\/(?:etcdserverpb|v3lockpb|v3electionpb)\./;
 
-/** Rules of the paths of the HTTP port. All others are as for `/metrics`. */
+/** Rules of the paths of the HTTP port. All others are for users. */
 const PAGES: Readonly<Record<string, Rule>> = {
   '/livez': Rule.Anyone,
   '/readyz': Rule.Anyone,
   '/healthz': Rule.Anyone,
-  '/metrics': Rule.User,
+  '/metrics': Rule.Monitor,
 };
 
 const METHODS = new Map(Object.entries({ ...OWN, ...STANDARD, ...ETCD }));

@@ -307,6 +307,7 @@ export const FIELDS = {
     versionFloor: [30, 'uint64'],
     backupMs: [60, 'uint64'],
     protocol: [16, 'uint32'],
+    partial: [17, 'bool'],
   },
   HistoryLimits: {
     ms: [1, 'uint64'],
@@ -1189,6 +1190,7 @@ export const FIELDS = {
     namespaces: [50, 'NamespaceSize', 'repeated'],
     backupMs: [60, 'uint64'],
     upgrade: [32, 'UpgradeStatus'],
+    partial: [70, 'bool'],
   },
   UpgradeStatus: {
     state: [1, 'string'],

@@ -47,7 +47,7 @@ export class SecureCluster {
     const token = await this.kvs.admin.tokens.create(user);
     for (const server of this.cluster.servers) {
       const visitor = this.visitor(token, server);
-      const accepts = async () => (await visitor.send('/metrics')).status === 200;
+      const accepts = async () => (await visitor.send('/metrics')).status !== 401;
       await waitFor('the token to arrive', WAIT_MS, accepts);
     }
     return token;

@@ -2,7 +2,8 @@
 import type { Socket } from 'node:net';
 
 import type { Operation, Result } from '../../../core/common/operation.js';
-import { isUp, type View, type ViewDelta, withoutUsers } from '../../../core/view/view.js';
+import { isUp, type View, type ViewDelta } from '../../../core/view/view.js';
+import { viewFor } from '../../../core/view/visibility.js';
 import { CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { MessageReader } from '../../../transport/grpc/message-reader.js';
@@ -138,7 +139,7 @@ export function listeningServer(world: World, runner: Runner, server: KeyValues)
     } else if (path === getServerView.path) {
       const view = server.view();
       if (view === null) call.end(STATUS.UNAVAILABLE, 'this server has no view yet');
-      else call.answer(getServerView.responseSerialize({ view: viewToWire(withoutUsers(view)) }));
+      else call.answer(getServerView.responseSerialize({ view: viewToWire(viewFor(view, '')) }));
     } else if (path === watchView.path) call.end(STATUS.FAILED_PRECONDITION, 'this is a server');
     else {
       const leader = server.leader();
@@ -169,7 +170,7 @@ function serveAsLeader(
     call.end(STATUS.UNAVAILABLE, 'a standby', [CODE_FIELD, STANDBY], [LEADER_FIELD, active]);
   } else if (tenure === null) call.end(STATUS.UNAVAILABLE, 'the view leader has no view yet');
   else if (path === getView.path) {
-    call.answer(getView.responseSerialize({ view: viewToWire(withoutUsers(tenure.view)) }));
+    call.answer(getView.responseSerialize({ view: viewToWire(viewFor(tenure.view, '')) }));
   } else {
     const send = (view: View | null, delta: ViewDelta | null): void => {
       const update = viewUpdateToWire({ type: 'viewUpdate', view, delta });
@@ -179,7 +180,7 @@ function serveAsLeader(
       if (delta !== null) send(null, { ...delta, users: null });
       else if (viewers.delete(viewer)) call.end(STATUS.UNAVAILABLE, 'the tenure has ended');
     };
-    send(withoutUsers(tenure.view), null);
+    send(viewFor(tenure.view, ''), null);
     viewers.add(viewer);
     call.onGone = () => viewers.delete(viewer);
   }

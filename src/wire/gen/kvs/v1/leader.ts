@@ -836,7 +836,14 @@ export interface GetStatusResponse {
   namespaces: NamespaceSize[];
   /** See `ViewParameters.backup_ms`; 0: there was none. */
   backupMs: number;
-  upgrade?: UpgradeStatus | undefined;
+  upgrade?:
+    | UpgradeStatus
+    | undefined;
+  /**
+   * Set for a user that sees only its own namespaces. `records`, `namespaces` and `warnings` cover
+   * only those, and all other counts of records and bytes are 0.
+   */
+  partial?: boolean | undefined;
 }
 
 /** The builds of the servers and view leaders. Servers that were removed or replaced do not count. */
@@ -8192,6 +8199,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     namespaces: [],
     backupMs: 0,
     upgrade: undefined,
+    partial: undefined,
   };
 }
 
@@ -8257,6 +8265,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.upgrade !== undefined) {
       UpgradeStatus.encode(message.upgrade, writer.uint32(258).fork()).join();
+    }
+    if (message.partial !== undefined) {
+      writer.uint32(560).bool(message.partial);
     }
     return writer;
   },
@@ -8436,6 +8447,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.upgrade = UpgradeStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 70: {
+            if (tag !== 560) {
+              break;
+            }
+
+            message.partial = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -8478,6 +8497,7 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.upgrade = (object.upgrade !== undefined && object.upgrade !== null)
       ? UpgradeStatus.fromPartial(object.upgrade)
       : undefined;
+    message.partial = object.partial ?? undefined;
     return message;
   },
 };

@@ -200,7 +200,14 @@ export interface ViewParameters {
     | number
     | undefined;
   /** The active protocol version. Only FinalizeUpgrade raises it. Absent: 1. */
-  protocol?: number | undefined;
+  protocol?:
+    | number
+    | undefined;
+  /**
+   * Set in the view for a user that sees only its own namespaces. The others have no name there,
+   * and the counts of records and bytes are 0.
+   */
+  partial?: boolean | undefined;
 }
 
 /** Retention of an ordered namespace. Old versions are compacted when they exceed either limit. */
@@ -1331,6 +1338,7 @@ function createBaseViewParameters(): ViewParameters {
     versionFloor: undefined,
     backupMs: undefined,
     protocol: undefined,
+    partial: undefined,
   };
 }
 
@@ -1380,6 +1388,9 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     }
     if (message.protocol !== undefined) {
       writer.uint32(128).uint32(message.protocol);
+    }
+    if (message.partial !== undefined) {
+      writer.uint32(136).bool(message.partial);
     }
     return writer;
   },
@@ -1517,6 +1528,14 @@ export const ViewParameters: MessageFns<ViewParameters> = {
             message.protocol = reader.uint32();
             continue;
           }
+          case 17: {
+            if (tag !== 136) {
+              break;
+            }
+
+            message.partial = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1549,6 +1568,7 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     message.versionFloor = object.versionFloor ?? undefined;
     message.backupMs = object.backupMs ?? undefined;
     message.protocol = object.protocol ?? undefined;
+    message.partial = object.partial ?? undefined;
     return message;
   },
 };
