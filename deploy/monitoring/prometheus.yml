@@ -13,9 +13,9 @@ scrape_configs:
     scheme: https
     tls_config:
       ca_file: /etc/prometheus/kvs/ca.crt
-      # From `kvs-client cert create-client prometheus`.
-      cert_file: /etc/prometheus/kvs/client.prometheus.crt
-      key_file: /etc/prometheus/kvs/client.prometheus.key
+      # From `kvs-client cert create-client monitor`.
+      cert_file: /etc/prometheus/kvs/client.monitor.crt
+      key_file: /etc/prometheus/kvs/client.monitor.key
     static_configs:
       # The --http addresses of all view leaders and servers.
       - targets:

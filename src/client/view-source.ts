@@ -117,7 +117,7 @@ export class ViewSource extends ViewCache {
     });
   }
 
-  /** Returns the namespace with this name. Waits a moment for one that was just created or granted. */
+  /** Returns the namespace with this name. Waits a moment for one just created or granted. */
   async namespace(name: string): Promise<Namespace> {
     const find = async () => namespaceNamed(await this.current(), name);
     let found = await find();

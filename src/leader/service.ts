@@ -136,8 +136,8 @@ export function leaderService(
       call.on('close', stop);
       call.on('error', stop);
       let before = driver.view;
-      unsubscribe = driver.watch(({ delta }) => {
-        call.write(shownToWire(user, before, driver.view, delta));
+      unsubscribe = driver.watch(({ view, delta }) => {
+        call.write(shownToWire(user, before, view ?? driver.view, delta));
         before = driver.view;
       });
       // Sending the first view can end the call.

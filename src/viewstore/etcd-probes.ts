@@ -21,7 +21,7 @@ import {
 const PROBE_MS = 3000;
 /** Interval of the probes, because `etcdctl auth disable` needs no restart. */
 const SURVEY_MS = 5000;
-/** The same for a port that refuses the handshake. Only a restart opens it, and it logs each probe. */
+/** Interval for a port that refuses the handshake: only a restart opens it, and it logs probes. */
 const REFUSING_MS = 600_000;
 /** The reset after a refused handshake can overtake its alert. */
 const RESET = /ECONNRESET|EPIPE|socket hang up|connection was closed/;
@@ -109,7 +109,7 @@ export class EtcdProbes {
     for (const url of open.keys()) if (!ports.has(url)) open.delete(url);
   }
 
-  /** Records what the port does. Resolves to false, and keeps the former finding, if it is silent. */
+  /** Records what the port does. If it is silent, keeps the last finding and returns false. */
   private async probe(url: string, attempt: Attempt): Promise<boolean> {
     const isRefusing = performance.now() < (this.refusingUntilMs.get(url) ?? 0);
     if (isRefusing || !url.startsWith('http')) return true;

@@ -44,7 +44,7 @@ const certs = mkdtempSync(join(tmpdir(), 'kvs-shares-'));
 beforeAll(async () => {
   await createCa(certs);
   await createNode(['127.0.0.1'], certs);
-  for (const user of ['ann', 'eve']) await createClient(user, certs);
+  for (const user of ['ann', 'eve', 'monitor', 'root']) await createClient(user, certs);
 });
 
 afterAll(() => rmSync(certs, { recursive: true }));
@@ -278,7 +278,7 @@ test('HTTP: a connection with many pipelined requests is closed before they are 
     ...CertificateFiles.ofClient(certs, user, false).content,
   });
   const request = 'GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n';
-  const socket = connectTls(to('eve'))
+  const socket = connectTls(to('monitor'))
     .on('error', () => undefined)
     .resume();
   socket.write(request.repeat(10));
@@ -287,7 +287,7 @@ test('HTTP: a connection with many pipelined requests is closed before they are 
   await until(() => socket.destroyed);
   expect(gathered).toBeLessThan(100);
   const [response] = await once(
-    httpsGet({ ...to('ann'), path: '/metrics', agent: false }),
+    httpsGet({ ...to('root'), path: '/metrics', agent: false }),
     'response',
   );
   expect(response).toMatchObject({ statusCode: 200 });

@@ -29,7 +29,7 @@ export function deltaFor(delta: ViewDelta, isTenant: boolean): ViewDelta {
   return { ...delta, parameters, change, namespaces: null, users: null, reason: HIDDEN_REASON };
 }
 
-/** True if the client needs all of `view`, because `deltaFor` leaves out a change that it may see. */
+/** True if the client needs all of `view`, because `deltaFor` omits a change that it may see. */
 export function needsView(before: View, view: View, user: string): boolean {
   const isTenant = !seesAll(view.users, user);
   if (isTenant === seesAll(before.users, user)) return true;

@@ -223,6 +223,8 @@ test('a refusal names the client, what is missing, and keys only if they are pri
   };
   const view = { users: new Map(), namespaces: new Map([[1, carts]]) };
   const said = (one: Operation): string | null => accessObjection(one, view);
+  expect(said(operation(Set, keyIn(1, 'a')))).toBe('ann may not write the key "a"');
+  view.users.set('ann', { grants: [{ namespace: 1, prefix: 'z', right: Right.Read }] });
   expect(said(operation(Get, 'a b'))).toBe('ann may not read the key "a b"');
   expect(said(operation(Set, keyIn(1, 'a')))).toBe(
     'ann may not write the key "a" in namespace carts',

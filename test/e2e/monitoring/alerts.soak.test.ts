@@ -33,7 +33,7 @@ async function start(): Promise<{ cluster: LocalCluster; client: KvsClient; disk
   await createNode(['127.0.0.1'], certsDir);
   await createClient('root', certsDir);
   // Apart from the others, because the cluster's own calls use the only client certificate.
-  await createClient('prometheus', scraperOf(certsDir), { caDir: certsDir });
+  await createClient('monitor', scraperOf(certsDir), { caDir: certsDir });
   const disk = new SmallDisk(800 * MIB);
   afterTest(() => disk.remove());
   const cluster = new LocalCluster({
@@ -85,7 +85,7 @@ async function restart(daemon: Daemon): Promise<void> {
 }
 
 function pageOf({ ports }: Daemon, certsDir: string): Promise<string> {
-  const files = ['ca.crt', 'client.prometheus.crt', 'client.prometheus.key'];
+  const files = ['ca.crt', 'client.monitor.crt', 'client.monitor.key'];
   const [ca, cert, key] = files.map((file) => readFileSync(join(scraperOf(certsDir), file)));
   return new Promise((resolve, reject) => {
     const options = { ca, cert, key, agent: false };

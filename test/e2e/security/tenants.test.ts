@@ -73,7 +73,10 @@ async function rawCall(
   address: string,
   token: string,
   path: string,
-  { message = new Uint8Array() as Uint8Array, isEnough = (_: string): boolean => true } = {},
+  {
+    message = new Uint8Array() as Uint8Array,
+    isEnough = (body: string): boolean => body !== '',
+  } = {},
 ): Promise<{ fields: string; body: string }> {
   const session = connectHttp2(`https://${address}`, { ca: ca() });
   const head = {

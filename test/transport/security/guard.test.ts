@@ -169,7 +169,6 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
       .map((name) => [`/kvs.v1.KeyValueService/${name}`, OF_USERS]),
   ),
   ...Object.fromEntries(
-    ['GetView', 'WatchView', 'GetStatus', 'ListEpochs', 'ListLeaders', 'ListShards'].map((name) => [
       `/kvs.v1.LeaderService/${name}`,
       OF_USERS,
     ]),
@@ -265,8 +264,8 @@ test('HTTP pages have rules, too', async () => {
   for (const path of ['/metrics', '/secret']) expect(await read(path, {})).toBe(401);
   // Clients invent pages, which must not fill the audit log.
   expect(refusals).toEqual(['/metrics', '*']);
-  expect(await read('/metrics', certificate)).toBe(200);
-  expect(await read('/metrics', token)).toBe(200);
+  expect(await read('/metrics', certificate)).toBe(403);
+  expect(await read('/metrics', token)).toBe(403);
   expect(await read('/metrics', { headers: { authorization: 'Bearer x' } })).toBe(401);
 });
 
