@@ -47,7 +47,7 @@ beforeAll(async () => {
   tokens.guest = secure.tokens.reader;
   for (const name of ['ann', 'monitor'] as const) tokens[name] = await secure.newToken(name);
   for (const [at, name] of FOREIGN.entries()) {
-    await namespaces.create(name, { kind: (['strong', 'causal'] as const)[at] ?? 'ordered' });
+    await namespaces.create(name, { kind: (['hashed', 'causal'] as const)[at] ?? 'ordered' });
   }
   await namespaces.change(FOREIGN[0]!, { maxBytes: QUOTA });
   // Sizes of four bytes on the wire do not appear by chance. The first is near its quota.

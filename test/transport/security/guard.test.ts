@@ -169,6 +169,7 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
       .map((name) => [`/kvs.v1.KeyValueService/${name}`, OF_USERS]),
   ),
   ...Object.fromEntries(
+    ['GetView', 'WatchView', 'GetStatus', 'ListEpochs', 'ListLeaders'].map((name) => [
       `/kvs.v1.LeaderService/${name}`,
       OF_USERS,
     ]),
