@@ -86,7 +86,11 @@ test('a view leader serves it without servers, and with a certificate for anothe
   const root = new ApiClient(leader.listen, certs, '');
   afterTest(() => root.close());
   const tls = { ca: readFileSync(join(certs, 'ca.crt')), servername: 'kvs.example' };
-  const visitor = new Visitor(leader.ports!.http, await root.kvs.admin.tokens.create('ann'), tls);
+  const visitor = new Visitor(
+    leader.ports!.http,
+    await root.kvs.admin.tokens.create('monitor'),
+    tls,
+  );
   expect(await visitor.call('cluster', {})).toMatchObject({
     health: { level: 'critical', text: 'not founded: no server has registered' },
   });

@@ -29,7 +29,7 @@ jest.setTimeout(180_000);
 const FOREIGN = ['canary-strong', 'canary-causal', 'canary-ordered', 'etcd'];
 /** Calls that would wait for good in a store of one's own. */
 const WAITING = /\/(?:Lock|Campaign|Observe)$/;
-const QUOTA = 3_456_789;
+const QUOTA = 3_517_293;
 let secure: SecureCluster;
 /** `ann` is bound to a namespace of its own, and `guest` has only a prefix of `default`. */
 const tokens = { ann: '', guest: '', monitor: '' };
@@ -118,7 +118,7 @@ async function guessedOperations(): Promise<Uint8Array[]> {
 }
 
 function exchangeOf(operation: object): Uint8Array {
-  const operations = [{ id: 1, timeoutMs: 30_000, clientSequence: 1, ...operation }];
+  const operations = [{ id: 1, timeoutMs: 30_000, clientSequence: 1, context: {}, ...operation }];
   return kv.ExchangeRequest.encode(
     kv.ExchangeRequest.create({ client: randomBytes(16), operations }),
   ).finish();
@@ -282,7 +282,7 @@ test('a transaction without keys does not show the revision of another', async (
   const { namespaces } = await internals(secure.kvs).view();
   const { number } = Array.from(namespaces.values()).find(({ name }) => name === 'etcd')!;
   const message = exchangeOf({
-    kind: kv.OperationKind.OPERATION_KIND_ORDERED_WRITE,
+    kind: kv.OperationKind.OPERATION_KIND_ORDERED_READ,
     key: Buffer.from(keyIn(number, ''), 'latin1'),
     ordered: { request: { $case: 'transact', value: {} } },
   });
