@@ -86,7 +86,11 @@ test('a view leader serves it without servers, and with a certificate for anothe
   const root = new ApiClient(leader.listen, certs, '');
   afterTest(() => root.close());
   const tls = { ca: readFileSync(join(certs, 'ca.crt')), servername: 'kvs.example' };
-  const visitor = new Visitor(leader.ports!.http, await root.kvs.admin.tokens.create('ann'), tls);
+  const visitor = new Visitor(
+    leader.ports!.http,
+    await root.kvs.admin.tokens.create('monitor'),
+    tls,
+  );
   expect(await visitor.call('cluster', {})).toMatchObject({
     health: { level: 'critical', text: 'not founded: no server has registered' },
   });
@@ -305,7 +309,10 @@ describeWith('etcd')('on a standby', () => {
   test('it accepts a new token, refuses a revoked one, and outlives the active one', async () => {
     const etcd = await EtcdCluster.start({ directory: temporaryDirectory(), members: 1 });
     afterTest(() => etcd.stop());
-    const secure = new SecureCluster(['--replicas', '1', '--view-store', etcd.url()], 2);
+    const secure = new SecureCluster(
+      ['--replicas', '1', '--view-store', etcd.url(), '--insecure-view-store'],
+      2,
+    );
     afterTest(() => secure.stop());
     await secure.start('a');
     const { cluster, tokens, kvs } = secure;
