@@ -96,7 +96,7 @@ export class Stops {
       this.pass(random.pick([100, 400]));
       if (random.chance(0.5)) this.stop(forMs);
       // A lone server gives up a stop that is within the difference of right clocks.
-      else if (forMs > SKEW_MS && random.chance(0.5)) this.wakeOneFirst(forMs);
+      else if (forMs > SKEW_MS && random.chance(1 / 2)) this.wakeOneFirst(forMs);
       else this.suspend(forMs);
       for (let left = 6; left > 0; left -= 1) this.readAll(random.pick([10, 300, 1000]));
       this.awaitAnswers();
