@@ -1,7 +1,19 @@
 # docs/kubernetes.md explains how to install, scale, upgrade and back up.
 
+# For `condition: kvs.enabled` in a chart that has this one as a dependency. Only Helm reads it.
+enabled: true
+# Shared with a parent chart. Other keys are ignored.
+global:
+  # Replaces the registry of `image.repository`.
+  imageRegistry: ''
+  imagePullSecrets: []
+
+# Replaces "kvs" in names and labels, as the alias of a dependency does.
+nameOverride: ''
 # Prefix of the names of all objects. Default: the name of the release, with "-kvs" if it lacks that.
 fullnameOverride: ''
+# Labels of all objects and pods.
+commonLabels: {}
 # DNS domain of the Kubernetes cluster. It is part of the servers' addresses and of the certificate.
 clusterDomain: cluster.local
 # Address on which the daemons listen. Use '[::]' if pods have IPv6 addresses.
@@ -12,6 +24,8 @@ image:
   repository: kvs
   # Default: the appVersion of the chart.
   tag: ''
+  # sha256:…, which takes precedence over the tag.
+  digest: ''
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -20,11 +34,11 @@ tls:
   # none: every pod that reaches the ports can read, change and delete all data.
   source: secret
   # Names of Secrets with the keys ca.crt, tls.crt and tls.key. Defaults: PREFIX-node-tls,
-  # PREFIX-root-tls and PREFIX-prometheus-tls. The last one is needed only for the PodMonitor.
+  # PREFIX-root-tls and PREFIX-monitor-tls. The last one is needed only for the PodMonitor.
   secrets:
     node: ''
     root: ''
-    prometheus: ''
+    monitor: ''
   certManager:
     # Default: a CA for this release. Every certificate of an issuer is accepted by kvs, so do not
     # name one that other teams can use. Example: { name: kvs-vault, kind: Issuer }
@@ -59,6 +73,14 @@ servers:
   tolerations: []
   affinity: {}
   priorityClassName: ''
+  terminationGracePeriodSeconds: 30
+  # Added to those of the chart. Example: [{ name: TZ, value: UTC }]
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  # With `restartPolicy: Always`, such a container is a sidecar.
+  initContainers: []
 
 viewLeaders:
   # One is active, and the others stand by.
@@ -75,6 +97,14 @@ viewLeaders:
   tolerations: []
   affinity: {}
   priorityClassName: ''
+  terminationGracePeriodSeconds: 30
+  # Added to those of the chart. Example: [{ name: TZ, value: UTC }]
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  # With `restartPolicy: Always`, such a container is a sidecar.
+  initContainers: []
 
 # How servers are spread, and view leaders likewise. With `required`, a pod stays pending rather than
 # share a node, or make the zones uneven.
@@ -85,6 +115,8 @@ spread:
 # The Service for clients. Both ports lead to the servers that are ready.
 service:
   type: ClusterIP
+  loadBalancerClass: ''
+  loadBalancerSourceRanges: []
   annotations: {}
 
 podSecurityContext:
@@ -117,11 +149,16 @@ backup:
   # s3://BUCKET/PREFIX/, or a directory of `volumeMounts`. It ends with "/". Empty: no backups.
   to: ''
   schedule: '0 3 * * *'
+  # Default: that of the control plane. Example: Etc/UTC
+  timeZone: ''
+  suspend: false
   # Number of backups that are kept; 0: all.
   keep: 14
   # A run that takes longer is stopped, because it would hold back all later ones.
   activeDeadlineSeconds: 21600
   # The following values apply to the restore, too.
+  # Name of a Secret whose `backup.key` is from `kvs-client backup keygen`. Empty: no encryption.
+  keySecret: ''
   # For credentials, AWS_REGION and AWS_ENDPOINT_URL. Example: [{ secretRef: { name: kvs-s3 } }]
   envFrom: []
   env: []
@@ -133,8 +170,9 @@ backup:
     requests: { cpu: 100m, memory: 256Mi }
     limits: { memory: 1Gi }
 
+# Only `kubectl create job restore --from=cronjob/PREFIX-restore` restores.
 restore:
-  # A backup, or a place like `backup.to` for the newest one there. Only `helm install` restores.
+  # A backup, or a place for the newest one there. Default: `backup.to`.
   from: ''
   # Options of `kvs-client restore`. Example: { existing: keep }
   options: {}
@@ -145,3 +183,5 @@ jobs:
   podLabels: {}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  priorityClassName: ''

@@ -1,12 +1,20 @@
+{{/* The name of the chart is its alias in a parent chart, which may have several kvs clusters. */}}
+{{- define "kvs.application" -}}
+{{ .Values.nameOverride | default .Chart.Name | lower | replace "_" "-" }}
+{{- end }}
+
 {{/* At most 40 characters, because the name of a StatefulSet or a CronJob has at most 52. */}}
 {{- define "kvs.name" -}}
-{{- $usual := ternary .Release.Name (printf "%s-kvs" .Release.Name) (contains "kvs" .Release.Name) -}}
+{{- $own := include "kvs.application" . -}}
+{{- /* A parent chart may give its own objects the name of the release. */ -}}
+{{- $isEnough := and .Chart.IsRoot (contains $own .Release.Name) -}}
+{{- $usual := ternary .Release.Name (printf "%s-%s" .Release.Name $own) $isEnough -}}
 {{- .Values.fullnameOverride | default $usual | trunc 40 | trimSuffix "-" -}}
 {{- end }}
 
 {{/* Takes (list $ COMPONENT). */}}
 {{- define "kvs.selector" -}}
-app.kubernetes.io/name: kvs
+app.kubernetes.io/name: {{ include "kvs.application" (first .) | quote }}
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
@@ -14,10 +22,11 @@ app.kubernetes.io/component: {{ last . }}
 {{/* Takes (list $ COMPONENT). */}}
 {{- define "kvs.labels" -}}
 {{- $root := first . -}}
-{{ include "kvs.selector" . }}
-app.kubernetes.io/version: {{ $root.Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ $root.Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_" }}
+{{- $labels := include "kvs.selector" . | fromYaml -}}
+{{- $_ := set $labels "app.kubernetes.io/version" $root.Chart.AppVersion -}}
+{{- $_ = set $labels "app.kubernetes.io/managed-by" $root.Release.Service -}}
+{{- $_ = set $labels "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") -}}
+{{ merge $labels $root.Values.commonLabels | toYaml }}
 {{- end }}
 
 {{/* Name, namespace and labels of the object PREFIX-COMPONENT. Takes (list $ COMPONENT). */}}
@@ -45,6 +54,17 @@ labels:
 {{- $host := include "kvs.host" . -}}
 {{- $leaders := include "kvs.domain" (list . "viewleader") -}}
 {{ $name }} {{ $name }}.{{ .Release.Namespace }} {{ $host }} {{ $host }}.{{ .Values.clusterDomain }} *.{{ include "kvs.domain" (list . "server") }} {{ $leaders }} *.{{ $leaders }} localhost
+{{- end }}
+
+{{/* The first part of a repository is a registry if it has a dot or a port, or is localhost. */}}
+{{- define "kvs.image" -}}
+{{- $image := .Values.image -}}
+{{- with .Values.global.imageRegistry -}}
+{{ . }}/{{ regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $image.repository "" }}
+{{- else -}}
+{{ $image.repository }}
+{{- end -}}
+:{{ $image.tag | default .Chart.AppVersion }}{{ with $image.digest }}@{{ . }}{{ end }}
 {{- end }}
 
 {{/* Name of the Secret with a certificate. Takes (list $ USER), or (list $ "node"). */}}

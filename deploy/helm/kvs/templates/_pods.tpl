@@ -13,11 +13,27 @@
 {{- end }}
 {{- end }}
 
+{{/* Continues a list with these items, if there are any. */}}
+{{- define "kvs.items" -}}
+{{- range . }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Those of the named fields that are not empty. Takes (list VALUES FIELD…). */}}
+{{- define "kvs.fields" -}}
+{{- range $field := rest . }}
+{{- with get (first $) $field }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Takes (list $ VALUES COMPONENT). */}}
 {{- define "kvs.podMetadata" -}}
 {{- $own := index . 1 -}}
 labels:
-  {{- merge (include "kvs.selector" (list (first .) (last .)) | fromYaml) $own.podLabels | toYaml | nindent 2 }}
+  {{- merge (include "kvs.selector" (list (first .) (last .)) | fromYaml) $own.podLabels (first .).Values.commonLabels | toYaml | nindent 2 }}
 {{- with $own.podAnnotations }}
 annotations:
   {{- toYaml . | nindent 2 }}
@@ -33,28 +49,24 @@ automountServiceAccountToken: {{ eq (last .) "viewleader" }}
 enableServiceLinks: false
 securityContext:
   {{- toYaml $root.Values.podSecurityContext | nindent 2 }}
-{{- with $root.Values.image.pullSecrets }}
+{{- with concat $root.Values.image.pullSecrets ($root.Values.global.imagePullSecrets | default list) }}
 imagePullSecrets:
-  {{- toYaml . | nindent 2 }}
+  {{- range . }}
+  - {{ ternary (dict "name" .) . (kindIs "string" .) | toJson }}
+  {{- end }}
 {{- end }}
-{{- range $field, $value := pick (index . 1) "nodeSelector" "tolerations" "priorityClassName" }}
-{{- if $value }}
-{{ $field }}: {{ toJson $value }}
-{{- end }}
-{{- end }}
+{{- include "kvs.fields" (list (index . 1) "nodeSelector" "tolerations" "priorityClassName" "initContainers" "terminationGracePeriodSeconds") }}
 {{- end }}
 
-{{/* What all containers have. Takes (list $ RESOURCES). */}}
+{{/* What all containers have. Takes (list $ VALUES). */}}
 {{- define "kvs.container" -}}
 {{- $root := first . -}}
-{{- $image := $root.Values.image -}}
-image: {{ printf "%s:%s" $image.repository ($image.tag | default $root.Chart.AppVersion) | quote }}
-imagePullPolicy: {{ $image.pullPolicy }}
+image: {{ include "kvs.image" $root | quote }}
+imagePullPolicy: {{ $root.Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
   {{- toYaml $root.Values.securityContext | nindent 2 }}
-resources:
-  {{- toYaml (last .) | nindent 2 }}
+{{- include "kvs.fields" (list (last .) "resources" "envFrom") }}
 {{- end }}
 
 {{/*
@@ -197,37 +209,38 @@ spec:
 
 {{/*
 The pod of a job that runs kvs-client as root. Takes a dict: `root`, `name`, `account`, `args`, and
-`with`, which has `resources` and may have `env`, `envFrom`, `volumes` and `volumeMounts`.
+`with`, which has `resources` and may have `keySecret`, `env`, `envFrom`, `volumes` and `volumeMounts`.
 */}}
 {{- define "kvs.clientPod" -}}
 metadata:
   {{- include "kvs.podMetadata" (list .root .root.Values.jobs .name) | nindent 2 }}
 spec:
   {{- include "kvs.pod" (list .root .root.Values.jobs .account) | nindent 2 }}
+  {{- include "kvs.fields" (list .root.Values.jobs "affinity") | indent 2 }}
   restartPolicy: Never
   containers:
     - name: {{ .name }}
-      {{- include "kvs.container" (list .root .with.resources) | nindent 6 }}
+      {{- include "kvs.container" (list .root .with) | nindent 6 }}
       command: [kvs-client]
       args:
         {{- toYaml .args | nindent 8 }}
       env:
         {{- include "kvs.clientEnv" .root | nindent 8 }}
-        {{- with .with.env }}
-        {{- toYaml . | nindent 8 }}
+        {{- if .with.keySecret }}
+        - { name: KVS_BACKUP_KEY_FILE, value: /backup-key/backup.key }
         {{- end }}
-      {{- with .with.envFrom }}
-      envFrom:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- include "kvs.items" .with.env | indent 8 }}
       volumeMounts:
         {{- include "kvs.volumeMounts" .root | nindent 8 }}
-        {{- with .with.volumeMounts }}
-        {{- toYaml . | nindent 8 }}
+        {{- if .with.keySecret }}
+        - { name: backup-key, mountPath: /backup-key, readOnly: true }
         {{- end }}
+        {{- include "kvs.items" .with.volumeMounts | indent 8 }}
   volumes:
     {{- include "kvs.volumes" (list .root (list "root")) | nindent 4 }}
-    {{- with .with.volumes }}
-    {{- toYaml . | nindent 4 }}
+    {{- with .with.keySecret }}
+    - name: backup-key
+      secret: { secretName: {{ quote . }}, defaultMode: 288 } # 0440
     {{- end }}
+    {{- include "kvs.items" .with.volumes | indent 4 }}
 {{- end }}

@@ -22,6 +22,8 @@ metadata:
   {{- include "kvs.metadata" (list . "backup") | nindent 2 }}
 spec:
   schedule: {{ quote $own.schedule }}
+  {{- include "kvs.fields" (list $own "timeZone") | indent 2 }}
+  suspend: {{ $own.suspend }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -30,20 +32,21 @@ spec:
       template:
         {{- include "kvs.clientPod" (dict "root" . "name" "backup" "account" "backup" "args" $args "with" $own) | nindent 8 }}
 {{- end }}
-{{- if .Values.restore.from }}
-{{- $args := list "--timeout=1m" "restore" .Values.restore.from }}
-{{- $args = concat $args (include "kvs.options" .Values.restore.options | fromYamlArray) }}
+{{- with .Values.restore.from | default $own.to }}
+{{- $args := concat (list "--timeout=1m" "restore" .) (include "kvs.options" $.Values.restore.options | fromYamlArray) }}
 ---
+# Only a template for `kubectl create job --from`: it is suspended, and its day does not exist.
+# A Job or a hook would run again whenever a tool applies the manifests.
 apiVersion: batch/v1
-kind: Job
+kind: CronJob
 metadata:
-  {{- include "kvs.metadata" (list . "restore") | nindent 2 }}
-  annotations:
-    helm.sh/hook: post-install
-    helm.sh/hook-delete-policy: before-hook-creation
+  {{- include "kvs.metadata" (list $ "restore") | nindent 2 }}
 spec:
-  # For a cluster that starts slowly. An attempt after one that has written records is refused.
-  backoffLimit: 3
-  template:
-    {{- include "kvs.clientPod" (dict "root" . "name" "restore" "account" "backup" "args" $args "with" $own) | nindent 4 }}
+  schedule: 0 0 31 2 *
+  suspend: true
+  jobTemplate:
+    spec:
+      backoffLimit: 0
+      template:
+        {{- include "kvs.clientPod" (dict "root" $ "name" "restore" "account" "backup" "args" $args "with" $own) | nindent 8 }}
 {{- end }}

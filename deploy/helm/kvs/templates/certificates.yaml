@@ -1,4 +1,5 @@
 {{- if eq .Values.tls.source "cert-manager" }}
+# Not run with cert-manager. A test compares the subjects and names with those of working certificates.
 {{- $name := include "kvs.name" . }}
 {{- $own := .Values.tls.certManager }}
 {{- if not $own.issuerRef }}
@@ -31,7 +32,7 @@ spec:
 {{- end }}
 {{- $owners := concat (list "node" "root") $own.users }}
 {{- if .Values.monitoring.podMonitor.enabled }}
-{{- $owners = append $owners "prometheus" }}
+{{- $owners = append $owners "monitor" }}
 {{- end }}
 {{- range $owner := uniq $owners }}
 ---

@@ -24,7 +24,7 @@ spec:
         - { action: replace, targetLabel: job, replacement: kvs/{{ .Release.Namespace }}/{{ $name }} }
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
       {{- if ne .Values.tls.source "none" }}
-      {{- $secret := include "kvs.secret" (list . "prometheus") }}
+      {{- $secret := include "kvs.secret" (list . "monitor") }}
       scheme: https
       tlsConfig:
         serverName: {{ include "kvs.host" . }}

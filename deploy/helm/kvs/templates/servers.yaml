@@ -21,6 +21,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- include "kvs.fields" (list .Values.service "loadBalancerClass" "loadBalancerSourceRanges") | indent 2 }}
   selector:
     {{- include "kvs.selector" $component | nindent 4 }}
   # A server answers both APIs on one port. These are the default ports of their clients.
@@ -49,7 +50,7 @@ spec:
       {{- include "kvs.spread" (list . $own "server") | nindent 6 }}
       containers:
         - name: server
-          {{- include "kvs.container" (list . $own.resources) | nindent 10 }}
+          {{- include "kvs.container" (list . $own) | nindent 10 }}
           command: [kvs-server]
           args:
             {{- include "kvs.daemonArgs" (list . "server" 7411 7481) | nindent 12 }}
@@ -59,6 +60,7 @@ spec:
             {{- include "kvs.options" $own.options | indent 12 }}
           env:
             {{- include "kvs.daemonEnv" . | nindent 12 }}
+            {{- include "kvs.items" $own.env | indent 12 }}
           ports:
             - { name: kvs, containerPort: 7411 }
             - { name: http, containerPort: 7481 }
@@ -66,8 +68,10 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             {{- include "kvs.volumeMounts" . | nindent 12 }}
+            {{- include "kvs.items" $own.volumeMounts | indent 12 }}
       volumes:
         {{- include "kvs.volumes" (list . (list "node")) | nindent 8 }}
+        {{- include "kvs.items" $own.volumes | indent 8 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

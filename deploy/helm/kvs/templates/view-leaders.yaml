@@ -23,7 +23,7 @@ spec:
       {{- include "kvs.spread" (list . $own "viewleader") | nindent 6 }}
       containers:
         - name: viewleader
-          {{- include "kvs.container" (list . $own.resources) | nindent 10 }}
+          {{- include "kvs.container" (list . $own) | nindent 10 }}
           command: [kvs-viewleader]
           args:
             {{- include "kvs.daemonArgs" (list . "viewleader" 7400 7480) | nindent 12 }}
@@ -33,11 +33,14 @@ spec:
             {{- include "kvs.daemonEnv" . | nindent 12 }}
             # For `kubectl exec … kvs-client`. The key of root allows no more than that of a node.
             {{- include "kvs.clientEnv" . | nindent 12 }}
+            {{- include "kvs.items" $own.env | indent 12 }}
           ports:
             - { name: kvs, containerPort: 7400 }
             - { name: http, containerPort: 7480 }
           {{- include "kvs.probes" . | nindent 10 }}
           volumeMounts:
             {{- include "kvs.volumeMounts" . | nindent 12 }}
+            {{- include "kvs.items" $own.volumeMounts | indent 12 }}
       volumes:
         {{- include "kvs.volumes" (list . (list "node" "root")) | nindent 8 }}
+        {{- include "kvs.items" $own.volumes | indent 8 }}
