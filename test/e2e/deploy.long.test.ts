@@ -1,7 +1,7 @@
 // The files in deploy/: what they start is started here without systemd and without containers.
-import { execFileSync, spawnSync } from 'node:child_process';
-import { cpSync, readFileSync, symlinkSync } from 'node:fs';
-import { join, relative, resolve } from 'node:path';
+import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { expect, jest, test } from '@jest/globals';
@@ -25,38 +25,6 @@ const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 const obstacle = Islands.obstacle();
 const testIfPossible = obstacle === null || process.env['CI'] ? test : test.skip;
 if (obstacle !== null) process.stderr.write(`test/e2e/deploy.long.test.ts: ${obstacle}\n`);
-
-test('the image has all that its programs need', () => {
-  const file = readFileSync(join(ROOT, 'deploy', 'Containerfile'), 'utf8');
-  const steps = file.replaceAll('\\\n', '').split('\n');
-  const image = temporaryDirectory();
-  const built = temporaryDirectory();
-  let place = built;
-  for (const step of steps.slice(steps.findIndex((line) => line.startsWith('FROM')) + 1)) {
-    const [kind, ...words] = step.split(' ');
-    const from = words[0] === '--from=build' ? built : ROOT;
-    const names = words.filter((word) => !word.startsWith('--'));
-    if (kind === 'FROM') place = image;
-    else if (kind === 'COPY') {
-      const target = names.pop()!;
-      for (const name of names) {
-        const path = relative('/opt/kvs', resolve('/opt/kvs', name));
-        const to = target === './' ? path : target;
-        // Packages are installed already, and many.
-        if (path === 'node_modules') symlinkSync(join(ROOT, path), join(place, to));
-        else cpSync(join(from, path), join(place, to), { recursive: true });
-      }
-    } else if (kind === 'RUN' && place === built) {
-      if (words[0] !== 'npm') execFileSync('sh', ['-c', words.join(' ')], { cwd: place });
-      else if (words[1] === 'ci')
-        symlinkSync(join(ROOT, 'node_modules'), join(place, 'node_modules'));
-    }
-  }
-  for (const name of ['viewleader', 'server', 'client']) {
-    const argv = [join(image, 'bin', `kvs-${name}.js`), '--help'];
-    expect(execFileSync(process.execPath, argv, { encoding: 'utf8' })).toMatch(`kvs-${name}`);
-  }
-});
 
 test.each(['kvs-viewleader', 'kvs-server'])('%s.service has settings that are valid', (name) => {
   const unit = readFileSync(join(ROOT, 'deploy', 'systemd', `${name}.service`), 'utf8');

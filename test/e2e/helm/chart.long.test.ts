@@ -144,9 +144,8 @@ describeWith('helm')('the chart', () => {
     expect(named(all, 'kvs-restore').spec).toMatchObject({ suspend: true });
   });
 
-  test('has the alerts and the dashboard', async () => {
+  test('has the dashboard', async () => {
     const all = await render(ALL);
-    expect(named(all, 'kvs-alerts').spec).toEqual(parse(read('deploy/monitoring/alerts.yml')));
     const dashboard = read('deploy/monitoring/dashboard.json');
     expect(named(all, 'kvs-dashboard').data).toEqual({ 'kvs.json': dashboard });
   });

@@ -30,7 +30,7 @@ END
 # In memory, because other tests can stall the disk for many seconds.
 start etcd --data-dir /run/etcd
 # The feature gate is on by default from Kubernetes 1.35.
-start kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $host \
+start kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $host --etcd-compaction-interval 0 \
   --tls-cert-file host.crt --tls-private-key-file host.key --token-auth-file tokens \
   --authorization-mode RBAC --service-cluster-ip-range 198.19.0.0/24 --service-account-issuer test \
   --service-account-key-file host.key --service-account-signing-key-file host.key \

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # A node with its own network, processes, mounts and control groups. Runs after control-plane.sh.
-# Usage: node.sh create N ZONE | start N | kill N
+# Usage: node.sh create nodeN ZONE | on nodeN | off nodeN
 set -euo pipefail
-number=$2 name=node$2 address=198.18.0.1$2 pods=198.18.$2.0/24 host=198.18.0.1
+name=$2 number=${2#node}
+address=198.18.0.1$number pods=198.18.$number.0/24 host=198.18.0.1
 mkdir -p "$name"
 
 create() {
@@ -26,14 +27,14 @@ spec:
       nodeSelectorTerms: [{ matchExpressions: [{ key: kubernetes.io/hostname, operator: In, values: [$name] }] }]
 END
   done | kubectl create --validate=false -f -
-  start
+  power_on
 }
 
-start() {
+power_on() {
   ip netns add "$name"
   ip link add "$name" master nodes up type veth peer eth0 address "02:00:00:00:01:0$number" netns "$name"
   nsenter --net="/run/netns/$name" unshare --mount --uts --ipc --pid --kill-child --mount-proc \
-    catatonit -- "$0" boot "$number" >>"$name/boot.log" 2>&1 </dev/null &
+    catatonit -- "$0" boot "$name" >>"$name/boot.log" 2>&1 </dev/null &
   echo $! >"$name/pid"
 }
 
@@ -113,7 +114,7 @@ END
 
 case $1 in
   create) create "$3" ;;
-  start) start ;;
-  kill) power_off ;;
+  on) power_on ;;
+  off) power_off ;;
   boot) boot ;;
 esac
