@@ -3,6 +3,24 @@
 groups:
   - name: kvs-availability
     rules:
+      - alert: KvsClusterDown
+        # Needs no live process. A cluster is expected while it has targets, and for 7 days after
+        # they have vanished. The last line is for a Prometheus that knows no cluster at all; the
+        # Helm chart puts the job of its release there.
+        expr: |
+          (
+            group by (job) (kvs_ready)
+            or group by (job) (last_over_time(kvs_leader_active[7d]))
+            or max by (job) (up{job=~".*kvs.*"}) == 0
+          ) unless on (job) (kvs_ready == 1 and kvs_has_view_leader)
+          or on () absent(up{job=~".*kvs.*"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Prometheus finds no ready server of {{ or $labels.job "any kvs cluster" }}.'
+          runbook_url: docs/operating.md#kvsclusterdown
+
       - alert: KvsBucketsUnavailable
         expr: |
           max by (job) (kvs_buckets_unavailable) > 0
@@ -23,6 +41,18 @@ groups:
           summary: '{{ $value }} buckets of {{ $labels.job }} take no writes, because too few replicas are in sync.'
           runbook_url: docs/operating.md#kvstoofewreplicas
 
+      - alert: KvsRepeatedOutages
+        # Each short recovery, as in a crash loop, restarts the wait of the three alerts above.
+        expr: |
+          count_over_time((group by (job) (
+            ALERTS{alertname=~"KvsClusterDown|KvsBucketsUnavailable|KvsTooFewReplicas", alertstate="pending"}
+          ))[15m:15s]) > 20
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Short outages of {{ $labels.job }} add up to more than 5 of the last 15 minutes.'
+          runbook_url: docs/operating.md#kvsrepeatedoutages
+
       - alert: KvsWritesStalled
         # The metric is 0 between the attempts of a client.
         expr: max_over_time(kvs_commit_stalled_seconds[1m]) > 60
@@ -36,12 +66,40 @@ groups:
         expr: |
           sum by (job) (rate(kvs_request_failures_total[5m]))
           / sum by (job) (rate(kvs_requests_total{operation!="watch"}[5m])) > 0.05
+          or max by (job) (
+            sum by (job, namespace) (rate(kvs_requests_total{
+              operation!="watch", code=~"UNAVAILABLE|OUTCOME_UNKNOWN|NOT_ENOUGH_REPLICAS|DAMAGED|DISK_FULL"
+            }[5m]))
+            / sum by (job, namespace) (rate(kvs_requests_total{operation!="watch"}[5m]))
+          ) > 0.05
         for: 10m
         labels:
           severity: critical
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail.'
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.job }}, or to one of its namespaces, fail.'
           runbook_url: docs/operating.md#kvsrequestsfailing
+
+      - alert: KvsClientsRefused
+        # These calls never become requests. A server that has had no request has no such series.
+        expr: |
+          sum by (job) (rate(kvs_calls_refused_total{reason!="not_allowed"}[5m]))
+          > (sum by (job) (rate(kvs_requests_total[5m])) or 0 * group by (job) (kvs_ready))
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.job }} refuses more calls than it answers requests.'
+          runbook_url: docs/operating.md#kvsclientsrefused
+
+      - alert: KvsCertificateExpired
+        # Scrapes of the daemon fail from then on.
+        expr: last_over_time(kvs_certificate_expiry_timestamp_seconds[1h]) < time()
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A certificate of {{ $labels.instance }} has expired.'
+          runbook_url: docs/operating.md#kvscertificateexpired
 
       - alert: KvsNoViewLeader
         expr: max by (job) (kvs_has_view_leader) == 0

@@ -86,9 +86,9 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
 export function warningsOf(findings: HealthFindings): string[] {
   const { answer, trial, leaderProblem } = findings;
   const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
-  const leader =
-    `${leaderProblem}; ${effect}no server can join, or take over from another one; ` +
-    'start the view leader again';
+  // The problem of a store ends with its own advice.
+  const advice = answer.store?.problem ? '' : '; start the view leader again';
+  const leader = `${leaderProblem}; ${effect}no server can join, or take over from another one${advice}`;
   return [
     ...(leaderProblem === '' ? [] : [leader]),
     ...answer.warnings,

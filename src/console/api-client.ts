@@ -7,15 +7,24 @@ import { DEFAULT_NAMESPACE } from '../core/view/namespace.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { formatAddress, isWildcard, parseAddress } from '../transport/address.js';
-import type { CallError } from '../transport/grpc/call-error.js';
+import { CallError } from '../transport/grpc/call-error.js';
+import type { Callable } from '../transport/grpc/channel-call.js';
 import { Channel } from '../transport/grpc/channel.js';
 import { type Credentials, credentialsOf, PLAIN } from '../transport/security/credentials.js';
+import { viewFromWire } from '../wire/convert-view.js';
 import type { GetActivityRequest, GetActivityResponse } from '../wire/gen/kvs/v1/activity.js';
 import { KeyValueServiceService } from '../wire/gen/kvs/v1/kv.js';
+import { LeaderServiceService, ListLeadersRequest, type ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 
 const TIMEOUT_MS = 5000;
 /** A silent server delays the charts by this time. */
-const ACTIVITY_MS = 1500;
+const CALL_MS = 1500;
+
+/** What the view leader in this process knows without the others. */
+export interface LastKnown extends Pick<ListLeadersResponse, 'leaders' | 'store'> {
+  /** Time since the view store confirmed its view. */
+  readonly ageMs: number;
+}
 
 /**
  * A client of the public API that has only the token of one user. The console has no other way to
@@ -24,6 +33,7 @@ const ACTIVITY_MS = 1500;
 export class ApiClient {
   readonly kvs: KvsClient;
   readonly views: ViewSource;
+  private readonly address: string;
   private readonly credentials: Credentials;
   private readonly channels = new Map<string, Channel>();
 
@@ -33,7 +43,8 @@ export class ApiClient {
     const own = isWildcard(host) ? (host === '0.0.0.0' ? '127.0.0.1' : '::1') : host;
     this.credentials =
       certsDir === undefined ? PLAIN : trusting(own, port, credentialsOf({ certsDir, token }));
-    this.views = new ViewSource(formatAddress(own, port), '', TIMEOUT_MS, this.credentials);
+    this.address = formatAddress(own, port);
+    this.views = new ViewSource(this.address, '', TIMEOUT_MS, this.credentials);
     const router = new Router(this.views, [], this.credentials);
     // Without the order of calls, because the function of an update reads its own key.
     const connection = new Connection(this.views, router, TIMEOUT_MS, false);
@@ -50,13 +61,31 @@ export class ApiClient {
     }
   }
 
+  /** Adopts the view of the view leader in this process, if it is newer. Null if that has none. */
+  async lastKnown(): Promise<LastKnown | null> {
+    const { getView, listLeaders } = LeaderServiceService;
+    const [known, list] = await Promise.all([
+      this.call(this.address, getView, { lastKnown: true }),
+      this.call(this.address, listLeaders, ListLeadersRequest.create()),
+    ]);
+    if (known instanceof CallError || list instanceof CallError) return null;
+    const view = viewFromWire(known.view!);
+    if (view.rows.length === 0) return null;
+    this.views.take(view);
+    return { ageMs: known.ageMs ?? 0, leaders: list.leaders, store: list.store };
+  }
+
   activity(address: string, request: GetActivityRequest): Promise<GetActivityResponse | CallError> {
+    return this.call(address, KeyValueServiceService.getActivity, request);
+  }
+
+  private call<Request, Answer>(address: string, method: Callable<Request, Answer>, request: Request): Promise<Answer | CallError> {
     const { channels, credentials } = this;
     for (const [name, { isUsable }] of channels) if (!isUsable) channels.delete(name);
     if (!channels.has(address)) channels.set(address, new Channel(address, { credentials }));
-    const options = { clusterId: this.views.clusterId, timeoutMs: ACTIVITY_MS };
+    const options = { clusterId: this.views.clusterId, timeoutMs: CALL_MS };
     return new Promise((resolve) => {
-      channels.get(address)!.unary(KeyValueServiceService.getActivity, request, options, resolve);
+      channels.get(address)!.unary(method, request, options, resolve);
     });
   }
 

@@ -10,11 +10,11 @@ import {
   withoutReads,
 } from '../client/health.js';
 import { liveNamespaces } from '../core/view/namespace.js';
-import { MemberState, NO_VIEW, type View } from '../core/view/view.js';
+import { MemberState, type View } from '../core/view/view.js';
 import { evenness, MOST_ADDED, totals } from '../core/view-leader/preview.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { isLive } from '../transport/discovery/liveness.js';
-import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
+import type { MemberStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { ApiClient } from './api-client.js';
 import type { CallHandlers } from './call-handler.js';
 import { askServers } from './load-calls.js';
@@ -52,32 +52,43 @@ export const CLUSTER_CALLS: CallHandlers<'cluster' | 'epochs' | 'preview' | 'dra
  * Finds what `kvs-client status` does, without its trial of reads and writes, which every second
  * would show up in the metrics and in the audit log.
  */
-async function look(client: ApiClient): Promise<{ findings: HealthFindings; view: View }> {
-  let answer: GetStatusResponse | null = null;
-  let leaderProblem = '';
-  try {
-    answer = await client.views.commands.status(STATUS_MS);
-  } catch (error) {
-    if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
-    if ((await client.view()) === NO_VIEW) throw error;
-    leaderProblem = error.message;
-  }
+async function look(client: ApiClient): Promise<{ findings: HealthFindings; view: View; ageMs: number | null }> {
+  const { answer, leaderProblem, ageMs } = await readStatus(client);
   const view = await client.view();
-  if (answer === null) {
-    const { silent } = await askServers(client, { windowMs: 0, withoutKeys: true });
-    answer = statusFrom(view, new Set(silent));
-  }
   const trial = { view, tried: 0, readable: 0, writable: 0, problems: [] };
-  return { findings: { answer, trial, leaderProblem, ...serversOf(answer) }, view };
+  return { findings: { answer, trial, leaderProblem, ...serversOf(answer) }, view, ageMs };
+}
+
+/**
+ * Returns the status of the active view leader. If there is none, or it cannot store what it
+ * observes, derives one from the last known view and from the servers that answer now.
+ */
+async function readStatus(client: ApiClient) {
+  const status = await client.views.commands.status(STATUS_MS).catch((error: unknown) => {
+    if (error instanceof KvsError && error.code === 'UNAVAILABLE') return error;
+    throw error;
+  });
+  const isRefused = status instanceof KvsError;
+  const known = isRefused || status.store?.problem ? await client.lastKnown() : null;
+  if (known === null) {
+    if (isRefused) throw status;
+    return { answer: status, leaderProblem: '', ageMs: null };
+  }
+  const { ageMs, leaders, store } = isRefused ? known : { ...known, ...status };
+  const { silent } = await askServers(client, { windowMs: 0, withoutKeys: true });
+  const answer = { ...statusFrom(await client.view(), new Set(silent)), leaders, store };
+  const leaderProblem = isRefused && !store?.problem ? status.message : `the view store is out of service: ${store?.problem}`;
+  return { answer, leaderProblem, ageMs };
 }
 
 async function readCluster(client: ApiClient, user: string): Promise<ClusterReport> {
-  const { findings, view } = await look(client);
+  const { findings, view, ageMs } = await look(client);
   const { answer, up, down } = findings;
   const isCounted = findings.leaderProblem === '';
   const sizes = new Map(answer.namespaces.map(({ name, ...size }) => [name, size]));
   return {
     user,
+    ageMs,
     clusterId: answer.clusterId,
     epoch: answer.epoch,
     policy: view.parameters.policy,

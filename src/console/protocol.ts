@@ -87,6 +87,8 @@ export interface BucketSet {
 export interface ClusterReport {
   /** '' without certificates. */
   readonly user: string;
+  /** Age of the last known view, from which the report is derived; null if the report is current. */
+  readonly ageMs: number | null;
   readonly clusterId: string;
   readonly epoch: number;
   readonly policy: string;

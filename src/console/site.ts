@@ -134,8 +134,7 @@ export class ConsoleSite implements Site {
       await this.sessions.use(token, owner, async (client) => {
         let user = sender;
         if (sender.role === Role.Unknown) {
-          // Throws unless the active view leader accepts the token.
-          await client.views.commands.listEpochs(Number.MAX_SAFE_INTEGER);
+          await checkToken(client);
           user = userCalled(token.slice(0, token.lastIndexOf('.')), sender.address);
         }
         const body = await readJson(request);
@@ -184,5 +183,19 @@ export class ConsoleSite implements Site {
     } finally {
       audit?.write(originOf(user), 'Console', `,"action":"${name}"`, outcome);
     }
+  }
+}
+
+/** Throws unless the active view leader accepts the client's token. */
+async function checkToken({ views }: ApiClient): Promise<void> {
+  try {
+    await views.commands.listEpochs(Number.MAX_SAFE_INTEGER);
+  } catch (error) {
+    if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
+    throw KvsError.ofCode(
+      Code.Unavailable,
+      'this standby does not know the token as valid, and reaches no active view leader to check it',
+      'sign in with another token, or read `/readyz` of this port, which needs none',
+    );
   }
 }

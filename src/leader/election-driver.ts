@@ -56,6 +56,8 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   private readonly calls = new Set<AbortController>();
   /** The last result of a read, so that an unchanged value is not decoded again. */
   private last: { readonly bytes: Uint8Array; readonly found: Found } | null = null;
+  /** When the last successful call to the store began. */
+  private confirmedMs = 0;
   private recordBytes = 0;
   private isFlushDue = false;
   private isStopped = false;
@@ -84,6 +86,11 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
 
   get isStoreFull(): boolean {
     return this.settings.isShared && this.recordBytes >= FULL_RECORD_BYTES;
+  }
+
+  /** Time since the store last answered. Unlike the times of the election, it includes stalls. */
+  get viewAgeMs(): number {
+    return Math.round(performance.now() - this.confirmedMs);
   }
 
   tick(): void {
@@ -233,7 +240,11 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     const timer = setTimeout(() => abort.abort(), CALL_MS);
     this.calls.add(abort);
     const beganMs = performance.now();
-    const handle = await start(abort.signal).catch((error: unknown) => () => {
+    const answered = start(abort.signal).then((result) => {
+      this.confirmedMs = Math.max(this.confirmedMs, beganMs);
+      return result;
+    });
+    const handle = await answered.catch((error: unknown) => () => {
       // Stores reject with a `KvsError` if a later call may succeed.
       if (!(error instanceof KvsError)) throw error;
       this.failure = error;

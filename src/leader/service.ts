@@ -108,9 +108,11 @@ export function leaderService(
       endWithTenure(call, driver);
       serveHeartbeats(call, driver);
     },
-    getView: (_call, done) => {
-      const driver = ready(done);
-      if (driver !== null) done(null, { view: viewToWire(withoutUsers(driver.view)) });
+    getView: (call, done) => {
+      const isLastKnown = call.request.lastKnown === true && gate.view.rows.length > 0;
+      if (!isLastKnown && ready(done) === null) return;
+      const view = viewToWire(withoutUsers(gate.view));
+      done(null, isLastKnown ? { view, ageMs: gate.elected!.viewAgeMs } : { view });
     },
     watchView: (call) => {
       const driver = ready((error) => call.emit('error', error));

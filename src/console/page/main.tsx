@@ -1,6 +1,7 @@
 import { render } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 
+import { agoText, count } from '../../runtime/units.js';
 import type { CallRefusal, ClusterReport } from '../protocol.js';
 import { token, useCall } from './api.js';
 import { ClientsPage } from './clients.js';
@@ -45,6 +46,7 @@ function App() {
           ))}
         </nav>
         {cluster && <Account cluster={cluster} isStale={refusal !== null} />}
+        {!cluster && refusal && token.get() !== '' && <div class="account"><SignOut /></div>}
       </header>
       <main ref={main} tabIndex={-1}>
         <h1 class="hidden">{title}</h1>
@@ -56,6 +58,7 @@ function App() {
             </p>
           ) : undefined}
         </Refused>
+        {cluster && refusal === null && <LastKnown cluster={cluster} />}
         {cluster === undefined ? (
           refusal === null && <Empty>Loading…</Empty>
         ) : (
@@ -65,6 +68,16 @@ function App() {
         )}
       </main>
     </>
+  );
+}
+
+function LastKnown({ cluster: { ageMs, epoch } }: { cluster: ClusterReport }) {
+  if (ageMs === null) return null;
+  return (
+    <section class="waits" aria-label="Last known state">
+      <strong>Last known state: epoch {count(epoch)}, confirmed {agoText(ageMs)}.</strong>{' '}
+      This console reaches no view leader that can change the view. It still checks which of the servers that were up answer now.
+    </section>
   );
 }
 
@@ -87,13 +100,15 @@ function Account({ cluster, isStale }: { cluster: ClusterReport; isStale: boolea
       {cluster.user !== '' && (
         <>
           <span class="muted">{cluster.user}</span>
-          <button type="button" onClick={signOut}>
-            Sign out
-          </button>
+<SignOut />
         </>
       )}
     </div>
   );
+}
+
+function SignOut() {
+  return <button type="button" onClick={signOut}>Sign out</button>;
 }
 
 function signOut(): void {

@@ -1,9 +1,10 @@
 // The shipped alerts, on recorded series.
+import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
-import { parse, stringify } from 'yaml';
+import { parse, parseAllDocuments, stringify } from 'yaml';
 
 import { temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
@@ -26,6 +27,13 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     kvs_data_damaged: '1x60',
     kvs_damages_total: '1x60',
   },
+  KvsCertificateExpired: { kvs_certificate_expiry_timestamp_seconds: '600x10 stale' },
+  KvsClientsRefused: { kvs_calls_refused_total: '0+60x60' },
+  'KvsRequestsFailing in a small namespace': {
+    'kvs_requests_total namespace="large",code="OK"': '0+9000x60',
+    'kvs_requests_total namespace="small",code="DAMAGED"': '0+9x60',
+    kvs_request_failures_total: '0+9x60',
+  },
   KvsViewStoreDown: { kvs_view_store_up: '0x60' },
   KvsProcessRestarting: { process_start_time_seconds: '0+60x60' },
   KvsNotReady: { kvs_ready: '0x60' },
@@ -37,6 +45,64 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   KvsDataDamaged: { kvs_damages_total: '0x30 1x30' },
   KvsBackupOld: { kvs_backup_age_seconds: '93000+60x60' },
 };
+
+type Series = { series: string; values: string }[];
+
+/** Further labels of a metric follow its name after a space. */
+function seriesOf(labels: string, metrics: Readonly<Record<string, string>>): Series {
+  return Object.entries(metrics).map(([metric, values]) => {
+    const [name, more = ''] = metric.split(' ');
+    return { series: `${name}{${labels},${more}}`, values };
+  });
+}
+
+function server(job: string, values: string, up = values, ready = values, instance = 'server'): Series {
+  return seriesOf(`job="${job}",instance="${instance}"`, { up, kvs_ready: ready, kvs_has_view_leader: values });
+}
+
+/** A view leader and a server with the same fate. */
+function cluster(job: string, values: string, up = values): Series {
+  return [...server(job, values, up), ...leader(job, values, up)];
+}
+
+function leader(job: string, values: string, up = values): Series {
+  return seriesOf(`job="${job}",instance="leader"`, { up, kvs_ready: values, kvs_leader_active: values });
+}
+
+const [WELL, GONE, DOWN] = ['1x60', '1x10 stale', '1x10 0x50'];
+const OTHER = cluster('kvs-other', WELL);
+const IS_DOWN = 'alertname="KvsClusterDown",job="kvs"';
+
+/** Series with one sample a minute, and the labels of the critical alerts that they must fire. */
+const OUTAGES: [string, Series, string[]][] = [
+  ['all daemons are down', cluster('kvs', GONE, DOWN), [IS_DOWN]],
+  ['all targets have vanished', cluster('kvs', GONE), [IS_DOWN]],
+  ['one of two clusters has vanished', [...cluster('kvs', GONE), ...OTHER], [IS_DOWN]],
+  ['a cluster was never reached', [...cluster('kvs', '_', '0x60'), ...OTHER], [IS_DOWN]],
+  ['Prometheus knows no cluster', [], ['alertname="KvsClusterDown"']],
+  ['only a view leader is left', [...leader('kvs', WELL), ...server('kvs', GONE)], [IS_DOWN]],
+  ['no server is ready', [...leader('kvs', WELL), ...server('kvs', WELL, WELL, DOWN)], [IS_DOWN]],
+  ['the servers crash again and again', [...leader('kvs', WELL), ...server('kvs', '1 stale _ '.repeat(21).trim())], ['alertname="KvsRepeatedOutages",job="kvs"']],
+  ['a cluster has returned', cluster('kvs', '1 stale _x8 1x50'), []],
+  ['one of two servers is down', [...cluster('kvs', WELL), ...server('kvs', GONE, DOWN, GONE, 'second')], []],
+  ['a job of another program has kvs in its name', [...OTHER, ...seriesOf('job="kvs-etcd"', { up: WELL })], []],
+  ['a stranger calls a busy cluster', [...OTHER, ...seriesOf('job="kvs-other"', { kvs_calls_refused_total: '0+60x60', kvs_requests_total: '0+600x60' })], []],
+];
+
+/** Returns promtool's complaint unless exactly these critical alerts fire at each of the times. */
+function checkCritical(series: Series, alerts: string[], { rules = shipped('alerts.yml'), interval = '1m', times = ['14m', '59m'] } = {}): string {
+  const directory = temporaryDirectory();
+  const checks = times.map((time) => ({
+    expr: 'count by (alertname, job) (ALERTS{alertstate="firing",severity="critical"})',
+    eval_time: time,
+    exp_samples: alerts.map((labels) => ({ labels: `{${labels}}`, value: 1 })),
+  }));
+  const tests = [{ interval, input_series: series, promql_expr_test: checks }];
+  const file = join(directory, 'tests.yml');
+  writeFileSync(join(directory, 'rules.yml'), rules);
+  writeFileSync(file, stringify({ rule_files: ['rules.yml'], evaluation_interval: interval, tests }));
+  return promtool(['test', 'rules', file]);
+}
 
 test('each alert links to its own section, and uses metrics that exist', () => {
   const { groups } = parse(shipped('alerts.yml')) as { groups: { rules: Rule[] }[] };
@@ -54,15 +120,23 @@ test('each alert links to its own section, and uses metrics that exist', () => {
 });
 
 describeWith('promtool')('with Prometheus', () => {
+  test.each(OUTAGES)('the critical alerts when %s', (_, series, alerts) => {
+    expect(checkCritical(series, alerts)).toBe('');
+  });
+
+  test('a cluster that has vanished beside another one fires for 7 days', () => {
+    const series = [...cluster('kvs', '1 stale'), ...cluster('kvs-other', '1x200')];
+    expect(checkCritical(series, [IS_DOWN], { interval: '1h', times: ['2h', '167h'] })).toBe('');
+    expect(checkCritical(series, [], { interval: '1h', times: ['170h'] })).toBe('');
+  });
+
   test('promtool accepts the files, and recorded series fire their alerts', () => {
     const [config, rules] = [join(SHIPPED, 'prometheus.yml'), join(SHIPPED, 'alerts.yml')];
     expect(promtool(['check', 'config', '--syntax-only', config])).toBe('');
     expect(promtool(['check', 'rules', '--lint-fatal', rules])).toBe('');
     const tests = Object.entries(RECORDED).map(([title, series]) => ({
       interval: '1m',
-      input_series: Object.entries(series).map(([name, values]) => {
-        return { series: `${name}{job="kvs"}`, values };
-      }),
+      input_series: [...server('kvs', '1x60'), ...seriesOf('job="kvs"', series)],
       promql_expr_test: [
         {
           expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
@@ -84,5 +158,17 @@ describeWith('promtool')('with Prometheus', () => {
     const file = join(temporaryDirectory(), 'tests.yml');
     writeFileSync(file, stringify({ rule_files: [rules], tests }));
     expect(promtool(['test', 'rules', file])).toBe('');
+  });
+});
+
+describeWith('promtool', 'helm')('the rules of the chart', () => {
+  test('expect the cluster of their release, also if Prometheus has never seen it', () => {
+    const args = ['template', 'kvs', join(SHIPPED, '../helm/kvs'), '--namespace=shop', '--show-only=templates/monitoring.yaml', '--set=monitoring.rules.enabled=true,monitoring.podMonitor.enabled=true'];
+    const text = execFileSync('helm', args, { encoding: 'utf8', stdio: 'pipe' });
+    const [monitor, rule] = parseAllDocuments(text).map((one) => one.toJS().spec);
+    const job = monitor.podMetricsEndpoints[0].relabelings[0].replacement;
+    const rules = stringify(rule);
+    expect(checkCritical(OTHER, [`alertname="KvsClusterDown",job="${job}"`], { rules })).toBe('');
+    expect(checkCritical(cluster(job, WELL), [], { rules })).toBe('');
   });
 });

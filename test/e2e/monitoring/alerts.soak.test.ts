@@ -15,7 +15,7 @@ import { Spawned } from '../../../src/tools/harness/spawned.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
-import { Prometheus, scraperOf, shipped } from './prometheus.js';
+import { Prometheus, restart, scraperOf, shipped } from './prometheus.js';
 import { promtool } from './promtool.js';
 
 jest.setTimeout(600_000);
@@ -75,13 +75,6 @@ function repeat(pauseMs: number, step: () => Promise<unknown>): () => void {
   afterTest(stop);
   void next();
   return stop;
-}
-
-async function restart(daemon: Daemon): Promise<void> {
-  const { listen, http } = daemon.lastPorts!;
-  await daemon.stop();
-  daemon.spawn(['--listen', listen, '--http', http]);
-  await daemon.ready(120_000);
 }
 
 function pageOf({ ports }: Daemon, certsDir: string): Promise<string> {

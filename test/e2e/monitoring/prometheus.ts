@@ -1,11 +1,11 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { parse, stringify } from 'yaml';
 
 import { freePort } from '../../../src/tools/harness/free-port.js';
-import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { type Daemon, type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { spawnLogged } from '../../../src/tools/harness/spawned.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 
@@ -27,6 +27,14 @@ export function scraperOf(certsDir: string): string {
   return join(certsDir, 'prometheus');
 }
 
+/** Starts a daemon again at the addresses that Prometheus knows. */
+export async function restart(daemon: Daemon): Promise<void> {
+  const { listen, http } = daemon.lastPorts!;
+  await daemon.stop();
+  daemon.spawn(['--listen', listen, '--http', http]);
+  await daemon.ready(120_000);
+}
+
 /** Divides all durations of a file, such as `5m`. Thresholds stay as they are. */
 function faster(text: string, times: number): string {
   return text.replace(/\b(\d+)([smh])\b/g, (_, count: string, unit: string) => {
@@ -34,20 +42,28 @@ function faster(text: string, times: number): string {
   });
 }
 
+/** Also scales the threshold that counts the steps of a subquery, of which fewer are left. */
+function fasterRules(times: number): string {
+  return faster(shipped('alerts.yml'), times).replace(/\[(\d+)s:(\d+)s\]\) > 20/, (all, range, step) => all.replace(/20$/, String(range / step / 3)));
+}
+
 /** A real Prometheus with the shipped configuration and rules, until the test ends. */
 export class Prometheus {
-  private constructor(private readonly address: string) {}
+  private constructor(private readonly address: string, private readonly targetsFile: string) {}
 
   /** Resolves when it has scraped every daemon. Its time runs `times` as fast as usual. */
   static async start(cluster: LocalCluster, times: number): Promise<Prometheus> {
     const directory = temporaryDirectory();
     const text = faster(shipped('prometheus.yml'), times);
     const config = parse(text.replaceAll('/etc/prometheus/kvs', scraperOf(cluster.certsDir!)));
-    const targets = cluster.daemons.map(({ ports }) => ports!.http);
-    config.scrape_configs[0].static_configs[0].targets = targets;
+    const targetsFile = join(directory, 'targets.json');
+    const discovery = { static_configs: [], file_sd_configs: [{ files: [targetsFile] }] };
+    config.scrape_configs = [{ ...config.scrape_configs[0], ...discovery }];
     writeFileSync(join(directory, 'prometheus.yml'), stringify(config));
-    writeFileSync(join(directory, 'alerts.yml'), faster(shipped('alerts.yml'), times));
+    writeFileSync(join(directory, 'alerts.yml'), fasterRules(times));
     const address = `127.0.0.1:${await freePort()}`;
+    const prometheus = new Prometheus(address, targetsFile);
+    prometheus.discover({ kvs: cluster.daemons });
     const options = [
       `--config.file=${join(directory, 'prometheus.yml')}`,
       `--storage.tsdb.path=${join(directory, 'data')}`,
@@ -56,12 +72,20 @@ export class Prometheus {
     const log = join(directory, 'log');
     const running = spawnLogged(['prometheus', ...options], log);
     afterTest(() => running.stop('SIGKILL'));
-    const prometheus = new Prometheus(address);
     await waitFor('the first scrapes', WAIT_MS, async () => {
       if (!running.alive) throw new Error(readFileSync(log, 'utf8'));
-      return (await prometheus.query('up == 1').catch(() => [])).length === targets.length;
+      return (await prometheus.query('up == 1').catch(() => [])).length === cluster.daemons.length;
     });
     return prometheus;
+  }
+
+  /** Replaces the targets of all jobs, as the service discovery of Kubernetes does. */
+  discover(jobs: Readonly<Record<string, readonly Daemon[]>>): void {
+    const groups = Object.entries(jobs).map(([job, daemons]) => {
+      return { labels: { job }, targets: daemons.map(({ lastPorts }) => lastPorts!.http) };
+    });
+    writeFileSync(`${this.targetsFile}.new`, JSON.stringify(groups));
+    renameSync(`${this.targetsFile}.new`, this.targetsFile);
   }
 
   /** Returns the labels of the series that have a number now. */

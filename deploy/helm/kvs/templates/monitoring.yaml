@@ -1,5 +1,7 @@
+{{- /* No Prometheus operator has run these objects. Tests check the rules with promtool. */ -}}
 {{- $name := include "kvs.name" . -}}
 {{- $own := .Values.monitoring -}}
+{{- $job := printf "kvs/%s/%s" .Release.Namespace $name -}}
 {{- if $own.podMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -21,7 +23,7 @@ spec:
       honorLabels: true
       relabelings:
         # The alerts and the dashboard expect one job for each cluster, with "kvs" in its name.
-        - { action: replace, targetLabel: job, replacement: kvs/{{ .Release.Namespace }}/{{ $name }} }
+        - { action: replace, targetLabel: job, replacement: {{ $job }} }
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
       {{- if ne .Values.tls.source "none" }}
       {{- $secret := include "kvs.secret" (list . "prometheus") }}
@@ -45,7 +47,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yml" | required "files/alerts.yml is missing" | nindent 2 }}
+  {{- $rules := .Files.Get "files/alerts.yml" | required "files/alerts.yml is missing" }}
+  {{- if $own.podMonitor.enabled }}
+  {{- /* The cluster is expected while the release exists, also if Prometheus has never seen it. */}}
+  {{- $rules = replace `or on () absent(up{job=~".*kvs.*"})` (printf "or absent(up{job=%q})" $job) $rules }}
+  {{- end }}
+  {{- $rules | nindent 2 }}
 {{- end }}
 {{- if $own.dashboard.enabled }}
 ---
