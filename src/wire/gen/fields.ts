@@ -1078,9 +1078,11 @@ export const FIELDS = {
     message: [2, 'string'],
   },
   GetViewRequest: {
+    lastKnown: [1, 'bool'],
   },
   GetViewResponse: {
     view: [1, 'View'],
+    ageMs: [2, 'uint64'],
   },
   WatchViewRequest: {
   },

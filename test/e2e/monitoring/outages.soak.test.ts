@@ -31,6 +31,9 @@ interface Outage {
   readonly alert: string;
   /** What the console of the last standby shows; absent if that is lost, too. */
   readonly shows?: 'current' | 'last known';
+  /** The console's verdict; default `critical`. */
+  readonly level?: string;
+  readonly leaderOptions?: readonly string[];
 }
 
 const OUTAGES: readonly Outage[] = [
@@ -43,8 +46,12 @@ const OUTAGES: readonly Outage[] = [
   { name: 'the view store and a server are lost', cause: ({ store, servers }) => kill([...store, servers[0]!]), alert: 'KvsBucketsUnavailable', shows: 'last known' },
   { name: 'the view leaders and a server are lost', cause: ({ leaders, servers }) => kill([...leaders, servers[0]!]), alert: 'KvsBucketsUnavailable' },
   { name: 'the view leaders are lost, so no client can start', cause: ({ leaders }) => kill(leaders), alert: 'KvsNoViewLeader' },
-  { name: 'too few replicas are in sync', cause: ({ servers }) => kill(servers.slice(0, 2)), alert: 'KvsTooFewReplicas', shows: 'current' },
-  { name: 'the disks are full', cause: ({ disk }) => disk.fill(20 * MIB), alert: 'KvsDiskFull', shows: 'current' },
+  { name: 'too few replicas are in sync', cause: ({ servers }) => kill(servers.slice(0, 2)), alert: 'KvsTooFewReplicas',
+// By default, writes continue with one copy after 30 s.
+leaderOptions: ['--degrade-after', '1h', '--replace-after', '1h'], shows: 'current' },
+  { name: 'the disks are full', cause: ({ disk }) => disk.fill(20 * MIB), alert: 'KvsDiskFull',
+// The console names the disks, but tries no write.
+level: 'warning', shows: 'current' },
   { name: 'the certificate of the nodes expires', cause: ({ certsDir }) => createNode(['127.0.0.1'], certsDir, { validMs: 15_000, force: true }), alert: 'KvsCertificateExpired' },
   { name: 'the certificate of the clients expires', cause: ({ certsDir }) => createClient('root', certsDir, { validMs: 2000, force: true }), alert: 'KvsClientsRefused' },
 ];
@@ -58,7 +65,7 @@ function hang(processes: readonly Process[]): void {
 }
 
 /** The first machine has the active view leader. */
-async function start() {
+async function start(leaderOptions: readonly string[] = []) {
   const certsDir = temporaryDirectory();
   await createCa(certsDir);
   await createNode(['127.0.0.1'], certsDir);
@@ -72,7 +79,7 @@ async function start() {
     directory: disk.path,
     certsDir,
     leaders: 3,
-    leaderOptions: ['--view-store', etcd.url(), '--insecure-view-store'],
+    leaderOptions: ['--view-store', etcd.url(), '--insecure-view-store', ...leaderOptions],
     // The disk is small.
     serverOptions: ['--min-free', '100MiB'],
   });
@@ -110,8 +117,9 @@ async function criticalOf(prometheus: Prometheus): Promise<string[]> {
 }
 
 describeWith('prometheus', 'etcd')('with Prometheus', () => {
-  testWithDisk.each([...OUTAGES])('$name: $alert', async ({ cause, alert, shows }) => {
-    const site = await start();
+  testWithDisk.each([...OUTAGES])('$name: $alert', async (outage) => {
+const { cause, alert, shows, level = 'critical' } = outage;
+    const site = await start(outage.leaderOptions);
     const { cluster, prometheus, visitor } = site;
     expect(await criticalOf(prometheus)).toEqual([]);
     await cause(site);
@@ -124,7 +132,7 @@ describeWith('prometheus', 'etcd')('with Prometheus', () => {
       const { ageMs, health, servers } = await visitor.call('cluster', {});
 console.log(alert, JSON.stringify({...await visitor.call('cluster', {}),logs:0,servers:0,move:0})); //SHOT
       expect(servers).toHaveLength(3);
-      expect(health.level).toBe('critical');
+      expect(health.level).toBe(level);
       return (ageMs === null) === (shows === 'current');
     });
   });

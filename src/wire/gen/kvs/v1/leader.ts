@@ -646,10 +646,19 @@ export interface Refused {
 }
 
 export interface GetViewRequest {
+  /**
+   * Accepts a view that may be out of date. Every view leader that has read one from its store then
+   * responds from memory, in any role. It judges the caller by the users of that view.
+   */
+  lastKnown?: boolean | undefined;
 }
 
 export interface GetViewResponse {
-  view: View | undefined;
+  view:
+    | View
+    | undefined;
+  /** With `last_known`: time since the view store last answered this view leader. */
+  ageMs?: number | undefined;
 }
 
 export interface WatchViewRequest {
@@ -6748,11 +6757,14 @@ export const Refused: MessageFns<Refused> = {
 };
 
 function createBaseGetViewRequest(): GetViewRequest {
-  return {};
+  return { lastKnown: undefined };
 }
 
 export const GetViewRequest: MessageFns<GetViewRequest> = {
-  encode(_: GetViewRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+  encode(message: GetViewRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.lastKnown !== undefined) {
+      writer.uint32(8).bool(message.lastKnown);
+    }
     return writer;
   },
 
@@ -6769,6 +6781,14 @@ export const GetViewRequest: MessageFns<GetViewRequest> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.lastKnown = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6784,20 +6804,24 @@ export const GetViewRequest: MessageFns<GetViewRequest> = {
   create(base?: DeepPartial<GetViewRequest>): GetViewRequest {
     return GetViewRequest.fromPartial(base ?? {});
   },
-  fromPartial(_: DeepPartial<GetViewRequest>): GetViewRequest {
+  fromPartial(object: DeepPartial<GetViewRequest>): GetViewRequest {
     const message = createBaseGetViewRequest();
+    message.lastKnown = object.lastKnown ?? undefined;
     return message;
   },
 };
 
 function createBaseGetViewResponse(): GetViewResponse {
-  return { view: undefined };
+  return { view: undefined, ageMs: undefined };
 }
 
 export const GetViewResponse: MessageFns<GetViewResponse> = {
   encode(message: GetViewResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.view !== undefined) {
       View.encode(message.view, writer.uint32(10).fork()).join();
+    }
+    if (message.ageMs !== undefined) {
+      writer.uint32(16).uint64(message.ageMs);
     }
     return writer;
   },
@@ -6823,6 +6847,14 @@ export const GetViewResponse: MessageFns<GetViewResponse> = {
             message.view = View.decode(reader, reader.uint32());
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ageMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6841,6 +6873,7 @@ export const GetViewResponse: MessageFns<GetViewResponse> = {
   fromPartial(object: DeepPartial<GetViewResponse>): GetViewResponse {
     const message = createBaseGetViewResponse();
     message.view = (object.view !== undefined && object.view !== null) ? View.fromPartial(object.view) : undefined;
+    message.ageMs = object.ageMs ?? undefined;
     return message;
   },
 };
