@@ -14,7 +14,11 @@ import { type Credentials, credentialsOf, PLAIN } from '../transport/security/cr
 import { viewFromWire } from '../wire/convert-view.js';
 import type { GetActivityRequest, GetActivityResponse } from '../wire/gen/kvs/v1/activity.js';
 import { KeyValueServiceService } from '../wire/gen/kvs/v1/kv.js';
-import { LeaderServiceService, ListLeadersRequest, type ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
+import {
+  LeaderServiceService,
+  ListLeadersRequest,
+  type ListLeadersResponse,
+} from '../wire/gen/kvs/v1/leader.js';
 
 const TIMEOUT_MS = 5000;
 /** A silent server delays the charts by this time. */
@@ -79,7 +83,11 @@ export class ApiClient {
     return this.call(address, KeyValueServiceService.getActivity, request);
   }
 
-  private call<Request, Answer>(address: string, method: Callable<Request, Answer>, request: Request): Promise<Answer | CallError> {
+  private call<Request, Answer>(
+    address: string,
+    method: Callable<Request, Answer>,
+    request: Request,
+  ): Promise<Answer | CallError> {
     const { channels, credentials } = this;
     for (const [name, { isUsable }] of channels) if (!isUsable) channels.delete(name);
     if (!channels.has(address)) channels.set(address, new Channel(address, { credentials }));

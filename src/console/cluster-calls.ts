@@ -52,7 +52,9 @@ export const CLUSTER_CALLS: CallHandlers<'cluster' | 'epochs' | 'preview' | 'dra
  * Finds what `kvs-client status` does, without its trial of reads and writes, which every second
  * would show up in the metrics and in the audit log.
  */
-async function look(client: ApiClient): Promise<{ findings: HealthFindings; view: View; ageMs: number | null }> {
+async function look(
+  client: ApiClient,
+): Promise<{ findings: HealthFindings; view: View; ageMs: number | null }> {
   const { answer, leaderProblem, ageMs } = await readStatus(client);
   const view = await client.view();
   const trial = { view, tried: 0, readable: 0, writable: 0, problems: [] };
@@ -77,7 +79,10 @@ async function readStatus(client: ApiClient) {
   const { ageMs, leaders, store } = isRefused ? known : { ...known, ...status };
   const { silent } = await askServers(client, { windowMs: 0, withoutKeys: true });
   const answer = { ...statusFrom(await client.view(), new Set(silent)), leaders, store };
-  const leaderProblem = isRefused && !store?.problem ? status.message : `the view store is out of service: ${store?.problem}`;
+  const leaderProblem =
+    isRefused && !store?.problem
+      ? status.message
+      : `the view store is out of service: ${store?.problem}`;
   return { answer, leaderProblem, ageMs };
 }
 

@@ -42,8 +42,11 @@ function isOfServers(epoch: EpochRow | undefined): boolean {
 
 export function EpochList(props: { cluster: ClusterReport; epochs: readonly EpochRow[] }) {
   if (props.epochs.length === 0) {
-const isCurrent = props.cluster.ageMs === null;
-return <Empty>{isCurrent ? 'No epochs yet.' : 'Only an active view leader has this list.'}</Empty>;}
+    const isCurrent = props.cluster.ageMs === null;
+    return (
+      <Empty>{isCurrent ? 'No epochs yet.' : 'Only an active view leader has this list.'}</Empty>
+    );
+  }
   return (
     <ol class="epochs scroll" tabIndex={0} aria-label="Epochs, the newest first">
       {props.epochs.toReversed().map(({ epoch, atMs, reason, subject }) => (

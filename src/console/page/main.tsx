@@ -46,7 +46,11 @@ function App() {
           ))}
         </nav>
         {cluster && <Account cluster={cluster} isStale={refusal !== null} />}
-        {!cluster && refusal && token.get() !== '' && <div class="account"><SignOut /></div>}
+        {!cluster && refusal && token.get() !== '' && (
+          <div class="account">
+            <SignOut />
+          </div>
+        )}
       </header>
       <main ref={main} tabIndex={-1}>
         <h1 class="hidden">{title}</h1>
@@ -75,8 +79,10 @@ function LastKnown({ cluster: { ageMs, epoch } }: { cluster: ClusterReport }) {
   if (ageMs === null) return null;
   return (
     <section class="waits" aria-label="Last known state">
-      <strong>Last known state: epoch {count(epoch)}, confirmed {agoText(ageMs)}.</strong>{' '}
-      This console reaches no view leader that can change the view. It still checks which of the servers that were up answer now.
+      <strong>
+        Last known state: epoch {count(epoch)}, confirmed {agoText(ageMs)}.
+      </strong>{' '}
+      No view leader in reach can update it. The console calls the servers itself.
     </section>
   );
 }
@@ -100,7 +106,7 @@ function Account({ cluster, isStale }: { cluster: ClusterReport; isStale: boolea
       {cluster.user !== '' && (
         <>
           <span class="muted">{cluster.user}</span>
-<SignOut />
+          <SignOut />
         </>
       )}
     </div>
@@ -108,7 +114,11 @@ function Account({ cluster, isStale }: { cluster: ClusterReport; isStale: boolea
 }
 
 function SignOut() {
-  return <button type="button" onClick={signOut}>Sign out</button>;
+  return (
+    <button type="button" onClick={signOut}>
+      Sign out
+    </button>
+  );
 }
 
 function signOut(): void {

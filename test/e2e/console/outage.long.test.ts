@@ -37,11 +37,18 @@ describeWith('etcd', 'chromium')('a newly opened console', () => {
     const own = await reader!.call('cluster', {});
     expect(own).toMatchObject({ user: 'reader', ageMs: expect.any(Number) });
     expect(JSON.stringify(own)).not.toMatch(/payroll|former/);
-    await expect(secure.visitor('', standby).call('cluster', {})).rejects.toMatchObject({ status: 401 });
+    await expect(secure.visitor('', standby).call('cluster', {})).rejects.toMatchObject({
+      status: 401,
+    });
+    const key = (name: string) => reader!.call('key', { namespace: 'default', key: name });
+    await key('public/key');
+    await expect(key('private')).rejects.toMatchObject({ code: 'NOT_ALLOWED' });
     const address = cluster.servers[0]!.listen;
     await cluster.servers[0]!.kill();
 
-    const browser = await chromium.launch({ executablePath: programPath('chromium') ?? 'chromium' });
+    const browser = await chromium.launch({
+      executablePath: programPath('chromium') ?? 'chromium',
+    });
     afterTest(() => browser.close());
     const page = await browser.newPage({ ignoreHTTPSErrors: true });
     page.setDefaultTimeout(WAIT_MS);
@@ -56,10 +63,11 @@ describeWith('etcd', 'chromium')('a newly opened console', () => {
     await signIn(tokens.root);
     await page.getByText(/Last known state: epoch \d+, confirmed \d+\w+ ago/).waitFor();
     await page.getByText('No server is up').waitFor();
-await page.screenshot({path:'/tmp/c-1.png',fullPage:true}); //SHOT
     await page.getByRole('link', { name: 'Servers and data' }).click();
-    await page.getByRole('row').filter({ hasText: `${address}silent` }).waitFor();
-await page.screenshot({path:'/tmp/c-2.png',fullPage:true}); //SHOT
+    await page
+      .getByRole('row')
+      .filter({ hasText: `${address}silent` })
+      .waitFor();
     const leastMs = Math.floor(performance.now() - lostMs);
     const { ageMs, namespaces } = await root!.call('cluster', {});
     expect(ageMs).toBeGreaterThanOrEqual(leastMs);

@@ -56,8 +56,18 @@ function seriesOf(labels: string, metrics: Readonly<Record<string, string>>): Se
   });
 }
 
-function server(job: string, values: string, up = values, ready = values, instance = 'server'): Series {
-  return seriesOf(`job="${job}",instance="${instance}"`, { up, kvs_ready: ready, kvs_has_view_leader: values });
+function server(
+  job: string,
+  values: string,
+  up = values,
+  ready = values,
+  instance = 'server',
+): Series {
+  return seriesOf(`job="${job}",instance="${instance}"`, {
+    up,
+    kvs_ready: ready,
+    kvs_has_view_leader: values,
+  });
 }
 
 /** A view leader and a server with the same fate. */
@@ -66,7 +76,11 @@ function cluster(job: string, values: string, up = values): Series {
 }
 
 function leader(job: string, values: string, up = values): Series {
-  return seriesOf(`job="${job}",instance="leader"`, { up, kvs_ready: values, kvs_leader_active: values });
+  return seriesOf(`job="${job}",instance="leader"`, {
+    up,
+    kvs_ready: values,
+    kvs_leader_active: values,
+  });
 }
 
 const [WELL, GONE, DOWN] = ['1x60', '1x10 stale', '1x10 0x50'];
@@ -82,15 +96,41 @@ const OUTAGES: [string, Series, string[]][] = [
   ['Prometheus knows no cluster', [], ['alertname="KvsClusterDown"']],
   ['only a view leader is left', [...leader('kvs', WELL), ...server('kvs', GONE)], [IS_DOWN]],
   ['no server is ready', [...leader('kvs', WELL), ...server('kvs', WELL, WELL, DOWN)], [IS_DOWN]],
-  ['the servers crash again and again', [...leader('kvs', WELL), ...server('kvs', '1 stale _ '.repeat(21).trim())], ['alertname="KvsRepeatedOutages",job="kvs"']],
+  [
+    'the servers crash again and again',
+    [...leader('kvs', WELL), ...server('kvs', '1 stale _ '.repeat(21).trim())],
+    ['alertname="KvsRepeatedOutages",job="kvs"'],
+  ],
   ['a cluster has returned', cluster('kvs', '1 stale _x8 1x50'), []],
-  ['one of two servers is down', [...cluster('kvs', WELL), ...server('kvs', GONE, DOWN, GONE, 'second')], []],
-  ['a job of another program has kvs in its name', [...OTHER, ...seriesOf('job="kvs-etcd"', { up: WELL })], []],
-  ['a stranger calls a busy cluster', [...OTHER, ...seriesOf('job="kvs-other"', { kvs_calls_refused_total: '0+60x60', kvs_requests_total: '0+600x60' })], []],
+  [
+    'one of two servers is down',
+    [...cluster('kvs', WELL), ...server('kvs', GONE, DOWN, GONE, 'second')],
+    [],
+  ],
+  [
+    'a job of another program has kvs in its name',
+    [...OTHER, ...seriesOf('job="kvs-etcd"', { up: WELL })],
+    [],
+  ],
+  [
+    'a stranger calls a busy cluster',
+    [
+      ...OTHER,
+      ...seriesOf('job="kvs-other"', {
+        kvs_calls_refused_total: '0+60x60',
+        kvs_requests_total: '0+600x60',
+      }),
+    ],
+    [],
+  ],
 ];
 
 /** Returns promtool's complaint unless exactly these critical alerts fire at each of the times. */
-function checkCritical(series: Series, alerts: string[], { rules = shipped('alerts.yml'), interval = '1m', times = ['14m', '59m'] } = {}): string {
+function checkCritical(
+  series: Series,
+  alerts: string[],
+  { rules = shipped('alerts.yml'), interval = '1m', times = ['14m', '59m'] } = {},
+): string {
   const directory = temporaryDirectory();
   const checks = times.map((time) => ({
     expr: 'count by (alertname, job) (ALERTS{alertstate="firing",severity="critical"})',
@@ -100,7 +140,10 @@ function checkCritical(series: Series, alerts: string[], { rules = shipped('aler
   const tests = [{ interval, input_series: series, promql_expr_test: checks }];
   const file = join(directory, 'tests.yml');
   writeFileSync(join(directory, 'rules.yml'), rules);
-  writeFileSync(file, stringify({ rule_files: ['rules.yml'], evaluation_interval: interval, tests }));
+  writeFileSync(
+    file,
+    stringify({ rule_files: ['rules.yml'], evaluation_interval: interval, tests }),
+  );
   return promtool(['test', 'rules', file]);
 }
 
@@ -163,7 +206,14 @@ describeWith('promtool')('with Prometheus', () => {
 
 describeWith('promtool', 'helm')('the rules of the chart', () => {
   test('expect the cluster of their release, also if Prometheus has never seen it', () => {
-    const args = ['template', 'kvs', join(SHIPPED, '../helm/kvs'), '--namespace=shop', '--show-only=templates/monitoring.yaml', '--set=monitoring.rules.enabled=true,monitoring.podMonitor.enabled=true'];
+    const args = [
+      'template',
+      'kvs',
+      join(SHIPPED, '../helm/kvs'),
+      '--namespace=shop',
+      '--show-only=templates/monitoring.yaml',
+      '--set=monitoring.rules.enabled=true,monitoring.podMonitor.enabled=true',
+    ];
     const text = execFileSync('helm', args, { encoding: 'utf8', stdio: 'pipe' });
     const [monitor, rule] = parseAllDocuments(text).map((one) => one.toJS().spec);
     const job = monitor.podMetricsEndpoints[0].relabelings[0].replacement;

@@ -29,31 +29,93 @@ interface Outage {
   readonly name: string;
   readonly cause: (site: Site) => unknown;
   readonly alert: string;
-  /** What the console of the last standby shows; absent if that is lost, too. */
+  /** What the console of the survivor shows; absent if there is none. */
   readonly shows?: 'current' | 'last known';
   /** The console's verdict; default `critical`. */
   readonly level?: string;
+  /** Index of a machine whose view leader survives; default 2. */
+  readonly survivor?: number;
   readonly leaderOptions?: readonly string[];
 }
 
 const OUTAGES: readonly Outage[] = [
-  { name: 'all machines are lost', cause: ({ machines }) => kill(machines.flat()), alert: 'KvsClusterDown' },
-  { name: 'all machines hang', cause: ({ machines }) => hang(machines.flat()), alert: 'KvsClusterDown' },
-  { name: 'all servers are lost', cause: ({ servers }) => kill(servers), alert: 'KvsClusterDown', shows: 'current' },
-  { name: 'only a standby is left', cause: ({ store, servers, leaders }) => kill([...store, ...servers, ...leaders.slice(0, 2)]), alert: 'KvsClusterDown', shows: 'last known' },
-  { name: 'two machines are lost', cause: ({ machines }) => kill(machines.slice(0, 2).flat()), alert: 'KvsBucketsUnavailable', shows: 'last known' },
-  { name: 'two machines hang', cause: ({ machines }) => hang(machines.slice(0, 2).flat()), alert: 'KvsBucketsUnavailable', shows: 'last known' },
-  { name: 'the view store and a server are lost', cause: ({ store, servers }) => kill([...store, servers[0]!]), alert: 'KvsBucketsUnavailable', shows: 'last known' },
-  { name: 'the view leaders and a server are lost', cause: ({ leaders, servers }) => kill([...leaders, servers[0]!]), alert: 'KvsBucketsUnavailable' },
-  { name: 'the view leaders are lost, so no client can start', cause: ({ leaders }) => kill(leaders), alert: 'KvsNoViewLeader' },
-  { name: 'too few replicas are in sync', cause: ({ servers }) => kill(servers.slice(0, 2)), alert: 'KvsTooFewReplicas',
-// By default, writes continue with one copy after 30 s.
-leaderOptions: ['--degrade-after', '1h', '--replace-after', '1h'], shows: 'current' },
-  { name: 'the disks are full', cause: ({ disk }) => disk.fill(20 * MIB), alert: 'KvsDiskFull',
-// The console names the disks, but tries no write.
-level: 'warning', shows: 'current' },
-  { name: 'the certificate of the nodes expires', cause: ({ certsDir }) => createNode(['127.0.0.1'], certsDir, { validMs: 15_000, force: true }), alert: 'KvsCertificateExpired' },
-  { name: 'the certificate of the clients expires', cause: ({ certsDir }) => createClient('root', certsDir, { validMs: 2000, force: true }), alert: 'KvsClientsRefused' },
+  {
+    name: 'all machines are lost',
+    cause: ({ machines }) => kill(machines.flat()),
+    alert: 'KvsClusterDown',
+  },
+  {
+    name: 'all machines hang',
+    cause: ({ machines }) => hang(machines.flat()),
+    alert: 'KvsClusterDown',
+  },
+  {
+    name: 'all servers are lost',
+    cause: ({ servers }) => kill(servers),
+    alert: 'KvsClusterDown',
+    shows: 'current',
+  },
+  {
+    name: 'only a standby is left',
+    cause: ({ store, servers, leaders }) => kill([...store, ...servers, ...leaders.slice(0, 2)]),
+    alert: 'KvsClusterDown',
+    shows: 'last known',
+  },
+  {
+    name: 'two machines are lost',
+    cause: ({ machines }) => kill(machines.slice(0, 2).flat()),
+    alert: 'KvsBucketsUnavailable',
+    shows: 'last known',
+  },
+  {
+    name: 'the machines of both standbys hang',
+    cause: ({ machines }) => hang(machines.slice(1).flat()),
+    survivor: 0,
+    alert: 'KvsBucketsUnavailable',
+    shows: 'last known',
+  },
+  {
+    name: 'the view store and a server are lost',
+    cause: ({ store, servers }) => kill([...store, servers[0]!]),
+    alert: 'KvsBucketsUnavailable',
+    shows: 'last known',
+  },
+  {
+    name: 'the view leaders and a server are lost',
+    cause: ({ leaders, servers }) => kill([...leaders, servers[0]!]),
+    alert: 'KvsBucketsUnavailable',
+  },
+  {
+    name: 'the view leaders are lost, so no client can start',
+    cause: ({ leaders }) => kill(leaders),
+    alert: 'KvsNoViewLeader',
+  },
+  {
+    name: 'too few replicas are in sync',
+    cause: ({ servers }) => kill(servers.slice(0, 2)),
+    alert: 'KvsTooFewReplicas',
+    // By default, writes continue with one copy after 30 s.
+    leaderOptions: ['--degrade-after', '1h', '--replace-after', '1h'],
+    shows: 'current',
+  },
+  {
+    name: 'the disks are full',
+    cause: ({ disk }) => disk.fill(20 * MIB),
+    alert: 'KvsDiskFull',
+    // The console names the disks, but tries no write.
+    level: 'warning',
+    shows: 'current',
+  },
+  {
+    name: 'the certificate of the nodes expires',
+    cause: ({ certsDir }) => createNode(['127.0.0.1'], certsDir, { validMs: 15_000, force: true }),
+    alert: 'KvsCertificateExpired',
+  },
+  {
+    name: 'the certificate of a running client expires',
+    cause: writeBeyondExpiry,
+    alert: 'KvsClientsRefused',
+  },
 ];
 
 function kill(processes: readonly Process[]): void {
@@ -62,6 +124,15 @@ function kill(processes: readonly Process[]): void {
 
 function hang(processes: readonly Process[]): void {
   for (const one of processes) one.signal('SIGSTOP');
+}
+
+/** A client that starts with an expired certificate fails by itself, and no daemon sees that. */
+async function writeBeyondExpiry({ certsDir, cluster }: Site): Promise<void> {
+  await createClient('root', certsDir, { validMs: 15_000, force: true });
+  const client = await connect(cluster.clientOptions);
+  afterTest(() => client.close({ timeoutMs: 0 }));
+  const timer = setInterval(() => void client.set('key', 'value').catch(() => null), 500);
+  afterTest(() => clearInterval(timer));
 }
 
 /** The first machine has the active view leader. */
@@ -96,8 +167,8 @@ async function start(leaderOptions: readonly string[] = []) {
   const [{ servers }, store] = [cluster, etcd.members];
   const machines = leaders.map((leader, at): Process[] => [store[at]!, leader, servers[at]!]);
   const ca = readFileSync(join(certsDir, 'ca.crt'));
-  const visitor = new Visitor(leaders[2]!.ports!.http, token, { ca });
-  return { cluster, certsDir, disk, prometheus, visitor, leaders, servers, store, machines };
+  const visitors = leaders.map(({ ports }) => new Visitor(ports!.http, token, { ca }));
+  return { cluster, certsDir, disk, prometheus, visitors, leaders, servers, store, machines };
 }
 
 /** Resolves to true if a new client can write. */
@@ -118,9 +189,9 @@ async function criticalOf(prometheus: Prometheus): Promise<string[]> {
 
 describeWith('prometheus', 'etcd')('with Prometheus', () => {
   testWithDisk.each([...OUTAGES])('$name: $alert', async (outage) => {
-const { cause, alert, shows, level = 'critical' } = outage;
+    const { cause, alert, shows, level = 'critical', survivor = 2 } = outage;
     const site = await start(outage.leaderOptions);
-    const { cluster, prometheus, visitor } = site;
+    const { cluster, prometheus, visitors } = site;
     expect(await criticalOf(prometheus)).toEqual([]);
     await cause(site);
     const firing = `ALERTS{alertname="${alert}",job="kvs",severity="critical",alertstate="firing"}`;
@@ -129,8 +200,7 @@ const { cause, alert, shows, level = 'critical' } = outage;
     });
     if (shows === undefined) return;
     await waitFor(`the ${shows} state`, WAIT_MS, async () => {
-      const { ageMs, health, servers } = await visitor.call('cluster', {});
-console.log(alert, JSON.stringify({...await visitor.call('cluster', {}),logs:0,servers:0,move:0})); //SHOT
+      const { ageMs, health, servers } = await visitors[survivor]!.call('cluster', {});
       expect(servers).toHaveLength(3);
       expect(health.level).toBe(level);
       return (ageMs === null) === (shows === 'current');
@@ -139,17 +209,27 @@ console.log(alert, JSON.stringify({...await visitor.call('cluster', {}),logs:0,s
 
   testWithDisk('one of two clusters vanishes from the discovery, and returns', async () => {
     const { cluster, certsDir, prometheus } = await start();
-    const other = new LocalCluster({ directory: temporaryDirectory(), certsDir, leaderOptions: ['--replicas', '1'] });
+    const other = new LocalCluster({
+      directory: temporaryDirectory(),
+      certsDir,
+      leaderOptions: ['--replicas', '1'],
+    });
     afterTest(() => other.killAll());
     await other.start(1);
     prometheus.discover({ 'kvs-other': other.daemons });
     await cluster.killAll();
-    await prometheus.until('no target', async () => (await prometheus.query('up{job="kvs"}')).length === 0);
+    await prometheus.until(
+      'no target',
+      async () => (await prometheus.query('up{job="kvs"}')).length === 0,
+    );
     await prometheus.fires('KvsClusterDown', { job: 'kvs' });
     expect(await criticalOf(prometheus)).toEqual(['KvsClusterDown kvs']);
     await Promise.all(cluster.daemons.map(restart));
     prometheus.discover({ kvs: cluster.daemons, 'kvs-other': other.daemons });
-    await prometheus.until('the end of the alert', async () => (await prometheus.query('ALERTS{severity="critical"}')).length === 0);
+    await prometheus.until(
+      'the end of the alert',
+      async () => (await prometheus.query('ALERTS{severity="critical"}')).length === 0,
+    );
   });
 
   testWithDisk('a rolling restart and the loss of one machine fire nothing critical', async () => {
@@ -161,7 +241,10 @@ console.log(alert, JSON.stringify({...await visitor.call('cluster', {}),logs:0,s
     kill(machines[0]!);
     await prometheus.fires('KvsServerDown');
     await prometheus.until('a write, and no pending alert', async () => {
-      return (await writes(cluster)) && (await prometheus.query('ALERTS{severity="critical"}')).length === 0;
+      return (
+        (await writes(cluster)) &&
+        (await prometheus.query('ALERTS{severity="critical"}')).length === 0
+      );
     });
     expect(await criticalOf(prometheus)).toEqual([]);
   });

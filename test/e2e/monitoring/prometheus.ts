@@ -5,7 +5,11 @@ import { fileURLToPath } from 'node:url';
 import { parse, stringify } from 'yaml';
 
 import { freePort } from '../../../src/tools/harness/free-port.js';
-import { type Daemon, type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import {
+  type Daemon,
+  type LocalCluster,
+  waitFor,
+} from '../../../src/tools/harness/local-cluster.js';
 import { spawnLogged } from '../../../src/tools/harness/spawned.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 
@@ -44,12 +48,18 @@ function faster(text: string, times: number): string {
 
 /** Also scales the threshold that counts the steps of a subquery, of which fewer are left. */
 function fasterRules(times: number): string {
-  return faster(shipped('alerts.yml'), times).replace(/\[(\d+)s:(\d+)s\]\) > 20/, (all, range, step) => all.replace(/20$/, String(range / step / 3)));
+  return faster(shipped('alerts.yml'), times).replace(
+    /\[(\d+)s:(\d+)s\]\) > 20/,
+    (all, range, step) => all.replace(/20$/, String(range / step / 3)),
+  );
 }
 
 /** A real Prometheus with the shipped configuration and rules, until the test ends. */
 export class Prometheus {
-  private constructor(private readonly address: string, private readonly targetsFile: string) {}
+  private constructor(
+    private readonly address: string,
+    private readonly targetsFile: string,
+  ) {}
 
   /** Resolves when it has scraped every daemon. Its time runs `times` as fast as usual. */
   static async start(cluster: LocalCluster, times: number): Promise<Prometheus> {
