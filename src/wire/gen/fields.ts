@@ -307,6 +307,7 @@ export const FIELDS = {
     versionFloor: [30, 'uint64'],
     backupMs: [60, 'uint64'],
     protocol: [16, 'uint32'],
+    partial: [17, 'bool'],
   },
   HistoryLimits: {
     ms: [1, 'uint64'],
@@ -1078,9 +1079,11 @@ export const FIELDS = {
     message: [2, 'string'],
   },
   GetViewRequest: {
+    lastKnown: [1, 'bool'],
   },
   GetViewResponse: {
     view: [1, 'View'],
+    ageMs: [2, 'uint64'],
   },
   WatchViewRequest: {
   },
@@ -1189,6 +1192,7 @@ export const FIELDS = {
     namespaces: [50, 'NamespaceSize', 'repeated'],
     backupMs: [60, 'uint64'],
     upgrade: [32, 'UpgradeStatus'],
+    partial: [70, 'bool'],
   },
   UpgradeStatus: {
     state: [1, 'string'],

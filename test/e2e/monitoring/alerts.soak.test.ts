@@ -15,7 +15,7 @@ import { Spawned } from '../../../src/tools/harness/spawned.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
-import { Prometheus, scraperOf, shipped } from './prometheus.js';
+import { Prometheus, restart, scraperOf, shipped } from './prometheus.js';
 import { promtool } from './promtool.js';
 
 jest.setTimeout(600_000);
@@ -33,7 +33,7 @@ async function start(): Promise<{ cluster: LocalCluster; client: KvsClient; disk
   await createNode(['127.0.0.1'], certsDir);
   await createClient('root', certsDir);
   // Apart from the others, because the cluster's own calls use the only client certificate.
-  await createClient('prometheus', scraperOf(certsDir), { caDir: certsDir });
+  await createClient('monitor', scraperOf(certsDir), { caDir: certsDir });
   const disk = new SmallDisk(800 * MIB);
   afterTest(() => disk.remove());
   const cluster = new LocalCluster({
@@ -77,15 +77,8 @@ function repeat(pauseMs: number, step: () => Promise<unknown>): () => void {
   return stop;
 }
 
-async function restart(daemon: Daemon): Promise<void> {
-  const { listen, http } = daemon.lastPorts!;
-  await daemon.stop();
-  daemon.spawn(['--listen', listen, '--http', http]);
-  await daemon.ready(120_000);
-}
-
 function pageOf({ ports }: Daemon, certsDir: string): Promise<string> {
-  const files = ['ca.crt', 'client.prometheus.crt', 'client.prometheus.key'];
+  const files = ['ca.crt', 'client.monitor.crt', 'client.monitor.key'];
   const [ca, cert, key] = files.map((file) => readFileSync(join(scraperOf(certsDir), file)));
   return new Promise((resolve, reject) => {
     const options = { ca, cert, key, agent: false };
