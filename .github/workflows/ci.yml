@@ -23,10 +23,11 @@ jobs:
         node: [20, 24, 26]
     # .ci/install needs Debian and root. The tests mount small disks, create network namespaces
     # with IPv6 addresses, and leave orphans of killed processes, which --init reaps.
+    # Their container engines need control groups, and a /tmp that is no overlay.
     container:
       image: buildpack-deps:bookworm
       options: >-
-        --privileged --init
+        --privileged --init --cgroupns host --volume /tmp
         --sysctl net.ipv6.conf.all.disable_ipv6=0
         --sysctl net.ipv6.conf.default.disable_ipv6=0
     steps:

@@ -37,7 +37,7 @@ jobs:
     container:
       image: buildpack-deps:bookworm
       options: >-
-        --privileged --init
+        --privileged --init --cgroupns host --volume /tmp
         --sysctl net.ipv6.conf.all.disable_ipv6=0
         --sysctl net.ipv6.conf.default.disable_ipv6=0
     steps:

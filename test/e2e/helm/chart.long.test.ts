@@ -43,7 +43,9 @@ const named = (all: Manifest[], name: string): Manifest =>
   all.find(({ metadata }) => metadata.name === name)!;
 
 async function render(values: object, chart = CHART): Promise<Manifest[]> {
-  const documents = parseAllDocuments(await output('helm', ['template', 'kvs', chart, set(values)]));
+  const documents = parseAllDocuments(
+    await output('helm', ['template', 'kvs', chart, set(values)]),
+  );
   expect(documents.flatMap(({ errors }) => errors)).toEqual([]);
   return documents.flatMap((document) => document.toJS() ?? []);
 }
@@ -56,7 +58,9 @@ test('the chart has the version of the programs', () => {
 test('the image has one version of Node.js, which CI tests', () => {
   const tested = parse(read('.github/workflows/ci.yml')).jobs.ci.strategy.matrix.node as number[];
   const bases = new Set(read('deploy/Containerfile').match(/(?<=^FROM )\S+/gm));
-  expect(tested.map((major) => `docker.io/library/node:${major}-slim`)).toContain([...bases].join());
+  expect(tested.map((major) => `docker.io/library/node:${major}-slim`)).toContain(
+    [...bases].join(),
+  );
 });
 
 describeWith('helm')('the chart', () => {

@@ -1,10 +1,12 @@
 // Kubernetes with real nodes in a sandbox, and an operator who follows docs/kubernetes.md.
 import { Buffer } from 'node:buffer';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
 import { expect } from '@jest/globals';
 
+import { BUILD } from '../../../src/core/common/build.js';
 import type { Member, View } from '../../../src/core/view/view.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { decodeRecord } from '../../../src/viewstore/record-codec.js';
@@ -69,7 +71,9 @@ ${script}`);
   }
 
   until(what: string, condition: () => Promise<boolean>): Promise<void> {
-    return this.explained(waitFor(what, WAIT_MS, condition, 2000));
+    // Each attempt starts kubectl, which costs CPU time.
+    const paced = async (): Promise<boolean> => (await condition()) || sleep(1000, false);
+    return this.explained(waitFor(what, WAIT_MS, paced));
   }
 
   untilSuccess(script: string): Promise<void> {
@@ -125,9 +129,10 @@ for (let key = ${this.acknowledged + 1}; ; key += 1) {
 }`;
     const container = {
       name: 'writer',
-      image: 'registry.example.com/kvs:0.1.0',
+      image: `registry.example.com/kvs:${BUILD.name}`,
       command: ['node', '--input-type=module', '--eval', program],
       env: [{ name: 'KVS_URL', value: /KVS_URL=([^`]+)/.exec(this.page.text)![1] }],
+      resources: { requests: { cpu: '500m' } },
       volumeMounts: [{ name: 'kvs', mountPath: '/etc/kvs' }],
     };
     const volumes = [{ name: 'kvs', secret: { secretName: 'kvs' } }];

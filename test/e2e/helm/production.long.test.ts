@@ -115,7 +115,7 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
 
   test('starts no job, and keeps the view, when a tool applies its manifests', async () => {
     const { clusterId } = await cluster.view();
-    await cluster.run(`kubectl -n kvs delete job restore
+    await cluster.run(`kubectl -n kvs delete jobs --all
       ${TEMPLATE} --set restore.from=$BACKUPS,backup.suspend=true | kubectl apply -f -`);
     const jobs = await cluster.run('kubectl -n kvs get jobs -o name');
     expect(jobs).not.toMatch(/restore|scale/);

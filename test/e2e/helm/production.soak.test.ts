@@ -3,7 +3,15 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import type { View } from '../../../src/core/view/view.js';
 import { describeInSandbox } from '../sandbox/sandbox.js';
-import { isComplete, Kubernetes, LEADERS, memberOf, type Pod, PROGRAMS, SERVERS } from './kubernetes.js';
+import {
+  isComplete,
+  Kubernetes,
+  LEADERS,
+  memberOf,
+  type Pod,
+  PROGRAMS,
+  SERVERS,
+} from './kubernetes.js';
 
 jest.setTimeout(1_200_000);
 
@@ -129,7 +137,11 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
     stops.push(...(await stopsDuring(() => cluster.run('helm rollback kvs -n kvs --wait'))));
     const drained = { name: pod, holds: false, isComplete: true };
     expect(
-      stops.map(([name, view]) => ({ name, holds: holds(view, name), isComplete: isComplete(view) })),
+      stops.map(([name, view]) => ({
+        name,
+        holds: holds(view, name),
+        isComplete: isComplete(view),
+      })),
     ).toEqual([drained, drained]);
     await cluster.follow('Scale', 1);
   });

@@ -28,7 +28,9 @@ const later = {
 };
 
 await build({
-  entryPoints: ['client', 'server', 'viewleader'].map((one) => `${ROOT}/dist/cli/${one}-main.js`),
+  entryPoints: ['client', 'server', 'viewleader', 'backup'].map(
+    (one) => `${ROOT}/dist/cli/${one}-main.js`,
+  ),
   entryNames: '[name]',
   outdir: join(directory, 'dist/programs'),
   bundle: true,
