@@ -70,7 +70,7 @@ export class Prometheus {
     const discovery = { static_configs: [], file_sd_configs: [{ files: [targetsFile] }] };
     config.scrape_configs = [{ ...config.scrape_configs[0], ...discovery }];
     writeFileSync(join(directory, 'prometheus.yml'), stringify(config));
-    writeFileSync(join(directory, 'alerts.yml'), fasterRules(times));
+    writeFileSync(join(directory, 'alerts.yml'), 'groups: []');
     const address = `127.0.0.1:${await freePort()}`;
     const prometheus = new Prometheus(address, targetsFile);
     prometheus.discover({ kvs: cluster.daemons });
@@ -85,6 +85,12 @@ export class Prometheus {
     await waitFor('the first scrapes', WAIT_MS, async () => {
       if (!running.alive) throw new Error(readFileSync(log, 'utf8'));
       return (await prometheus.query('up == 1').catch(() => [])).length === cluster.daemons.length;
+    });
+    // The first discovery takes 5 s at any speed, which the faster rules would take for an outage.
+    writeFileSync(join(directory, 'alerts.yml'), fasterRules(times));
+    running.signal('SIGHUP');
+    await waitFor('the rules', WAIT_MS, async () => {
+      return (await (await fetch(`http://${address}/api/v1/rules`)).text()).includes('Kvs');
     });
     return prometheus;
   }
