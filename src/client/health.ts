@@ -88,9 +88,9 @@ export function warningsOf(findings: HealthFindings): string[] {
   const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
   // The problem of a store ends with its own advice.
   const advice = answer.store?.problem ? '' : '; start the view leader again';
-  const leader = `${leaderProblem}; ${effect}no server can join, or take over from another one${advice}`;
+  const leader = `${leaderProblem}; ${effect}no server can join, or take over from another one`;
   return [
-    ...(leaderProblem === '' ? [] : [leader]),
+    ...(leaderProblem === '' ? [] : [leader + advice]),
     ...answer.warnings,
     ...(trial?.problems.map((problem) =>
       withAddresses(`a client was refused: ${problem}`, trial.view.members),

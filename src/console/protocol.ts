@@ -87,7 +87,7 @@ export interface BucketSet {
 export interface ClusterReport {
   /** '' without certificates. */
   readonly user: string;
-  /** Age of the last known view, from which the report is derived; null if the report is current. */
+  /** Age of the last known view, from which the report is derived; null if it is current. */
   readonly ageMs: number | null;
   readonly clusterId: string;
   readonly epoch: number;

@@ -194,7 +194,7 @@ async function checkToken({ views }: ApiClient): Promise<void> {
     if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
     throw KvsError.ofCode(
       Code.Unavailable,
-      'this standby does not know the token as valid, and reaches no active view leader to check it',
+      'this standby does not know the token as valid, and reaches no active view leader',
       'sign in with another token, or read `/readyz` of this port, which needs none',
     );
   }
