@@ -68,12 +68,13 @@ test.each(EVENTS)('%s: each operation has the result of the table', async (event
   });
   await stage.reset();
   await writeKeys(cells);
-  if (event === 'no permission') await stage.revoke();
 
   const run = new Run(event, {
     user: await stage.open('user'),
     operator: await stage.open('operator'),
   });
+  // After the handles are bound, so that the servers refuse, and not already the library.
+  if (event === 'no permission') await stage.revoke();
   const results = await run.begin(cells);
   await stage.cause(event, () => run.resume('during'));
   // The new namespaces get the same keys, so a request that reaches them would succeed.
@@ -163,6 +164,8 @@ class Run {
         succeeds: expected[this.event] === 'OK',
         signal: AbortSignal.any([this.ending.signal]),
         reopen: async () => {
+          // A new client would not find the namespace, so no request would reach a server.
+          if (this.event.includes('permission')) return this.connections[role][kind];
           if (!this.reopened.has(role + when)) this.reopened.set(role + when, stage.open(role));
           return (await this.reopened.get(role + when)!)[kind];
         },

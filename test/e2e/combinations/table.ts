@@ -104,7 +104,8 @@ internal.recordBackup           p     denied  denied  ok      ok      ok      ok
 internal.finalizeUpgrade        p     denied  denied  ok      ok      ok      ok      ok        other
 Admin.status                    p     ok      ok      ok      ok      ok      ok      ok        other
 internal.view                   p     ok      ok      ok      ok      ok      ok      ok        ok
-Admin.locate                    phoc  ok      ok      ok      ok      ok      ok      ok        ok
+Admin.locate                    p     ok      ok      ok      ok      ok      ok      ok        ok
+Admin.locate                    hoc   denied  denied  ok      ok      ok      ok      ok        ok
 
 CausalKeys.get                  c     denied  denied  ok      ok      ok      ok      gone      other
 CausalKeys.set                  c     denied  denied  ok      ok      ok      ok      gone      other
@@ -122,7 +123,7 @@ OrderedNamespace.transact       o     denied  denied  ok      ok      ok      ok
 OrderedNamespace.transact/under o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.scan           o     denied  denied  ok      ok      ok      too-old gone      other
 OrderedNamespace.count          o     denied  denied  ok      ok      ok      ok      gone      other
-OrderedNamespace.revision       o     ok      ok      ok      ok      ok      ok      gone      other
+OrderedNamespace.revision       o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.watch          o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.lease          o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.resumeLease    o     denied  denied  ok      ok      ok      ok      gone      other
@@ -159,7 +160,7 @@ ServerAdmin.choose              p     denied  denied  ok      ok      ok      ok
 ServerAdmin.drain               p     denied  denied  ok      ok      ok      ok      ok        other
 ServerAdmin.remove              p     denied  denied  ok      ok      ok      ok      ok        other
 RebalanceAdmin.preview          p     denied  denied  ok      ok      ok      ok      ok        other
-ShardAdmin.list                 p     ok      ok      ok      ok      ok      ok      ok        other
+ShardAdmin.list                 p     denied  denied  ok      ok      ok      ok      ok        other
 ShardAdmin.addServer            p     denied  denied  ok      ok      ok      ok      ok        other
 ShardAdmin.resize               p     denied  denied  ok      ok      ok      ok      ok        other
 ShardAdmin.remove               p     denied  denied  ok      ok      ok      ok      ok        other

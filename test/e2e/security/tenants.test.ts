@@ -2,7 +2,7 @@
 import { Buffer } from 'node:buffer';
 import { createHash, randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { connect as connectHttp2 } from 'node:http2';
+import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';
 import { join } from 'node:path';
 
 import { BinaryWriter } from '@bufbuild/protobuf/wire';
@@ -33,6 +33,7 @@ const QUOTA = 3_517_293;
 let secure: SecureCluster;
 /** `ann` is bound to a namespace of its own, and `guest` has only a prefix of `default`. */
 const tokens = { ann: '', guest: '', monitor: '' };
+const sessions = new Map<string, ClientHttp2Session>();
 let tokenId = '';
 
 beforeAll(async () => {
@@ -78,7 +79,13 @@ async function rawCall(
     isEnough = (body: string): boolean => body !== '',
   } = {},
 ): Promise<{ fields: string; body: string }> {
-  const session = connectHttp2(`https://${address}`, { ca: ca() });
+  if (!sessions.has(address)) {
+    // Its streams report the errors.
+    const opened = connectHttp2(`https://${address}`, { ca: ca() }).on('error', () => undefined);
+    sessions.set(address, opened);
+    afterTest(() => sessions.delete(address) && opened.destroy());
+  }
+  const session = sessions.get(address)!;
   const head = {
     ':method': 'POST',
     ':path': path,
@@ -96,7 +103,6 @@ async function rawCall(
   const answer = { fields: '', body: '' };
   const isStream = /Watch|Observe/.test(path);
   await new Promise<void>((resolve, reject) => {
-    session.on('error', reject);
     for (const event of ['response', 'trailers'])
       stream.on(event, (fields) => (answer.fields += JSON.stringify(fields)));
     stream.on('data', (part: Buffer) => {
@@ -104,7 +110,7 @@ async function rawCall(
       if (isStream && isEnough(answer.body)) resolve();
     });
     stream.on('close', resolve).on('error', reject);
-  }).finally(() => session.destroy());
+  }).finally(() => stream.close(constants.NGHTTP2_CANCEL));
   return answer;
 }
 
