@@ -111,9 +111,10 @@ export function leaderService(
       serveHeartbeats(call, driver);
     },
     getView: (call, done) => {
-      const driver = ready(done);
-      if (driver !== null)
-        done(null, { view: viewToWire(viewFor(driver.view, ownerOf(senderOf(call)))) });
+      const isLastKnown = call.request.lastKnown === true && gate.view.rows.length > 0;
+      if (!isLastKnown && ready(done) === null) return;
+      const view = viewToWire(viewFor(gate.view, ownerOf(senderOf(call))));
+      done(null, isLastKnown ? { view, ageMs: gate.elected!.viewAgeMs } : { view });
     },
     watchView: (call) => {
       const driver = ready((error) => call.emit('error', error));
