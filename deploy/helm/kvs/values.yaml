@@ -87,8 +87,9 @@ viewLeaders:
   replicas: 3
   # Options of kvs-viewleader. Some, such as `replicas` and `buckets`, apply only to a new cluster.
   options: {}
+  # On a busy node, the request decides whether a view leader answers before a standby takes over.
   resources:
-    requests: { cpu: 100m, memory: 192Mi }
+    requests: { cpu: 250m, memory: 192Mi }
     limits: { memory: 1Gi }
   minReadySeconds: 10
   podAnnotations: {}

@@ -7,6 +7,10 @@ set -euo pipefail
 host=198.18.0.1
 start() { "$@" >"$1.log" 2>&1 </dev/null & }
 
+# A control plane usually has machines of its own, so busy pods must not take its CPU time.
+shares=/sys/fs/cgroup/cpu/main/cpu.shares
+if [ -e $shares ]; then echo 8192 >$shares; fi
+
 ip link add nodes address 02:00:00:00:00:01 type bridge
 ip address add $host/24 dev nodes
 ip link set nodes up
@@ -14,8 +18,8 @@ echo 1 >/proc/sys/net/ipv4/ip_forward
 printf '127.0.0.1 localhost\n%s registry.example.com s3.example.com\n' $host >hosts
 mount --bind hosts /etc/hosts
 
-openssl req -x509 -newkey rsa:2048 -nodes -keyout host.key -out host.crt -subj /CN=host \
-  -addext "subjectAltName=IP:$host,IP:198.19.0.1,DNS:registry.example.com" 2>/dev/null
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout host.key -out host.crt \
+  -subj /CN=host -addext "subjectAltName=IP:$host,IP:198.19.0.1,DNS:registry.example.com" 2>/dev/null
 token=$(openssl rand -hex 16)
 echo "$token,admin,1,system:masters" >tokens
 cat >kubeconfig <<END

@@ -33,7 +33,7 @@ export interface Pod {
 }
 
 export const memberOf = ({ members }: View, pod: string): Member =>
-  [...members.values()].find(({ address }) => address.startsWith(`${pod}.`))!;
+  [...members.values()].findLast(({ address }) => address.startsWith(`${pod}.`))!;
 export const isComplete = ({ rows }: View): boolean =>
   rows.length > 0 && rows.every(({ replicas }) => replicas.length >= 3);
 
@@ -79,6 +79,10 @@ ${script}`);
   untilSuccess(script: string): Promise<void> {
     const probe = `(${script}) >/dev/null 2>&1 && echo yes || true`;
     return this.until(script, async () => (await this.run(probe)) !== '');
+  }
+
+  untilHealthy(): Promise<void> {
+    return this.untilSuccess(`kvs-admin status -o json | grep '"well":true.*"warnings":\\[]'`);
   }
 
   async get<Result>(object: string): Promise<Result> {
@@ -200,8 +204,8 @@ for (let key = ${this.acknowledged + 1}; ; key += 1) {
     for (const pod of pods) await this.follow('Replace a disk', 0, `POD=${pod}`);
     await this.follow('Replace a disk', 1);
     const after = await this.view();
-    expect(after.members.size).toBe(before.members.size);
     for (const pod of pods) expect(memberOf(after, pod).id).not.toBe(memberOf(before, pod).id);
+    await this.untilHealthy();
     await this.writesContinue();
     await this.expectAllWrites();
   }

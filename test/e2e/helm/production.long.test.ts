@@ -44,7 +44,7 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
       expect(memberOf(view, pod)).toMatchObject({ machine, zone: machine.replace('node', 'z') });
     }
     expect(new Set(SERVERS.map((pod) => memberOf(view, pod).zone)).size).toBe(3);
-    await cluster.untilSuccess(`kvs-admin status -o json | grep '"well":true.*"warnings":\\[]'`);
+    await cluster.untilHealthy();
   });
 
   test('serves clients of kvs and of etcd at the addresses in its notes', async () => {

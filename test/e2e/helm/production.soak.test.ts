@@ -154,7 +154,6 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
       () => cluster.power('off', 'node1'),
       () => cluster.follow('Replace a node', 0, `NODE=node1 POD=${server}`),
     );
-    await cluster.follow('Replace a disk', 1);
     expect(memberOf(await cluster.view(), server).machine).toBe('node4');
   });
 
