@@ -41,9 +41,9 @@ function serve() {
   return { view, watchers, open };
 }
 
-test('an update is converted and encoded once for all watchers, without users', () => {
+test('an update is converted and encoded once for all watchers that see all, without users', () => {
   const { view, watchers, open } = serve();
-  const watches = [userCalled('ann', ''), userCalled('bob', ''), TRUSTED].map(open);
+  const watches = [userCalled('root', ''), userCalled('monitor', ''), TRUSTED].map(open);
   const update: ViewUpdate = { type: 'viewUpdate', view: { ...view, epoch: 2 }, delta: null };
   for (const watcher of watchers) watcher(update);
   const [first, ...others] = watches.map(({ heard }) => heard);
@@ -56,6 +56,26 @@ test('an update is converted and encoded once for all watchers, without users', 
       expect(responseSerialize(response)).toBe(responseSerialize(first![index]!));
     }
   }
+});
+
+test('all tenants share one delta, without its reason and the sizes of a move', () => {
+  const { view, watchers, open } = serve();
+  const watches = ['ann', 'bob', 'root'].map((name) => open(userCalled(name, '')));
+  const change = { ...view.change, recordsExpected: 7001, bytesExpected: 7002, bytesSent: 7003 };
+  const delta = {
+    ...view,
+    fromEpoch: 1,
+    toEpoch: 2,
+    members: [],
+    rows: [],
+    change,
+    reason: 'canary',
+  };
+  for (const watcher of watchers) watcher({ type: 'viewUpdate', view: null, delta });
+  const [ann, bob, root] = watches.map(({ heard }) => heard[1]);
+  expect(ann).toBe(bob);
+  expect(JSON.stringify(ann)).not.toMatch(/canary|700\d/);
+  expect(JSON.stringify(root)).toMatch(/canary.*7002/);
 });
 
 test('a user has a limited number of watches, and others are not affected', () => {

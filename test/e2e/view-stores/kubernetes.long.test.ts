@@ -9,6 +9,7 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer, kubeconfigOf } from '../../../src/tools/harness/kube-api-server.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { output } from '../../../src/tools/harness/spawned.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
@@ -89,6 +90,17 @@ describeWith(
       await api.restart();
       return store;
     },
+  });
+
+  test('a cluster with certificates refuses a Secret that anonymous callers get (S3)', async () => {
+    const options = { env: { KUBECONFIG: api.kubeconfig }, certsDir: api.certsDir };
+    await kubectl('create role open -n team --verb get --resource secrets --resource-name open');
+    await kubectl('create rolebinding open -n team --role open --user system:anonymous');
+    await expectAccess(await open('kubernetes://team/closed', options));
+    await waitFor('the refusal', 60_000, async () => {
+      const store = await open('kubernetes://team/open', options);
+      return (await store.read(inTime()).catch(({ code }) => code)) === 'VIEW_STORE_INSECURE';
+    });
   });
 
   testNetwork(async () => {
