@@ -5,7 +5,17 @@
 # 198.18.0.1 is this host, 198.18.0.1N node N, 198.18.N.0/24 its pods, and 198.19.0.0/24 the Services.
 set -euo pipefail
 host=198.18.0.1
-start() { "$@" >"$1.log" 2>&1 </dev/null & }
+declare -A pids
+start() {
+  "$@" >"$1.log" 2>&1 </dev/null &
+  pids[$1]=$!
+}
+await() {
+  until curl -fs --cacert host.crt "$2"; do
+    kill -0 "${pids[$1]}" || { tail "$1.log" >&2 && exit 1; }
+    sleep 0.5
+  done
+}
 
 # A control plane usually has machines of its own, so busy pods must not take its CPU time.
 shares=/sys/fs/cgroup/cpu/main/cpu.shares
@@ -18,8 +28,9 @@ echo 1 >/proc/sys/net/ipv4/ip_forward
 printf '127.0.0.1 localhost\n%s registry.example.com s3.example.com\n' $host >hosts
 mount --bind hosts /etc/hosts
 
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout host.key -out host.crt \
-  -subj /CN=host -addext "subjectAltName=IP:$host,IP:198.19.0.1,DNS:registry.example.com" 2>/dev/null
+openssl ecparam -genkey -name prime256v1 -noout -out host.key
+openssl req -x509 -key host.key -out host.crt -subj /CN=host \
+  -addext "subjectAltName=IP:$host,IP:198.19.0.1,DNS:registry.example.com" 2>/dev/null
 token=$(openssl rand -hex 16)
 echo "$token,admin,1,system:masters" >tokens
 cat >kubeconfig <<END
@@ -50,7 +61,7 @@ mkdir -p s3/backups
 MINIO_ROOT_USER=your-key-id MINIO_ROOT_PASSWORD=your-secret-key MINIO_BROWSER=off MINIO_UPDATE=off \
   start minio server s3 --address $host:9000 --certs-dir s3-certs
 
-until curl -fs --cacert host.crt https://$host:6443/readyz; do sleep 0.5; done
+await kube-apiserver https://$host:6443/readyz
 common=(--kubeconfig kubeconfig --leader-elect=false --secure-port 0)
 start kube-scheduler "${common[@]}"
 start kube-controller-manager "${common[@]}" --root-ca-file host.crt --flex-volume-plugin-dir flex
@@ -104,5 +115,5 @@ END
 # The first process of each pod.
 tar -ch -C /usr/bin catatonit |
   podman import --change 'ENTRYPOINT ["/catatonit", "-P"]' - registry.example.com/pause:1
-until curl -fs --cacert host.crt https://$host/v2/; do sleep 0.5; done
+await docker-registry https://$host/v2/
 podman push registry.example.com/pause:1
