@@ -1,3 +1,6 @@
+# No container engine has run this file: a test starts its commands and health checks without one.
+# docs/production.md is the tested way.
+#
 # The same file on each machine of a cluster. Both layouts survive the loss of any one machine.
 #
 # With the view leader on a machine of its own, after `export KVS_LEADER=10.0.0.4`:
@@ -9,7 +12,9 @@
 #   export KVS_VIEW_STORE=etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379/kvs
 #   docker compose -f deploy/compose.yaml --profile leader up -d
 #
-# Each machine needs its certificates in /etc/kvs/certs, readable by user 1000: docs/security.md.
+# Each machine needs its directory of `kvs-client cert create-cluster` as /etc/kvs/certs, readable by
+# user 1000. The view leader finds its certificate for etcd there. For other credentials, put their
+# files there, too, and export variables such as KVS_ETCD_PASSWORD_FILE=/certs/etcd.password.
 # The containers use the network of their machine, so a server finds its address by itself.
 name: kvs
 
@@ -27,7 +32,16 @@ services:
   viewleader:
     <<: *common
     profiles: [leader]
-    environment: [KVS_VIEW_STORE, KVS_ADVERTISE, KVS_ZONE, KVS_MACHINE]
+    environment:
+      - KVS_VIEW_STORE
+      - KVS_ETCD_CACERT
+      - KVS_ETCD_CERT
+      - KVS_ETCD_KEY
+      - KVS_ETCD_USER
+      - KVS_ETCD_PASSWORD_FILE
+      - KVS_ADVERTISE
+      - KVS_ZONE
+      - KVS_MACHINE
     command:
       - kvs-viewleader
       - --listen

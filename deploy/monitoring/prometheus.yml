@@ -1,4 +1,4 @@
-# Scrapes a kvs cluster that has certificates. See "Monitoring" in docs/operating.md.
+# Scrapes a kvs cluster that has certificates. See docs/production.md.
 global:
   scrape_interval: 15s
   scrape_timeout: 10s
@@ -6,6 +6,7 @@ global:
 
 rule_files:
   - alerts.yml
+  - view-store-alerts.yml
 
 scrape_configs:
   # One job for each cluster. Its name must contain "kvs".
@@ -13,13 +14,14 @@ scrape_configs:
     scheme: https
     tls_config:
       ca_file: /etc/prometheus/kvs/ca.crt
-      # From `kvs-client cert create-client monitor`.
+      # From `kvs-client cert create-cluster`.
       cert_file: /etc/prometheus/kvs/client.monitor.crt
       key_file: /etc/prometheus/kvs/client.monitor.key
-    static_configs:
-      # The --http addresses of all view leaders and servers.
-      - targets:
-          - db1.example.com:7480
-          - db1.example.com:7481
-          - db2.example.com:7481
-          - db3.example.com:7481
+    # The --http addresses of all view leaders and servers, in lines like "- targets: [HOST:PORT]".
+    file_sd_configs:
+      - files: [/etc/prometheus/kvs/daemons.yml]
+
+  # The members of kvs-etcd.service.
+  - job_name: view-store
+    file_sd_configs:
+      - files: [/etc/prometheus/kvs/etcd.yml]

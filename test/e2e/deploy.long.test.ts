@@ -1,4 +1,4 @@
-// The files in deploy/: what they start is started here without systemd and without containers.
+// Starts the commands of deploy/compose.yaml without containers.
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -25,24 +25,6 @@ const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 const obstacle = Islands.obstacle();
 const testIfPossible = obstacle === null || process.env['CI'] ? test : test.skip;
 if (obstacle !== null) process.stderr.write(`test/e2e/deploy.long.test.ts: ${obstacle}\n`);
-
-test.each(['kvs-viewleader', 'kvs-server'])('%s.service has settings that are valid', (name) => {
-  const unit = readFileSync(join(ROOT, 'deploy', 'systemd', `${name}.service`), 'utf8');
-  const valueOf = (key: string): string[] =>
-    (new RegExp(`^${key}=(.*)$`, 'm').exec(unit)?.[1] ?? '').split(' ');
-  const [program, ...args] = valueOf('ExecStart');
-  expect(program).toBe(name);
-  const variables = valueOf('Environment').map((text) => text.split('=') as [string, string]);
-  const env = { ...process.env, ...Object.fromEntries(variables), KVS_LEADER: 'a' };
-  const argv = [join(ROOT, 'bin', `${name}.js`), ...args, '--check-config'];
-  const { status, stdout } = spawnSync(process.execPath, argv, { env, encoding: 'utf8' });
-  expect(status).toBe(0);
-  expect(JSON.parse(stdout)).toMatchObject({
-    listen: expect.stringMatching(/^0\.0\.0\.0:\d+$/),
-    http: expect.stringMatching(/^127\.0\.0\.1:\d+$/),
-    [name === 'kvs-server' ? 'dataDir' : 'viewStore']: `%S/${name}`,
-  });
-});
 
 testIfPossible('the services of compose.yaml survive the loss of a machine', async () => {
   const islands = new Islands(4);
