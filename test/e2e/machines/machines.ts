@@ -104,7 +104,7 @@ export class Machines {
 import { readFile } from 'node:fs/promises';
 import { setTimeout } from 'node:timers/promises';
 import { connect } from '/root/package/dist/index.js';
-${this.page.commands('5. Connect a program', 1).replace('connect({', 'connect({ timeoutMs: 120_000,')}
+${this.page.commands('5. Connect a program', 1).replace('connect({', 'connect({ timeoutMs: 60_000,')}
 for (let key = ${this.acknowledged + 1}; ; key += 1) {
   await kvs.set(String(key), 'value');
   console.log(key);
