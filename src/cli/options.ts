@@ -1,4 +1,6 @@
 import { readFile } from 'node:fs/promises';
+import { homedir } from 'node:os';
+import process from 'node:process';
 
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
@@ -97,6 +99,7 @@ export function setting(flags: string, description: string): Option {
 
 /** Creates a program that throws errors instead of printing them, to unify format and codes. */
 export function makeProgram(name: string, description: string): Command {
+  ensureHome();
   const program = new Command(name)
     .description(description)
     .version(BUILD.name, '--version', 'print the version')
@@ -104,6 +107,18 @@ export function makeProgram(name: string, description: string): Command {
     .exitOverride()
     .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30 });
   return program.configureOutput({ outputError: () => undefined });
+}
+
+/**
+ * `homedir` throws, also within the AWS SDK, for a user that has neither HOME nor an entry in
+ * /etc/passwd, such as a dynamic user of systemd.
+ */
+function ensureHome(): void {
+  try {
+    homedir();
+  } catch {
+    process.env['HOME'] = '/';
+  }
 }
 
 /** Converts an error of Commander; null if it only ended after `--help` or `--version`. */
