@@ -67,6 +67,8 @@ export class AddressChecks {
         'an address of its own (--advertise)'
       );
     }
+    // A later attempt of this member may have registered meanwhile.
+    if (known?.address === address) return null;
     // The address of a member that sends heartbeats is right as it is.
     if (known !== undefined && !leader.isLive(known.ordinal)) return null;
     return (

@@ -78,6 +78,12 @@ test('a member is not refused because the view leader cannot reach its new addre
   expect(await problem(self, elsewhere)).toMatch(/cannot connect to this server/);
 });
 
+test('a member is not refused for a failed check of the address that it took over', async () => {
+  listener.cut();
+  const both = viewWith({ id: 'former', address }, { id: 'self', address });
+  expect(await problem({ id: 'self', address, start: START }, both)).toBeNull();
+});
+
 test('a fault in a call is the answer to that call, and no more (R1)', async () => {
   const faulty = new Listener([]);
   const identify = (): Promise<never> => Promise.reject(new Error('a fault'));
