@@ -79,6 +79,8 @@ boot() {
   mount --mkdir -t overlay -o "lowerdir=$all/npm,upperdir=npm-upper,workdir=npm-work,index=off" overlay root/root/.npm
   cd root
   echo "$name" >etc/hostname
+  # As Debian's installer writes it.
+  sed -i "s/.* $name\./127.0.1.1 $name./" etc/hosts
   # The image has these packages only because no mirror can be reached.
   rm -f etc/systemd/system/multi-user.target.wants/{etcd,prometheus}.service
   mount --bind -o ro "$HOME" mnt

@@ -60,7 +60,24 @@ describeInSandbox('minio')('production on machines', () => {
     await machines.untilMetric('ALERTS{alertname="KvsViewStoreMemberDown",instance=~"db2.*"}');
     await machines.run('kill $(cat ~/stop.pid)');
     await machines.on('db1', 'systemctl is-active kvs-server');
-    await machines.on('db2', 'systemctl start kvs-etcd');
+  });
+
+  test('updates a machine whose daemons are down', async () => {
+    await machines.on('db2', 'systemctl stop kvs-{server,viewleader,etcd}');
+    await machines.run('kvs-machines update db2.example.com');
+    await machines.expectAllWrites();
+  });
+
+  test('is rebuilt from one machine', async () => {
+    await machines.stopWriter();
+    await machines.untilWell();
+    const lost = ['db1', 'db2'];
+    for (const action of ['off', 'erase', 'on'] as const) await machines.switch(action, ...lost);
+    await machines.follow(REPLACE, 2, 'db3');
+    for (const name of lost) await machines.follow(REPLACE, 1, name);
+    await machines.untilWell();
+    await machines.startWriter();
+    await machines.expectAllWrites();
   });
 
   test('returns by itself after all machines have lost power', async () => {
