@@ -4,6 +4,7 @@ import { type Command, CommanderError, InvalidArgumentError, Option } from 'comm
 
 import type { ViewSource } from '../client/view-source.js';
 import { LIMITS } from '../core/common/limits.js';
+import { escapeLine, escapeText } from '../runtime/escapes.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addBulkCommands } from './commands/import-export.js';
@@ -64,7 +65,8 @@ export async function main(argv: string[]): Promise<number> {
   });
   // What goes there is not needed for the work.
   process.stderr.on('error', () => undefined);
-  for (const what of unknownVariables(process.env)) process.stderr.write(`kvs-client: ${what}\n`);
+  for (const what of unknownVariables(process.env))
+    process.stderr.write(`kvs-client: ${escapeLine(what)}\n`);
   const code = await run(argv, surroundings);
   // Do not wait for pending work after Ctrl-C.
   if (interrupt.signal.aborted) process.exit(code);
@@ -93,7 +95,7 @@ export async function run(
   });
   const session = addCommands(program, surroundings);
   program.hook('preAction', (_, command) => {
-    const needsNoStore = command.parent?.name() === 'cert' || command.name() === 'verify';
+    const needsNoStore = ['cert', 'backup'].includes(command.parent?.name() ?? '');
     return needsNoStore ? undefined : session.attach(command.name() === 'restore');
   });
   try {
@@ -109,7 +111,7 @@ export async function run(
         usageFailure(withoutArguments(error), helpOf(program, argv)) ??
         misplacedFlag(program, argv, error))
       : failureOf(error);
-    if (failure === null) surroundings.stdout.write(text);
+    if (failure === null) surroundings.stdout.write(escapeText(text));
     else tell(failure, program, argv, surroundings);
     return failure?.exitCode ?? Exit.Done;
   }
@@ -148,7 +150,7 @@ function makeClientProgram(surroundings: Surroundings): Command {
   return program
     .usage('[options] COMMAND …')
     .configureOutput({
-      writeErr: (text) => void surroundings.stderr.write(text),
+      writeErr: (text) => void surroundings.stderr.write(escapeText(text)),
     })
     .addOption(
       setting(
@@ -173,6 +175,7 @@ function makeClientProgram(surroundings: Surroundings): Command {
     .addOption(
       setting('--token-file <file>', 'file with a token, which replaces the certificate of a user'),
     )
+    .addOption(setting('--backup-key-file <file>', 'key that encrypts and authenticates backups'))
     .addOption(
       setting(
         '-n, --namespace <name>',

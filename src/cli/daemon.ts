@@ -15,6 +15,7 @@ import {
   shownWith,
 } from '../runtime/logger.js';
 import { makeLogger } from '../runtime/make-logger.js';
+import { escapeLine } from '../runtime/escapes.js';
 import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,
@@ -178,7 +179,7 @@ export async function runDaemon<Settings>(
     const settings = daemon.settings(program.opts());
     await checkAddresses(program.opts());
     if (options.checkConfig === true) {
-      process.stdout.write(`${JSON.stringify(settings)}\n`);
+      process.stdout.write(`${escapeLine(JSON.stringify(settings))}\n`);
       return Exit.Done;
     }
     const code = await live(program, options, log, () => daemon.start(settings, log));
@@ -277,7 +278,7 @@ async function ready(running: Running, options: CommonOptions): Promise<void> {
   const json = JSON.stringify({ event: 'ready', listen, http, id, url, server, console: page });
   const usual = `ready listen=${listen} http=${http} id=${id}${page ? ` console=${page}` : ''}`;
   const text = url === undefined ? usual : `KVS_URL=${url}`;
-  process.stdout.write(`${options.logFormat === 'json' ? json : text}\n`);
+  process.stdout.write(`${escapeLine(options.logFormat === 'json' ? json : text)}\n`);
 }
 
 /** Prints the error as one line on stderr. Returns the exit code. */

@@ -1,3 +1,5 @@
+import { escapeLine } from '../runtime/escapes.js';
+
 /** Exit codes of every program; scripts depend on them. */
 export const Exit = {
   Done: 0,
@@ -82,13 +84,14 @@ interface SomeError extends Failure {
 /** Returns `program: CODE: cause; what to do` on one line. */
 export function failureLine(program: string, { code, message, hint }: Failure): string {
   const what = message.replaceAll(/\s*\n\s*/g, ' ');
-  return `${program}: ${code}: ${what}${hint === '' ? '' : `; ${hint}`}\n`;
+  const line = `${program}: ${code}: ${what}${hint === '' ? '' : `; ${hint}`}`;
+  return `${escapeLine(line)}\n`;
 }
 
 /** Returns the failure as JSON, for programs. */
 export function failureJson({ code, message, hint, retryable, oldestRevision }: Failure): string {
   const error = { code, message, hint, retryable, oldest_revision: oldestRevision?.toString() };
-  return `${JSON.stringify({ error })}\n`;
+  return `${escapeLine(JSON.stringify({ error }))}\n`;
 }
 
 function fileFailure(systemCode: string, path: string): Failure {

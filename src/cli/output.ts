@@ -3,6 +3,7 @@ import type { Writable } from 'node:stream';
 
 import pico from 'picocolors';
 
+import { escapeLine, escapeText } from '../runtime/escapes.js';
 import { type Failure, failureJson, failureLine } from './exit-code.js';
 
 export { agoText, count, durationText, plural, secondsText, size } from '../runtime/units.js';
@@ -10,7 +11,10 @@ export { agoText, count, durationText, plural, secondsText, size } from '../runt
 /** Standard output or standard error. */
 export type Terminal = Writable & { readonly isTTY?: boolean };
 
-/** Writes results to stdout and everything else to stderr, as text or as JSON. */
+/**
+ * Writes results to stdout and everything else to stderr, as text or as JSON. Text is escaped also
+ * for a pipe, because that often ends at a terminal.
+ */
 export class Output {
   constructor(
     private readonly program: string,
@@ -20,9 +24,13 @@ export class Output {
     readonly json: boolean,
   ) {}
 
-  /** Prints one result in the selected form, with a line end. */
-  async result(json: Record<string, unknown>, text: string): Promise<void> {
-    await this.write(`${this.json ? JSON.stringify(json) : text}\n`);
+  /** Prints one result in the selected form, with a line end. `paint` colours the escaped text. */
+  async result(
+    json: Record<string, unknown>,
+    text: string,
+    paint = (escaped: string) => escaped,
+  ): Promise<void> {
+    await this.send(`${this.json ? escapeText(JSON.stringify(json)) : paint(escapeText(text))}\n`);
   }
 
   /** Returns an output whose results go to stderr, for a command that fills stdout with data. */
@@ -30,20 +38,25 @@ export class Output {
     return new Output(this.program, this.stderr, this.stderr, this.json);
   }
 
-  /** Prints a value unchanged. Adds a line end only on a terminal. */
+  /** Prints a value unchanged, but on a terminal with escapes and a line end. */
   async raw(value: Uint8Array): Promise<void> {
-    await this.write(value);
-    if (this.stdout.isTTY === true) await this.write('\n');
+    if (this.stdout.isTTY === true) await this.write(`${decoded(Buffer.from(value))}\n`);
+    else await this.send(value);
   }
 
   /** Waits while the reader is slow. */
-  write(chunk: string | Uint8Array): Promise<void> {
+  write(text: string): Promise<void> {
+    return this.send(escapeText(text));
+  }
+
+  private send(chunk: string | Uint8Array): Promise<void> {
     if (this.stdout.write(chunk)) return Promise.resolve();
     return new Promise((resolve) => this.stdout.once('drain', resolve));
   }
 
+  /** Prints one line. */
   note(text: string): void {
-    this.stderr.write(`${text}\n`);
+    this.stderr.write(`${escapeLine(text)}\n`);
   }
 
   fail(failure: Failure): void {

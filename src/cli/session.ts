@@ -94,6 +94,10 @@ export class Session {
     return new Output(this.program.name(), stdout, stderr, output === 'json');
   }
 
+  get backupKeyFile(): string | undefined {
+    return this.program.opts<{ backupKeyFile?: string }>().backupKeyFile;
+  }
+
   /** Attaches to the store of `--data-dir`, unless an option of a higher rank names a cluster. */
   async attach(mayCreate: boolean): Promise<void> {
     const { dataDir, timeout } = this.program.opts<GlobalOptions>();

@@ -10,6 +10,7 @@ const WITH_KEYS = 'get set del add setr getr scan count clear ttl expire import 
 const USED_BY: ReadonlyMap<string, readonly string[]> = new Map([
   ['namespace', `${WITH_KEYS} ${WITH_NAMESPACE}`.split(' ')],
   ['keyFormat', `${WITH_KEYS} locate shell`.split(' ')],
+  ['backupKeyFile', ['backup', 'restore', 'shell']],
 ]);
 
 /** Returns the subcommand that has this name or alias. */

@@ -21,13 +21,19 @@ interface Written {
 export function runBackup(
   address: string,
   target: string,
-  options: { keep: number | undefined; timeoutMs: number; signal: AbortSignal },
+  options: {
+    keep: number | undefined;
+    keyFile: string | undefined;
+    timeoutMs: number;
+    signal: AbortSignal;
+  },
 ): Promise<Written> {
   assertInstalled(BACKUP_PROGRAM);
-  const { keep, timeoutMs, signal } = options;
+  const { keep, keyFile, timeoutMs, signal } = options;
   const args = [BACKUP_PROGRAM, `--leader=${address}`, `--timeout=${timeoutMs}ms`, '-o', 'json'];
-  args.push('backup', target.startsWith('-') ? `./${target}` : target);
+  args.push('backup', /^-|^(?:verify|keygen)$/.test(target) ? `./${target}` : target);
   if (keep !== undefined) args.push(`--keep=${keep}`);
+  if (keyFile !== undefined) args.push(`--backup-key-file=${keyFile}`);
   const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
   const env = { ...Object.fromEntries(inherited), ...NODE_VARIABLES };
   return new Promise((resolve, reject) => {

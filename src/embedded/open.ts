@@ -33,6 +33,8 @@ export interface OpenOptions {
 export interface BackupOptions extends CallOptions {
   /** After a good backup, only this number of backups of the store stay in the folder. */
   readonly keep?: number | undefined;
+  /** A file from `kvs-client backup keygen`, whose key encrypts and authenticates the backup. */
+  readonly keyFile?: string | undefined;
 }
 
 /** A complete backup. */
@@ -41,7 +43,7 @@ export interface BackupResult {
   readonly file: string;
   /** Number of its records. */
   readonly records: number;
-  /** Its size. */
+  /** Its size before encryption. */
   readonly bytes: number;
 }
 
@@ -64,7 +66,11 @@ const OPTIONS = fields<OpenOptions>({
   memoryBytes: optional(whole(MEMORY_BYTES.least, MEMORY_BYTES.most)),
   logLevel: optional(oneOf('silent', 'error', 'warn', 'info', 'debug')),
 });
-const BACKUP_OPTIONS = fields<BackupOptions>({ ...CALL, keep: optional(whole(1, 1_000_000)) });
+const BACKUP_OPTIONS = fields<BackupOptions>({
+  ...CALL,
+  keep: optional(whole(1, 1_000_000)),
+  keyFile: optional(NAME),
+});
 
 /**
  * Opens a durable store, and returns its client. All calls with one directory, from any process,
@@ -110,7 +116,12 @@ export async function open(options: OpenOptions): Promise<EmbeddedClient> {
     check('options', given, BACKUP_OPTIONS);
     assertNotAborted(given.signal);
     const signal = AbortSignal.any([ended.signal, given.signal ?? ended.signal]);
-    const all = { keep: given.keep, timeoutMs: given.timeoutMs ?? timeoutMs, signal };
+    const all = {
+      keep: given.keep,
+      keyFile: given.keyFile,
+      timeoutMs: given.timeoutMs ?? timeoutMs,
+      signal,
+    };
     return own.call('backup', () => runBackup(store.address, target, all));
   };
   const method = { writable: true, configurable: true };

@@ -1,5 +1,6 @@
 import { type Logger, pino } from 'pino';
 
+import { escapeLine } from './escapes.js';
 import { LineWriter, type LogLevel, type LogLine, writers } from './logger.js';
 
 /**
@@ -10,7 +11,9 @@ export function makeLogger(level: LogLevel, format: 'text' | 'json', name: strin
   const options = { level, base: { name }, timestamp: pino.stdTimeFunctions.isoTime };
   const textOf = format === 'json' ? JSON.stringify : asText;
   // The owner of the process decides what becomes of errors of this stream.
-  const writer = new LineWriter((line) => void process.stderr.write(`${textOf(line)}\n`));
+  const writer = new LineWriter(
+    (line) => void process.stderr.write(`${escapeLine(textOf(line))}\n`),
+  );
   const log = pino(options, { write: (json) => writer.write(json) });
   writers.set(log, writer);
   return log;

@@ -175,7 +175,7 @@ backup:
 restore:
   # A backup, or a place for the newest one there. Default: `backup.to`.
   from: ''
-  # Options of `kvs-client restore`. Example: { existing: keep }
+  # Options of `kvs-client restore`. Example: { existing: keep, with-users: true }
   options: {}
 
 # For the pods of the jobs that drain, back up and restore.

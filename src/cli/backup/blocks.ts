@@ -9,6 +9,8 @@ import type { BackupSource } from './storage.js';
 
 /** Largest block. A view or a transaction has at most half of this. */
 const MOST_BYTES = 32 * 1024 * 1024;
+/** The first line of an encrypted backup. */
+export const AGE_START = 'age-encryption.org/v1\n';
 
 /** Returns the error for a backup that is damaged or incomplete. */
 export function badBackup(message: string): CommandError {
@@ -31,6 +33,12 @@ export async function* blocksOf(
     held += chunk.length;
     if (held < needed) continue;
     let rest = Buffer.concat(chunks);
+    if (at === 0 && AGE_START.startsWith(rest.toString('latin1', 0, HEAD_BYTES))) {
+      throw CommandError.usage(
+        `${source.name} is encrypted`,
+        'name its key with --backup-key-file',
+      );
+    }
     for (;;) {
       needed = HEAD_BYTES + (rest.length < HEAD_BYTES ? 0 : rest.readUInt32LE());
       if (needed > MOST_BYTES) throw damaged();

@@ -1,7 +1,10 @@
 import type { Revision } from '../../core/common/ordered.js';
+import { isUserName } from '../../core/view/access.js';
 import { liveNamespaces, type Namespace } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
-import { WireError } from '../../wire/binary.js';
+import { nameProblem } from '../../core/view-leader/namespace-commands.js';
+import { asBuffer, WireError } from '../../wire/binary.js';
+import { checkRanges } from '../../wire/check.js';
 import { viewFromWire } from '../../wire/convert-view.js';
 import type {
   BackupBlock,
@@ -10,8 +13,12 @@ import type {
   BackupHistory,
   BackupRecord,
 } from '../../wire/gen/kvs/v1/backup.js';
+import { View as WireView } from '../../wire/gen/kvs/v1/view.js';
 import { badBackup, blocksOf } from './blocks.js';
 import type { BackupSource } from './storage.js';
+
+/** The latest time that a `Date` can have, in ms since 1970. */
+const LAST_MS = 8.64e15;
 
 /** A namespace of a backup. */
 export interface SavedSpace {
@@ -69,7 +76,11 @@ export async function verify(
       return saved;
     };
     for (const { namespace } of recordsIn(block)) spaceOf(namespace).records += 1;
-    if (history !== undefined) noteHistory(spaceOf(history.namespace), history);
+    if (history !== undefined) {
+      noteHistory(spaceOf(history.namespace), history);
+      // A revision raises the versions of its log, which other namespaces share.
+      attempt.version = Math.max(attempt.version, history.oldest);
+    }
     if (end !== undefined) {
       const omitted = end.omitted.map((number) => spaceOf(number).space);
       for (const { number } of omitted) attempt.spaces.delete(number);
@@ -86,6 +97,9 @@ export async function verify(
 
 function attemptOf(name: string, header: BackupHeader, start: number) {
   const view = viewOf(name, header);
+  if (!hasValidNames(header, view) || header.createdMs > LAST_MS) {
+    throw badBackup(`${name} has a header that kvs does not write`);
+  }
   const spaces = new Map<number, SavedSpace>();
   for (const space of liveNamespaces(view)) {
     spaces.set(space.number, { space, records: 0, oldest: 0, isWhole: !space.history });
@@ -95,11 +109,26 @@ function attemptOf(name: string, header: BackupHeader, start: number) {
 
 function viewOf(name: string, { view }: BackupHeader): View {
   try {
-    if (view !== undefined) return viewFromWire(view);
+    if (view !== undefined) {
+      checkRanges('View', asBuffer(WireView.encode(view).finish()));
+      return viewFromWire(view);
+    }
   } catch (error) {
     if (!(error instanceof WireError)) throw error;
   }
   throw badBackup(`${name} has no valid view`);
+}
+
+function hasValidNames({ build }: BackupHeader, view: View): boolean {
+  const spaces = liveNamespaces(view).map(({ name }) => name);
+  const users = Array.from(view.users.values());
+  const bindings = users.flatMap(({ bound }) => bound ?? []);
+  return (
+    /^[!-~]*$/.test(build + view.clusterId) &&
+    new Set(spaces).size === spaces.length &&
+    [...spaces, ...bindings].every((name) => nameProblem(name) === '') &&
+    users.every(({ name }) => isUserName(name))
+  );
 }
 
 function noteHistory(saved: SavedSpace, { oldest, last }: BackupHistory): void {

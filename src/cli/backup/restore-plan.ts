@@ -2,12 +2,18 @@ import { IncompatibleBuild } from '../../core/common/build.js';
 import type { Settings } from '../../client/api/admin.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { versionsIn, versionsUntil } from '../../core/view/version-floor.js';
-import { isExpired, type User } from '../../core/view/access.js';
-import { Mode, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import { isExpired, MONITOR, Right, ROOT, tokenIdOf, type User } from '../../core/view/access.js';
+import {
+  DEFAULT_NAMESPACE,
+  Mode,
+  type Namespace,
+  namespaceNamed,
+} from '../../core/view/namespace.js';
 import { protocolOf, type View } from '../../core/view/view.js';
 import { nameProblem } from '../../core/view-leader/namespace-commands.js';
+import { fromBinary } from '../../wire/binary.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { durationText } from '../output.js';
+import { durationText, printable } from '../output.js';
 import type { Contents, SavedSpace } from './contents.js';
 
 /** Covers a clock that is 19 hours late, or the versions that 16 accepted losses may skip (D6). */
@@ -19,6 +25,10 @@ export interface RestoreOptions {
   /** The only namespace that is restored, and its new name. */
   readonly namespace?: string | undefined;
   readonly as?: string | undefined;
+  /** Accepts the users, tokens and permissions of the backup (S3). */
+  readonly withUsers?: boolean | undefined;
+  /** Accepts versions that are ahead of the clock. */
+  readonly withVersions?: boolean | undefined;
 }
 
 /** A namespace of the backup, with its name in the cluster. */
@@ -85,6 +95,15 @@ export function versionFloorOf({ version, createdMs }: Contents, wallMs: number)
   return Math.min(LIMITS.restoredFloor, Math.max(own, versionsUntil(wallMs)));
 }
 
+/** Returns the error for a floor that the backup has chosen, and not the clock. */
+export function versionsAhead(floor: number): CommandError {
+  const what =
+    `the backup would raise the versions of the whole cluster to ${floor}, which is ahead of ` +
+    'the clock; nothing was written';
+  const hint = 'check the clock of this machine; if you trust the backup, add --with-versions';
+  return new CommandError('VERSIONS_AHEAD', what, hint, Exit.Refused);
+}
+
 export function settingsOf({ parameters: saved }: View, { parameters }: View): Settings {
   const { rebalanceRateBytes, slowAfterMs } = saved;
   // With shards, the number of replicas follows from the servers.
@@ -132,12 +151,28 @@ export function usersOf(
     });
     const tokens = user.tokens.filter((token) => !isExpired(token, Date.now()));
     if (namespace === undefined && (isOther || replaces)) return [{ ...user, grants, tokens }];
-    if (grants.length === 0) return [];
+    if (grants.length === 0 || user.name === ROOT) return [];
     const permitted = { name: user.name, isAdmin: false, grants, tokens: [] };
     // A token for an existing user would also get the permissions that this user has here.
-    if (view.users.has(user.name) || !(isOther || replaces)) return [permitted];
+    const exists = view.users.has(user.name) || user.name === MONITOR;
+    if (exists || !(isOther || replaces)) return [permitted];
     // Without its binding, the user would get the namespace of unbound users.
     const bound = targets.find(({ saved }) => saved.space.name === user.bound)?.name ?? user.bound;
     return [{ ...permitted, tokens, ...(bound !== undefined && { bound }) }];
   });
+}
+
+/** Returns one line with all that a user has. `view` has the namespaces of its grants. */
+export function userLine({ name, isAdmin, grants, tokens, bound }: User, view: View): string {
+  const parts = [
+    ...(isAdmin || name === ROOT ? ['ADMINISTRATOR'] : []),
+    ...tokens.map(({ hash }) => `token ${tokenIdOf(hash)}`),
+    ...grants.map(({ namespace, prefix, right }) => {
+      const space = namespace === 0 ? DEFAULT_NAMESPACE : view.namespaces.get(namespace);
+      const scope = `${space?.name ?? '?'}${prefix && '/'}${prefix}`;
+      return `${right === Right.Read ? 'read' : 'write'} ${printable(fromBinary(scope))}`;
+    }),
+    ...(bound === undefined ? [] : [`bound to ${bound}`]),
+  ];
+  return `user ${name}: ${parts.join(', ') || 'no permissions'}`;
 }

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
 
 import { type KvsClient, KvsError } from '../../client/index.js';
 import { type DetailedEntry, type Internals, internals } from '../../client/internal.js';
@@ -8,7 +9,8 @@ import { type KeyVersion, PROBE, RAISE, type RestorePart } from '../../core/comm
 import { STEPS } from '../../core/common/session-context.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import { deletionOf } from '../../core/records/range-lists.js';
-import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
+import { ETCD_NAMESPACE, liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
+import { versionsUntil } from '../../core/view/version-floor.js';
 import type { View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
 import { deletedFromWire, versionFromWire } from '../../wire/convert-ordered.js';
@@ -31,15 +33,23 @@ import {
   settingsOf,
   type RestoreTarget,
   targetsOf,
+  userLine,
   usersOf,
   versionFloorOf,
+  versionsAhead,
 } from './restore-plan.js';
 import { startOver } from './start-over.js';
 import type { BackupSource } from './storage.js';
 
+/** Most times that one command is sent to the view leaders. */
+const ATTEMPTS = 5;
+
 /**
  * Writes a backup into a cluster (B1). It keeps no state of its own: each step completes what an
  * earlier attempt has begun, and succeeds if that attempt has finished it or any later step.
+ *
+ * Outside of its namespaces, a backup decides nothing in a cluster that is in use, and only the
+ * settings of a new one, unless it is authenticated or the options accept more (S3).
  */
 export class Restore {
   /** Number of records written. */
@@ -53,6 +63,10 @@ export class Restore {
   /** Number of transactions in the restored histories. */
   transactions = 0;
   users = 0;
+  /** Number of users that were not accepted. */
+  usersLeftOut = 0;
+  /** The options with which another attempt has the same result. */
+  readonly resumeWith: string[];
   /** True once the cluster may have been changed. */
   hasBegun = false;
   readonly targets: readonly RestoreTarget[];
@@ -74,6 +88,7 @@ export class Restore {
   ) {
     this.inside = internals(client);
     this.targets = targetsOf(contents, options);
+    this.resumeWith = [`--existing ${options.existing ?? 'keep'}`];
   }
 
   /** Identifies the history of one namespace of this backup. */
@@ -89,25 +104,43 @@ export class Restore {
     const view = await inside.wholeView((await inside.view()).epoch);
     refuseOlderCluster(contents, view);
     for (const target of targets) refuseOtherKind(target, view);
-    const use = existing === 'replace' ? '' : await this.useOf(view);
+    const isOther = view.clusterId !== contents.view.clusterId;
+    const hasOwn = liveNamespaces(view).some(
+      (one) => one.number > 0 && one.name !== ETCD_NAMESPACE,
+    );
+    const mayBeNew = namespace === undefined && isOther && !hasOwn;
+    const use = existing === undefined || mayBeNew ? await this.useOf(view) : '';
     if (use !== '' && existing === undefined) throw notEmpty(use);
-    const versionFloor = versionFloorOf(contents, Date.now());
-    let epoch = await inside.restoreView({ versionFloor, users: [], replace: false });
+    const isNew = mayBeNew && use === '';
+    const isTrusted = isNew && source.isAuthenticated === true;
+    const { withUsers = isTrusted, withVersions = isTrusted } = this.options;
+    if (withUsers) this.resumeWith.push('--with-users');
+    const versionFloor = this.floorFor(view, withVersions);
+    let epoch = await repeated(() =>
+      inside.restoreView({ versionFloor, users: [], replace: false }),
+    );
     this.hasBegun = true;
     await askEachLog(inside, SnapshotStep.Check, epoch);
     // Only an existing namespace can be refused, so those come before the other changes.
     const missing = targets.filter(({ name }) => namespaceNamed(view, name) === undefined);
     for (const target of targets) if (!missing.includes(target)) await this.open(target, view);
     if (namespace === undefined) await this.raiseOthers(epoch);
-    const isNew = use === '' && view.clusterId !== contents.view.clusterId;
-    if (namespace === undefined && (isNew || existing === 'replace'))
-      await this.changeSettings(view);
+    if (namespace === undefined) await this.changeSettings(view, isNew);
     for (const target of missing) epoch = Math.max(epoch, await this.open(target, view));
     await this.writeAll(source);
     // Applications get access last, and a namespace may have been above its quota.
     const now = await inside.wholeView(epoch);
     await this.setQuotas(now);
-    await this.addUsers(now);
+    await this.addUsers(now, withUsers);
+  }
+
+  private floorFor({ parameters }: View, mayBeAhead: boolean): number {
+    const wallMs = Date.now();
+    const floor = versionFloorOf(this.contents, wallMs);
+    if (floor <= Math.max(versionsUntil(wallMs), parameters.versionFloor ?? 0)) return floor;
+    if (!mayBeAhead) throw versionsAhead(floor);
+    this.resumeWith.push('--with-versions');
+    return floor;
   }
 
   /** Returns what the namespaces that count have already, or ''. */
@@ -136,10 +169,16 @@ export class Restore {
     }
   }
 
-  private async changeSettings(view: View): Promise<void> {
-    const { effects } = await this.client.admin.settings.change(
-      settingsOf(this.contents.view, view),
-    );
+  private async changeSettings(view: View, isNew: boolean): Promise<void> {
+    const saved = settingsOf(this.contents.view, view);
+    if (isDeepStrictEqual(saved, settingsOf(view, view))) return;
+    if (!isNew) {
+      this.callbacks.note(
+        `the cluster keeps its settings; the backup has ${JSON.stringify(saved)}`,
+      );
+      return;
+    }
+    const { effects } = await repeated(() => this.client.admin.settings.change(saved));
     for (const effect of effects) this.callbacks.note(`settings of the backup: ${effect}`);
   }
 
@@ -155,7 +194,9 @@ export class Restore {
       ...(history && { history }),
     };
     const isThere = namespaceNamed(view, name) !== undefined;
-    const { epoch } = isThere ? view : await this.client.admin.namespaces.create(name, settings);
+    const { epoch } = isThere
+      ? view
+      : await repeated(() => this.client.admin.namespaces.create(name, settings));
     const keys = await keysIn(this.client, name);
     // The first part closes the namespace to clients, and adds nothing to it.
     const backup = this.idOf(number);
@@ -210,6 +251,10 @@ export class Restore {
       const passedMs = Math.max(0, Date.now() - (page?.readMs ?? 0));
       for (const record of recordsIn(block)) await this.start(record, passedMs);
       return;
+    }
+    // The file may have changed since its revisions were checked.
+    if (history!.oldest !== this.contents.spaces.get(history!.namespace)!.oldest) {
+      throw badBackup('the parts of a history in the backup begin at different revisions');
     }
     // False if another restore of this backup has finished the namespace.
     const isWritten = await target.restore(partOf(history!, this.idOf(history!.namespace)));
@@ -284,20 +329,40 @@ export class Restore {
       const hasOwn = namespaceNamed(view, target.name)?.maxBytes !== undefined;
       const isKept = hasOwn || isOriginal(target, this.contents.view, view);
       if (maxBytes === undefined || (isKept && this.options.existing !== 'replace')) continue;
-      await this.client.admin.namespaces.change(target.name, { maxBytes });
+      await repeated(() => this.client.admin.namespaces.change(target.name, { maxBytes }));
     }
   }
 
-  private async addUsers(view: View): Promise<void> {
+  private async addUsers(view: View, areAccepted: boolean): Promise<void> {
     const users = usersOf(this.contents.view, view, this.targets, this.options);
     if (users.length === 0) return;
+    for (const user of users) {
+      this.callbacks.note(`${areAccepted ? 'adding' : 'left out:'} ${userLine(user, view)}`);
+    }
+    if (!areAccepted) {
+      const again = [...this.resumeWith, '--with-users'].join(' ');
+      this.callbacks.note(`to add these users and permissions, run it again with ${again}`);
+      this.usersLeftOut = users.length;
+      return;
+    }
     const sent = usersToWire(new Map(users.map((user) => [user.name, user])));
     const replace = this.options.existing === 'replace';
-    const epoch = await this.inside.restoreView({ versionFloor: 0, users: sent, replace });
+    const epoch = await repeated(() =>
+      this.inside.restoreView({ versionFloor: 0, users: sent, replace }),
+    );
     // Their tokens work when the command has ended.
     await askEachLog(this.inside, SnapshotStep.Check, epoch);
     this.users = users.length;
   }
+}
+
+/** Sends an idempotent command again if its answer is lost, as when a standby takes over. */
+async function repeated<T>(send: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; attempt < ATTEMPTS; attempt += 1) {
+    const answer = await send().catch(nullIf('OUTCOME_UNKNOWN'));
+    if (answer !== null) return answer;
+  }
+  return send();
 }
 
 /** Converts a part of a backup into the request that restores it. */

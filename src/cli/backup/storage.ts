@@ -27,6 +27,8 @@ export interface BackupSource {
   readonly name: string;
   /** False if `read` can be called only once. */
   readonly isRepeatable: boolean;
+  /** True if only an owner of the backup key can have written the bytes. */
+  readonly isAuthenticated?: boolean;
   /** Yields all bytes, in order. */
   read(): AsyncIterable<Uint8Array>;
 }

@@ -6,6 +6,7 @@ import type { KvsClient } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import type { Backup, BackupCallbacks } from '../backup/backup.js';
 import type { Contents } from '../backup/contents.js';
+import type { BackupKey } from '../backup/encryption.js';
 import type { Restore } from '../backup/restore.js';
 import type { RestoreOptions } from '../backup/restore-plan.js';
 import { fileOf, removeOlder } from '../backup/series.js';
@@ -14,16 +15,16 @@ import { folderAt, sinkAt, sourceAt, type TargetContext } from '../backup/target
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
 import { count, plural, size } from '../output.js';
-import { Progress } from '../progress.js';
+import { clearProgress, Progress } from '../progress.js';
 import type { Session } from '../session.js';
 
 const SOURCE = 'a file, s3://BUCKET/KEY, - for standard input, or a folder for its newest backup';
 /** Paths that mean `-`. As named pipes they would get the result line after the backup. */
 const STANDARD_OUTPUT = /^\/(?:dev\/stdout|(?:dev|proc\/self)\/fd\/1)$/;
 
-/** Adds `backup`, `backup verify` and `restore`. */
+/** Adds `backup`, `backup verify`, `backup keygen` and `restore`. */
 export function addBackupCommands(program: Command, session: Session): void {
-  program
+  const backup = program
     .command('backup')
     .description(
       'save the cluster as it is at one instant: records, namespaces, settings and users',
@@ -41,16 +42,35 @@ export function addBackupCommands(program: Command, session: Session): void {
     .addHelpText(
       'after',
       '\nExamples:\n  $ kvs-client backup monday.kvs\n' +
-        '  $ kvs-client backup s3://backups/kvs/ --keep 14',
+        '  $ kvs-client backup s3://backups/kvs/ --keep 14 --backup-key-file backup.key',
     )
     .action((target: string, { keep }: { keep?: number }) => {
       return backUp(session, STANDARD_OUTPUT.test(target) ? '-' : target, keep);
-    })
+    });
+  backup
+    .command('keygen')
+    .description('make a key for --backup-key-file; needs no cluster')
+    .argument('<file>', 'a new file')
+    .addHelpText('after', '\nExample:\n  $ kvs-client backup keygen backup.key')
+    .action(async (file: string) => {
+      await (await import('../backup/encryption.js')).createKey(file);
+      const advice = 'keep a copy apart from the backups, which cannot be restored without it';
+      await session.output.result({ file }, `wrote ${file}; ${advice}`);
+    });
+  backup
     .command('verify')
     .description('check a backup and show what it has; needs no cluster')
     .argument('<backup>', SOURCE)
     .addHelpText('after', '\nExample:\n  $ kvs-client backup verify monday.kvs')
-    .action(async (target: string) => verify(session, await sourceAt(target, contextOf(session))));
+    .action(async (target: string) => {
+      const key = await keyOf(session);
+      const source = await sourceAt(target, contextOf(session));
+      return verify(session, key?.decrypting(source) ?? source);
+    });
+  addRestoreCommand(program, session);
+}
+
+function addRestoreCommand(program: Command, session: Session): void {
   program
     .command('restore')
     .description('write a backup into a cluster; with --namespace only that namespace')
@@ -62,9 +82,11 @@ export function addBackupCommands(program: Command, session: Session): void {
       ).choices(['keep', 'replace']),
     )
     .option('--as <name>', 'new name for the namespace of --namespace')
+    .option('--with-users', 'accept the users, tokens and permissions that `backup verify` lists')
+    .option('--with-versions', 'accept versions that are ahead of the clock, for the whole cluster')
     .addHelpText(
       'after',
-      '\nExamples:\n  $ kvs-client restore s3://backups/kvs/\n' +
+      '\nExamples:\n  $ kvs-client restore s3://backups/kvs/ --backup-key-file backup.key\n' +
         '  $ kvs-client restore monday.kvs --namespace orders --as orders-monday',
     )
     .action(async (target: string, options: RestoreOptions) => {
@@ -74,11 +96,18 @@ export function addBackupCommands(program: Command, session: Session): void {
       if (options.as !== undefined && !isNamed) {
         throw CommandError.usage('--as goes with --namespace', 'name the namespace of the backup');
       }
-      return restore(session, await sourceAt(target, contextOf(session)), {
-        ...options,
-        namespace,
-      });
+      const key = await keyOf(session);
+      const source = await sourceAt(target, contextOf(session));
+      // The temporary copy stays encrypted.
+      const use = (stored: BackupSource): Promise<void> =>
+        restore(session, key?.decrypting(stored) ?? stored, { ...options, namespace });
+      return source.isRepeatable ? use(source) : withCopy(source, use);
     });
+}
+
+async function keyOf({ backupKeyFile }: Session): Promise<BackupKey | null> {
+  if (backupKeyFile === undefined) return null;
+  return (await import('../backup/encryption.js')).BackupKey.read(backupKeyFile);
 }
 
 function secondsSince(startMs: number): number {
@@ -87,8 +116,10 @@ function secondsSince(startMs: number): number {
 
 function contextOf({ surroundings, output }: Session): TargetContext {
   const { stdin, stdout, stderr } = surroundings;
-  // A progress line may be on the terminal.
-  const note = (text: string): void => output.note(stderr.isTTY ? `\r\x1b[K${text}` : text);
+  const note = (text: string): void => {
+    clearProgress(stderr);
+    output.note(text);
+  };
   return { stdin, stdout, note };
 }
 
@@ -110,6 +141,7 @@ function noteDamage({ output }: Session, places: number): void {
 }
 
 async function backUp(session: Session, target: string, keep?: number): Promise<void> {
+  const key = await keyOf(session);
   const context = contextOf(session);
   const folder = await folderAt(target, context);
   if (folder === null && keep !== undefined) {
@@ -117,7 +149,8 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
   }
   await session.withClient(async (client) => {
     const file = fileOf((await internals(client).view()).clusterId, Date.now());
-    const sink = await sinkAt(folder === null ? target : folder.name + file, context);
+    const stored = await sinkAt(folder === null ? target : folder.name + file, context);
+    const sink = key?.encrypting(stored) ?? stored;
     const startMs = performance.now();
     const { records, bytes, damaged, takenMs } = await save(session, client, sink);
     const seconds = secondsSince(startMs);
@@ -184,7 +217,7 @@ async function contentsOf({ surroundings }: Session, source: BackupSource): Prom
 }
 
 async function verify(session: Session, source: BackupSource): Promise<void> {
-  const { kindOf } = await import('../backup/restore-plan.js');
+  const { kindOf, userLine } = await import('../backup/restore-plan.js');
   const contents = await contentsOf(session, source);
   const { format, build, view, records, bytes, damaged } = contents;
   const created = new Date(contents.createdMs).toISOString();
@@ -194,17 +227,21 @@ async function verify(session: Session, source: BackupSource): Promise<void> {
   noteGaps(session, contents);
   if (damaged > 0) session.exitCode = Exit.Refused;
   const users = view.users.size;
+  const access = Array.from(view.users.values(), (user) => userLine(user, view));
+  const authenticated = source.isAuthenticated === true;
   const own = { file: source.name, format, build, cluster_id: view.clusterId, created };
   const lines = [
     `${source.name} is complete: ${plural(records, 'record')}, ${plural(users, 'user')}, ` +
       size(bytes),
     `cluster ${view.clusterId} at ${created}; format ${format}, written by kvs ${build}`,
+    authenticated ? 'encrypted, and authenticated by the key' : 'not encrypted or authenticated',
     ...namespaces.map(
       (one) => `namespace ${one.name}: ${one.kind}, ${plural(one.records, 'record')}`,
     ),
+    ...access,
   ];
   await session.output.result(
-    { ...own, records, bytes, users, namespaces, damaged },
+    { ...own, records, bytes, users, namespaces, damaged, authenticated, access },
     lines.join('\n'),
   );
 }
@@ -221,9 +258,13 @@ async function restore(
   source: BackupSource,
   options: RestoreOptions,
 ): Promise<void> {
-  if (!source.isRepeatable) return withCopy(source, (copy) => restore(session, copy, options));
   const restoring = await import('../backup/restore.js');
   const contents = await contentsOf(session, source);
+  // The name of a file is not authenticated, so an old backup may have that of a new one.
+  const created = new Date(contents.createdMs).toISOString();
+  if (source.isAuthenticated === true) {
+    session.output.note(`authenticated: cluster ${contents.view.clusterId} at ${created}`);
+  }
   noteGaps(session, contents);
   await session.withClient(async (client) => {
     const startMs = performance.now();
@@ -242,7 +283,7 @@ async function restore(
       await run.run(source).finally(() => progress.end());
     } catch (error) {
       if (!run.hasBegun) throw error;
-      const again = `run it again with --existing ${options.existing ?? 'keep'} to resume`;
+      const again = `run it again with ${run.resumeWith.join(' ')} to resume`;
       if (session.surroundings.interrupted.aborted) session.output.note(again);
       const { code, message, hint } = failureOf(error);
       const first = ['QUOTA_EXCEEDED', 'DISK_FULL', 'NAMESPACE'].includes(code) ? `${hint}; ` : '';
@@ -252,7 +293,16 @@ async function restore(
     const { records, bytes, kept, expired, transactions, users } = run;
     const seconds = secondsSince(startMs);
     await session.output.result(
-      { records, bytes, seconds, kept, expired, transactions, users },
+      {
+        records,
+        bytes,
+        seconds,
+        kept,
+        expired,
+        transactions,
+        users,
+        users_left_out: run.usersLeftOut,
+      },
       `wrote ${plural(records, 'record')}, ${size(bytes)}${historyText(run)} and ` +
         `${plural(users, 'user')} in ${seconds.toFixed(1)} s; ` +
         `${count(kept)} were there already, ${count(expired)} had expired`,

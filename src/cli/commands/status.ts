@@ -61,7 +61,8 @@ export async function showStatus(session: Session): Promise<void> {
       brake: answer.brake,
       warnings,
     },
-    screen(session.output, findings, warnings),
+    screen(findings, warnings),
+    (text) => withColors(session.output, findings, text),
   );
 }
 
@@ -124,7 +125,12 @@ export async function silentIn(
 const COLORS = { good: 'green', warning: 'yellow', critical: 'red' } as const;
 const NOTHING_SERVED = { view: NO_VIEW, readable: 0, writable: 0 };
 
-function screen(output: Output, findings: Observed, warnings: readonly string[]): string {
+function withColors({ colors }: Output, findings: Observed, text: string): string {
+  const color = colors[COLORS[healthOf(findings).level]];
+  return text.replace(/(?<=^health +)\S.*/m, (health) => color(health));
+}
+
+function screen(findings: Observed, warnings: readonly string[]): string {
   const { answer, trial, up, down, isHearsay } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const unavailable = withoutReads(findings);
@@ -137,7 +143,7 @@ function screen(output: Output, findings: Observed, warnings: readonly string[])
   const whose = answer.partial === true ? ' in the namespaces of this user' : '';
   const lines = [
     ['cluster', answer.clusterId],
-    ['health', output.colors[COLORS[health.level]](health.text)],
+    ['health', health.text],
     ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
     ['servers', isHearsay ? `not known; ${up + down} in the view` : `${up} up, ${down} down`],
     ...leaderLines(answer),

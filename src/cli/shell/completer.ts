@@ -4,6 +4,7 @@ import type { KvsClient } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { liveNamespaces } from '../../core/view/namespace.js';
 import { childOf } from '../usage.js';
+import { escapeLine } from '../../runtime/escapes.js';
 import { escaped, lastWordOf, wordsOf } from './words.js';
 
 /** Most keys that are offered. */
@@ -37,7 +38,7 @@ export async function complete(
   const place = placeOf(program, before[0] === 'use' ? ['--namespace'] : before, namespace);
   const fixed = fixedWords(program, place, word).filter((one) => one.startsWith(word));
   const found = fixed.length > 0 ? fixed : await namesFor(place, word, client);
-  const hits = Array.from(new Set(found)).filter((one) => one.startsWith(word));
+  const hits = Array.from(new Set(found), escapeLine).filter((one) => one.startsWith(word));
   return [hits.length === 1 ? [`${hits[0]} `] : hits, word];
 }
 

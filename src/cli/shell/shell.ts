@@ -7,6 +7,7 @@ import type { Session, Surroundings } from '../session.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { linesOf } from '../files/import-file.js';
 import { keysIn } from '../keys.js';
+import { escapeLine } from '../../runtime/escapes.js';
 import { complete, type Completions } from './completer.js';
 import { History, HISTORY_LINES, historyFile } from './history.js';
 import { LineSurroundings, SharedConnection } from './line-surroundings.js';
@@ -65,7 +66,7 @@ export class Shell {
 
   private prompt(lines: Lines): void {
     const { namespace } = this.session;
-    lines.setPrompt(namespace === undefined ? 'kvs> ' : `kvs:${namespace}> `);
+    lines.setPrompt(namespace === undefined ? 'kvs> ' : `kvs:${escapeLine(namespace)}> `);
     lines.prompt();
   }
 
@@ -114,7 +115,7 @@ export class Shell {
       // Only results go to standard output.
       output: stderr,
       terminal: stderr.isTTY === true,
-      history: this.history?.lines ?? [],
+      history: this.history?.lines.map(escapeLine) ?? [],
       historySize: HISTORY_LINES,
       removeHistoryDuplicates: true,
       completer: (line: string) => this.complete(line),

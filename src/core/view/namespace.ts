@@ -53,6 +53,9 @@ export const DEFAULT_NAMESPACE: Namespace = {
   deleted: false,
 };
 
+/** Name of the namespace of unbound users of etcd's API. Servers create it when it is needed. */
+export const ETCD_NAMESPACE = 'etcd';
+
 /** A view, as far as it has namespaces. */
 interface WithNamespaces {
   readonly namespaces: ReadonlyMap<number, Namespace>;

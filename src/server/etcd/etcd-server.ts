@@ -1,6 +1,12 @@
 import type { StorageServer } from '../../core/server/storage-server.js';
 import { isAdmin, sees, seesAll } from '../../core/view/access.js';
-import { Mode, type Namespace, namespaceNamed, USUAL_HISTORY } from '../../core/view/namespace.js';
+import {
+  ETCD_NAMESPACE,
+  Mode,
+  type Namespace,
+  namespaceNamed,
+  USUAL_HISTORY,
+} from '../../core/view/namespace.js';
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import type { Handler } from '../../transport/grpc/method.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
@@ -14,8 +20,6 @@ import { ERRORS, type EtcdError, ownError } from './errors.js';
 import { idOf, PROBE_MS, ServedStore } from './served-store.js';
 import type { EtcdSettings } from './settings.js';
 
-/** The namespace of all users that are not bound to another one. */
-const USUAL_NAME = 'etcd';
 /** Interval at which a call looks for its namespace, and least time between two creations, ms. */
 const LOOK_MS = 20;
 const CREATE_MS = 500;
@@ -92,7 +96,7 @@ export class EtcdServer {
     const user = ownerOf(sender);
     if (view === null || seesAll(view.users, user)) return false;
     if (view.users.get(user)?.bound !== undefined) return false;
-    const space = known ?? namespaceNamed(view, USUAL_NAME);
+    const space = known ?? namespaceNamed(view, ETCD_NAMESPACE);
     return space === undefined || !sees(view.users, user, space);
   }
 
@@ -118,7 +122,7 @@ export class EtcdServer {
   /** Resolves to false if the usual namespace exists and has had no primary for about 3 s. */
   async hasLeader(): Promise<boolean> {
     const { view } = this.gateway;
-    if (view === null || namespaceNamed(view, USUAL_NAME)?.history === undefined) return true;
+    if (view === null || namespaceNamed(view, ETCD_NAMESPACE)?.history === undefined) return true;
     const store = this.storeOf(TRUSTED) ?? this.tryToOpen(TRUSTED);
     return store !== undefined && (store.hadLeader || (await store.findLeader()));
   }
@@ -151,7 +155,7 @@ export class EtcdServer {
 
   private nameFor({ role, name }: Identity): string {
     const user = role === Role.User ? this.gateway.view?.users.get(name) : undefined;
-    return user?.bound ?? USUAL_NAME;
+    return user?.bound ?? ETCD_NAMESPACE;
   }
 
   private tryToOpen(sender: Identity): ServedStore | undefined {
@@ -162,7 +166,10 @@ export class EtcdServer {
     const hint = `run \`kvs-client namespace create ${name} --kind ordered\`, or restore it`;
     if (space === undefined) {
       // An empty store must not take the place of one that an operator is about to restore.
-      if (name !== USUAL_NAME || [...view.namespaces.values()].some((one) => one.name === name)) {
+      if (
+        name !== ETCD_NAMESPACE ||
+        [...view.namespaces.values()].some((one) => one.name === name)
+      ) {
         throw ownError('FAILED_PRECONDITION', `namespace ${name} was deleted`, hint);
       }
       this.create(sender);
@@ -192,7 +199,7 @@ export class EtcdServer {
     }
     if (clock.now() - this.createdMs < CREATE_MS) return;
     this.createdMs = clock.now();
-    const wanted = { name: USUAL_NAME, mode: Mode.Strong as number, history: USUAL_HISTORY };
+    const wanted = { name: ETCD_NAMESPACE, mode: Mode.Strong as number, history: USUAL_HISTORY };
     const request = CreateNamespaceRequest.create(wanted);
     const deadline = Date.now() + JOIN_MS;
     this.host.createNamespace({ request, sender, getDeadline: () => deadline }, () => undefined);

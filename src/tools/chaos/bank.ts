@@ -52,7 +52,7 @@ export async function backUpBanks(
     await source.killAll();
     coverage.count(`transfer on ${servers} servers`, bank.transfers);
     for (const file of files) {
-      await run(target, 'restore', file, '--existing', 'replace');
+      await run(target, 'restore', file, '--existing', 'replace', '--with-users');
       await bank.check(await connectAs(target, token), file);
     }
     say(

@@ -161,7 +161,10 @@ test('namespaces, settings and users come back, and versions continue above the 
     namespaces: [{ name: 'default' }, { name: 'orders', records: 1 }, { kind: 'ordered' }],
   });
 
-  expect(await run(target, 'restore', file)).toMatchObject({ records: 2, users: 2 });
+  expect(await run(target, 'restore', file, '--with-users')).toMatchObject({
+    records: 2,
+    users: 2,
+  });
   expect(restoredIn(await wholeViewOf(target, to))).toEqual(saved);
   expect(await to.namespace('orders').ttl('a/1')).toBe(0);
   expect((await to.set('later', '')).version).toBeGreaterThan(version + 2 ** 32);
@@ -173,7 +176,7 @@ test('namespaces, settings and users come back, and versions continue above the 
   expect(lock.token).toBeGreaterThan(2 ** 32);
   await lock.release();
 
-  const one = ['restore', file, '--namespace', 'orders', '--as', 'copy'];
+  const one = ['restore', file, '--namespace', 'orders', '--as', 'copy', '--with-users'];
   expect(await run(target, ...one)).toMatchObject({ records: 1, users: 1 });
   expect(String((await to.namespace('copy').get('a/1'))?.value)).toBe('stays');
   const shop = (await to.admin.users.list()).find(({ name }) => name === 'shop');

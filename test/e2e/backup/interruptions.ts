@@ -108,7 +108,8 @@ function interruptedAfter(most: number): KvsClient {
 
 /** Resolves to false if the restore was interrupted. */
 export async function restore(options: RestoreOptions, requests = Infinity): Promise<boolean> {
-  const run = new Restore(interruptedAfter(requests), await verify(backup), options, CALLBACKS);
+  const all = { withUsers: true, ...options };
+  const run = new Restore(interruptedAfter(requests), await verify(backup), all, CALLBACKS);
   try {
     await run.run(backup);
     return true;
@@ -185,8 +186,10 @@ export async function restoreIntoOwnCluster(options: RestoreOptions): Promise<nu
 /** Restores `jobs` over remains that cannot be continued, as the server reports after a loss. */
 export async function restoreOverRemains(): Promise<void> {
   const contents = await verify(backup);
-  const run = new Restore(kvs, contents, { existing: 'keep' }, CALLBACKS);
+  const run = new Restore(kvs, contents, { existing: 'keep', withUsers: true }, CALLBACKS);
   const { number } = namespaceNamed(contents.view, 'jobs')!;
+  // The attempt that left the remains had raised the versions and changed the settings.
+  await restore({}, 2);
   await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
   const remains = { backup: run['idOf'](number), oldest: 4099, keys: [], changes: [], leases: [] };
   await internals(kvs.namespace('jobs')).restore({ ...remains, isLast: false });

@@ -71,7 +71,9 @@ describe.each(readdirSync(FIXTURES))('from kvs %s', (release) => {
 
   test('the backup is restored', async () => {
     const cluster = await startCluster(1);
-    expect(await cluster.client(['restore', path('backup.kvs')])).toMatchObject({ code: 0 });
+    expect(await cluster.client(['restore', path('backup.kvs'), '--with-users'])).toMatchObject({
+      code: 0,
+    });
     await expectContent(cluster, written);
   });
 
