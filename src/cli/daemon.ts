@@ -182,6 +182,8 @@ export async function runDaemon<Settings>(
       process.stdout.write(`${escapeLine(JSON.stringify(settings))}\n`);
       return Exit.Done;
     }
+    // `--dev` changes the default level while its settings are read.
+    log.level = program.opts<CommonOptions>().logLevel;
     const code = await live(program, options, log, () => daemon.start(settings, log));
     setTimeout(() => process.exit(code), LINGER_MS).unref();
     return code;
