@@ -82,6 +82,10 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.ready && this.primary.writable;
   }
 
+  get isTimeInDoubt(): boolean {
+    return this.primary.isTimeInDoubt;
+  }
+
   get isDiskFull(): boolean {
     return this.primary.lackOfRoom !== '';
   }

@@ -14,12 +14,13 @@ import {
   packAnchor,
   unpackAnchor,
 } from '../../../src/core/replication/time-anchor.js';
+import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import { Carts, Session } from '../causal/carts.js';
 import { Cluster, threeServers } from '../cluster.js';
 import { asked, keysOf, ordered, PREFIX, put, read, transaction } from '../ordered/namespace.js';
 import { as } from '../users.js';
-import { rowOf, viewOf } from '../views.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
@@ -86,6 +87,45 @@ const ASSIGNING: Record<string, [string, (cluster: Cluster) => Operation]> = {
     () => asked(transaction([{ type: 'expire', key: 'k', grant: BRIEF }]), 101),
   ],
 };
+
+/** `a` is on server 1, and `b` with three hours on server 2. Only the view leader is elsewhere. */
+function twoLogs(): Cluster {
+  const cluster = new Cluster([1, 2]);
+  cluster.machines.set(VIEW_LEADER, 'other');
+  cluster.adopt(viewOf(1, [rowOf(1, [1]), withBuckets(rowOf(1, [2]), [1])], [1, 2]));
+  cluster.pass(1000);
+  write(cluster, 'b', 3 * HOUR_MS);
+  return cluster;
+}
+
+function commit(cluster: Cluster, ...keys: string[]): Operation {
+  return cluster.setr(keys.map((key) => ({ ...BRIEF, key, condition: 0, ifVersion: 0 })));
+}
+
+test.each([0, 1, 2])('a sleep counts that begins in step %d of a commit', (steps) => {
+  const cluster = twoLogs();
+  write(cluster, 'old', 3 * HOUR_MS);
+  const request = cluster.submit(1, commit(cluster, 'a', 'b'));
+  for (let left = steps; left > 0; left -= 1) cluster.step();
+  sleep(cluster, HOUR_MS);
+  cluster.settle();
+  cluster.pass(1000);
+  expect(cluster.results.has(request)).toBe(true);
+  expect(minutesLeft(cluster, ['old'])).toEqual([120]);
+});
+
+test('a sleep counts although the lease of a key was renewed before it', () => {
+  const cluster = ordered(undefined, clusterOn('ab'));
+  write(cluster, 'old', 3 * HOUR_MS);
+  cluster.run(1, asked(transaction([{ type: 'put', ...BRIEF, ttlMs: 60_000 }]), 100));
+  expect(cluster.run(1, asked({ type: 'renew', leases: [BRIEF.lease] }))?.code).toBe(Code.Ok);
+  cluster.isLeaderDown = true;
+  sleep(cluster, HOUR_MS);
+  cluster.pass(40_000);
+  cluster.isLeaderDown = false;
+  cluster.pass(500);
+  expect(minutesLeft(cluster, ['old'])).toEqual([119]);
+});
 
 describe.each([stop, sleep])('%p', (interrupt) => {
   function afterAnHour(cluster: Cluster, errorsMs: readonly number[] = []): (number | null)[] {
@@ -187,6 +227,43 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     },
   );
 
+  test('makes a write wait that gets the time to live of its namespace', () => {
+    const cluster = alone();
+    const { view } = cluster.node(1).machine;
+    const [other] = view.namespaces.values();
+    const codes = { ...other!, ...TTL, number: 1, name: 'codes', mode: Mode.Strong };
+    const namespaces = new Map(view.namespaces).set(1, codes);
+    cluster.adopt({ ...view, epoch: view.epoch + 1, namespaces });
+    const key = keyIn(1, 'k');
+    expect(cluster.run(1, as('', cluster.set(key, 'v'), { context: NO_CONTEXT }))).toBeUndefined();
+    cluster.isLeaderDown = false;
+    cluster.pass(500);
+    expect(minutesLeft(cluster, ['old', key])).toEqual([120, 30]);
+  });
+
+  test('makes a participant refuse a time to live until it is confirmed', () => {
+    const cluster = twoLogs();
+    cluster.isLeaderDown = true;
+    interrupt(cluster, HOUR_MS);
+    cluster.pass(5000);
+    // Only the log of `b` has an anchor, so the coordinator has no doubt.
+    expect(cluster.run(1, commit(cluster, 'a', 'b'))?.detail).toContain('no second clock');
+    cluster.isLeaderDown = false;
+    cluster.pass(500);
+    expect(minutesLeft(cluster, ['a', 'b'])).toEqual([null, 120]);
+    expect(cluster.run(1, commit(cluster, 'a', 'b'))?.code).toBe(Code.Ok);
+    expect(minutesLeft(cluster, ['a', 'b'])).toEqual([30, 30]);
+  });
+
+  test('answers the waiting writes when the only clock is set, and shows no stop any more', () => {
+    const cluster = alone();
+    const request = cluster.submit(1, as('', cluster.add('k', 1), TTL));
+    cluster.wallErrorsMs.set(1, -HOUR_MS);
+    cluster.suspend(0);
+    cluster.pass(100);
+    expect(cluster.results.get(request)?.code).toBe(Code.CannotAdd);
+  });
+
   test('counts when the machine that did not return is removed', () => {
     const cluster = clusterOn('aab', [1]);
     write(cluster, 'old', 3 * HOUR_MS);
@@ -253,12 +330,12 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     cluster.wallErrorsMs.set(1, DAY_MS);
     interrupt(cluster, HOUR_MS);
     cluster.pass(1100);
-    const alone = cluster.submit(1, new Session(carts, 'ben').read('long'));
+    const early = cluster.submit(1, new Session(carts, 'ben').read('long'));
     cluster.pass(100);
-    expect(cluster.results.has(alone)).toBe(false);
+    expect(cluster.results.has(early)).toBe(false);
     carts.reconnect(1);
     cluster.pass(400);
-    expect(cluster.results.get(alone)?.found).toBe(true);
+    expect(cluster.results.get(early)?.found).toBe(true);
     expect([...carts.held('short'), ...carts.held('long')]).toEqual([
       null,
       null,

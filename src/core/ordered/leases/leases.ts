@@ -333,7 +333,9 @@ export class Leases {
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
-      changed.push([lease, { ...row, endMs: checkpointIn(this.log, row, leftMs) }]);
+      // The end of a key would make the log give up a stop that is not confirmed yet (TTL).
+      if (row.endsWithKeys && this.log.isTimeInDoubt) this.delayCheckpoint(table, lease);
+      else changed.push([lease, { ...row, endMs: checkpointIn(this.log, row, leftMs) }]);
     }
     this.logLeases(space, changed);
   }
