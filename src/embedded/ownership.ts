@@ -187,7 +187,7 @@ function socketsParent(): string {
 }
 
 /**
- * True if a process of this user listens as the owner of the directory. Emptying a directory removes
+ * True if a process of this user listens as the owner of the directory. Emptying it removes
  * its lock, but not these sockets, which the system closes only when the owner can no longer write.
  */
 async function hasListener(directory: string): Promise<boolean> {

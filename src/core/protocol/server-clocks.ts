@@ -25,7 +25,8 @@ export const SKEW_MS = 2000;
 export const ONE_CLOCK =
   'this server has reached no second clock since it started or woke; connect it to a process of ' +
   'another machine, or to the view leader if the cluster has only one machine';
-export const NO_TIME_TO_LIVE = `nothing was written, because the value has a time to live, and ${ONE_CLOCK}`;
+const NOT_WRITTEN = 'nothing was written, because the value has a time to live';
+export const NO_TIME_TO_LIVE = `${NOT_WRITTEN}, and ${ONE_CLOCK}`;
 
 /** What is known of the wall clock of a process at present, ms since 1970. */
 export interface ClockBounds {

@@ -38,7 +38,7 @@ export class TickSchedule {
   }
 
   /**
-   * Like `earlyMs`, for heartbeats and pulses. Their interval is longer than that of beacons, so with
+   * Like `earlyMs`, for heartbeats and pulses. Their interval exceeds that of beacons, so with
    * the same margin a beacon could leave one of them behind each time that it meets the other.
    */
   get joiningMs(): number {
