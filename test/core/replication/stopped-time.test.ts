@@ -188,7 +188,7 @@ describe.each([stop, sleep])('%p', (interrupt) => {
     expect(minutesLeft(cluster, ['k'])).toEqual([120]);
   });
 
-  function unconfirmed(errorMs = 0): Cluster {
+  function alone(errorMs = 0): Cluster {
     const cluster = ordered(undefined, clusterOn('ab'));
     write(cluster, 'old', 3 * HOUR_MS);
     cluster.run(1, cluster.set('k', 'v'));
@@ -201,7 +201,7 @@ describe.each([stop, sleep])('%p', (interrupt) => {
   }
 
   test.each(Object.entries(ASSIGNING))('makes %s wait until it is confirmed', (_, [key, make]) => {
-    const cluster = unconfirmed();
+    const cluster = alone();
     const request = cluster.submit(1, make(cluster));
     cluster.pass(100);
     expect(cluster.results.get(request)).toBeUndefined();
@@ -214,7 +214,7 @@ describe.each([stop, sleep])('%p', (interrupt) => {
   test.each([0, -DAY_MS])(
     'delays only a time to live, and says why: clock off by %d',
     (errorMs) => {
-      const cluster = unconfirmed(errorMs);
+      const cluster = alone(errorMs);
       const request = cluster.submit(1, as('', cluster.set('new', 'v'), { ttlMs: 1 }));
       const grant = asked({ type: 'grant', lease: 1, ttlMs: 60_000 }, 101);
       const locked = asked(transaction([put('lock', 'v', 1)]), 102);
