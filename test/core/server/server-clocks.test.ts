@@ -1,10 +1,10 @@
 import { expect, test } from '@jest/globals';
 
-import { ServerClocks, votesOf } from '../../../src/core/protocol/server-clocks.js';
+import { ServerClocks, VIEW_LEADER, votesOf } from '../../../src/core/protocol/server-clocks.js';
 import { rowOf, viewOf } from '../views.js';
 
-function started() {
-  const host = { self: 1, view: viewOf(1, rowOf(1, [1, 2, 3]), [1, 2, 3]), now: 0, wallMs: 1e12 };
+function started(servers = [1, 2, 3]) {
+  const host = { self: 1, view: viewOf(1, rowOf(1, servers), servers), now: 0, wallMs: 1e12 };
   const pass = (ms: number): void => {
     host.now += ms;
     host.wallMs += ms;
@@ -23,14 +23,24 @@ test('a reading that has waited for a stopped process does not set the time back
   expect([clocks.wallMs, clocks.isConfirmed]).toEqual([host.wallMs - 3, true]);
 });
 
-test('a reading is uncertain by its round trip, unless it is of the same machine', () => {
+test('in a cluster, a reading is uncertain by its round trip, also from the same machine', () => {
   const { host, pass, clocks } = started();
   const wallMs = host.wallMs + 30;
   pass(100);
   clocks.onReading(2, { sentMs: 0, wallMs, machine: 2 });
   clocks.onReading(3, { sentMs: 0, wallMs, machine: 1 });
-  expect(clocks.all().get(2)).toMatchObject({ leastMs: wallMs, mostMs: wallMs + 101 });
-  expect(clocks.all().get(3)).toMatchObject({ leastMs: host.wallMs, mostMs: host.wallMs });
+  for (const from of [2, 3]) {
+    expect(clocks.all().get(from)).toMatchObject({ leastMs: wallMs, mostMs: wallMs + 101 });
+  }
+});
+
+test('a single server takes the clock of a view leader on its machine for its own', () => {
+  const { host, pass, clocks } = started([1]);
+  const wallMs = host.wallMs + 30;
+  pass(100);
+  clocks.onReading(VIEW_LEADER, { sentMs: 0, wallMs, machine: 1 });
+  const own = { leastMs: host.wallMs, mostMs: host.wallMs };
+  expect(clocks.all().get(VIEW_LEADER)).toMatchObject(own);
 });
 
 test('the processes of a machine have one vote, unless there is no other machine', () => {
