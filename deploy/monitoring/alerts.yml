@@ -91,6 +91,23 @@ groups:
           summary: '{{ $labels.job }} refuses more calls than it answers requests.'
           runbook_url: docs/operating.md#kvsclientsrefused
 
+      - alert: KvsRequestsStopped
+        # For failures that no daemon sees, such as a cut between the clients and the cluster. It
+        # begins after an hour of steady requests, and lasts until the next request.
+        expr: |
+          (
+            sum_over_time((sum by (job) (rate(kvs_requests_total{operation!="watch"}[5m])) > bool 0)[70m:5m]) >= 12
+            or group by (job) (ALERTS{alertname="KvsRequestsStopped"})
+          )
+          and on (job) (kvs_ready == 1 and kvs_has_view_leader)
+          unless on (job) rate(kvs_requests_total{operation!="watch"}[5m]) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.job }} had steady requests, and now receives none.'
+          runbook_url: docs/operating.md#kvsrequestsstopped
+
       - alert: KvsCertificateExpired
         # Scrapes of the daemon fail from then on.
         expr: last_over_time(kvs_certificate_expiry_timestamp_seconds[1h]) < time()

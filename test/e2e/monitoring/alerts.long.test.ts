@@ -173,6 +173,18 @@ describeWith('promtool')('with Prometheus', () => {
     expect(checkCritical(series, [], { interval: '1h', times: ['170h'] })).toBe('');
   });
 
+  test.each([
+    ['stop after steady ones', '0+60x70 4200x200', true],
+    ['stop, and the servers restart', '0+60x70 stale', true],
+    ['stop and resume', '0+60x70 4200x8 4260+60x200', false],
+    ['come only now and then', '0+60x20 1200x40 1200+60x10 1800x200', false],
+  ])('the critical alerts when requests %s', (_, values, fires) => {
+    const requests = seriesOf('job="kvs"', { kvs_requests_total: values });
+    const alerts = fires ? ['alertname="KvsRequestsStopped",job="kvs"'] : [];
+    const times = ['82m', '4h'];
+    expect(checkCritical([...cluster('kvs', '1x250'), ...requests], alerts, { times })).toBe('');
+  });
+
   test('promtool accepts the files, and recorded series fire their alerts', () => {
     const [config, rules] = [join(SHIPPED, 'prometheus.yml'), join(SHIPPED, 'alerts.yml')];
     expect(promtool(['check', 'config', '--syntax-only', config])).toBe('');

@@ -36,6 +36,7 @@ interface Outage {
   /** Index of a machine whose view leader survives; default 2. */
   readonly survivor?: number;
   readonly leaderOptions?: readonly string[];
+  readonly speed?: number;
 }
 
 const OUTAGES: readonly Outage[] = [
@@ -116,6 +117,13 @@ const OUTAGES: readonly Outage[] = [
     cause: writeBeyondExpiry,
     alert: 'KvsClientsRefused',
   },
+  {
+    name: 'no client reaches the cluster, because their certificate has expired at their start',
+    cause: lockClientsOut,
+    alert: 'KvsRequestsStopped',
+    // The rule needs an hour of requests.
+    speed: 30,
+  },
 ];
 
 function kill(processes: readonly Process[]): void {
@@ -126,7 +134,6 @@ function hang(processes: readonly Process[]): void {
   for (const one of processes) one.signal('SIGSTOP');
 }
 
-/** A client that starts with an expired certificate fails by itself, and no daemon sees that. */
 async function writeBeyondExpiry({ certsDir, cluster }: Site): Promise<void> {
   await createClient('root', certsDir, { validMs: 15_000, force: true });
   const client = await connect(cluster.clientOptions);
@@ -135,8 +142,17 @@ async function writeBeyondExpiry({ certsDir, cluster }: Site): Promise<void> {
   afterTest(() => clearInterval(timer));
 }
 
+/** Like a cut of the network, this failure is seen by no daemon. */
+async function lockClientsOut({ certsDir, cluster, prometheus }: Site): Promise<void> {
+  const steady = 'sum_over_time((sum(rate(kvs_requests_total[10s])) > bool 0)[140s:10s]) >= 13';
+  await prometheus.until('steady requests', async () => {
+    return (await writes(cluster)) && (await prometheus.query(steady)).length > 0;
+  });
+  await createClient('root', certsDir, { validMs: 1, force: true });
+}
+
 /** The first machine has the active view leader. */
-async function start(leaderOptions: readonly string[] = []) {
+async function start({ leaderOptions = [], speed = SPEED }: Partial<Outage> = {}) {
   const certsDir = temporaryDirectory();
   await createCa(certsDir);
   await createNode(['127.0.0.1'], certsDir);
@@ -159,7 +175,7 @@ async function start(leaderOptions: readonly string[] = []) {
   await cluster.settled(3);
   const client = await connect({ ...cluster.clientOptions, timeoutMs: WAIT_MS });
   const token = await client.admin.tokens.create('root').finally(() => client.close());
-  const prometheus = await Prometheus.start(cluster, SPEED);
+  const prometheus = await Prometheus.start(cluster, speed);
   await prometheus.until('a write', () => writes(cluster));
   await cluster.settled(3);
   const active = await cluster.activeLeader();
@@ -190,7 +206,7 @@ async function criticalOf(prometheus: Prometheus): Promise<string[]> {
 describeWith('prometheus', 'etcd')('with Prometheus', () => {
   testWithDisk.each([...OUTAGES])('$name: $alert', async (outage) => {
     const { cause, alert, shows, level = 'critical', survivor = 2 } = outage;
-    const site = await start(outage.leaderOptions);
+    const site = await start(outage);
     const { cluster, prometheus, visitors } = site;
     expect(await criticalOf(prometheus)).toEqual([]);
     await cause(site);
