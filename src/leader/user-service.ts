@@ -18,6 +18,12 @@ import type { LeaderDriver } from './driver.js';
 
 type Ready = (refuse: (error: Partial<ServiceError>) => void) => LeaderDriver | null;
 
+const VERSIONS_AHEAD = unchanged(
+  'VERSIONS_AHEAD',
+  "the versions of the whole cluster would be ahead of the view leader's clock; correct that " +
+    'clock or the one of this machine, or add --with-versions',
+);
+
 /** The operations of the view leader's service on users and backups, for administrators. */
 export function userService(
   ready: Ready,
@@ -69,8 +75,9 @@ export function userService(
       ),
     revokeToken: ({ request }, done) =>
       change(done, (users) => users.revokeToken(request.name, request.id ?? null)),
-    restoreView: ({ request: { versionFloor, users, replace } }, done) => {
+    restoreView: ({ request: { versionFloor, users, replace, mayBeAhead } }, done) => {
       const restore = (all: UserCommands, settings: ClusterSettings): UserAnswer => {
+        if (!mayBeAhead && settings.isAhead(versionFloor)) return VERSIONS_AHEAD;
         const answer = users.length > 0 ? all.restore(users.map(userFromWire), replace) : null;
         if (answer?.ok === false) return answer;
         settings.raiseVersions(versionFloor);

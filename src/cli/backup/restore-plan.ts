@@ -25,7 +25,7 @@ export interface RestoreOptions {
   /** The only namespace that is restored, and its new name. */
   readonly namespace?: string | undefined;
   readonly as?: string | undefined;
-  /** Accepts the users, tokens and permissions of the backup (S3). */
+  /** Accepts the users, tokens and permissions, and in a new cluster the settings (S3). */
   readonly withUsers?: boolean | undefined;
   /** Accepts versions that are ahead of the clock. */
   readonly withVersions?: boolean | undefined;
@@ -71,6 +71,19 @@ export function refuseOtherKind({ saved: { space }, name }: RestoreTarget, view:
   const [here, saved] = [present, space].map(described);
   const what = `namespace ${name} is ${here} here, and ${saved} in the backup`;
   const hint = 'nothing was written; delete it, or restore it with `--namespace NAME --as OTHER`';
+  throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
+}
+
+/** Throws if the namespace would add buckets, which stay after its deletion. */
+export function refuseNewPool({ saved, name }: RestoreTarget, view: View): void {
+  const { replicas } = saved.space;
+  if (replicas === 0 || view.parameters.policy === 'shards') return;
+  if (namespaceNamed(view, name) !== undefined) return;
+  if (Array.from(view.namespaces.values()).some((one) => one.replicas === replicas)) return;
+  const what = `namespace ${name} has ${replicas} replicas, which would add buckets to the cluster`;
+  const hint =
+    'nothing was written; create it first with `kvs-client namespace create`, with the number of ' +
+    'replicas that you want';
   throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
 

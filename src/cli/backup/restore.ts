@@ -10,7 +10,7 @@ import { STEPS } from '../../core/common/session-context.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import { deletionOf } from '../../core/records/range-lists.js';
 import { ETCD_NAMESPACE, liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
-import { versionsUntil } from '../../core/view/version-floor.js';
+import { isAhead } from '../../core/view/version-floor.js';
 import type { View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
 import { deletedFromWire, versionFromWire } from '../../wire/convert-ordered.js';
@@ -27,6 +27,7 @@ import { type Contents, recordsIn, type SavedRecord } from './contents.js';
 import {
   isOriginal,
   kindOf,
+  refuseNewPool,
   refuseOlderCluster,
   refuseOtherKind,
   type RestoreOptions,
@@ -48,8 +49,8 @@ const ATTEMPTS = 5;
  * Writes a backup into a cluster (B1). It keeps no state of its own: each step completes what an
  * earlier attempt has begun, and succeeds if that attempt has finished it or any later step.
  *
- * Outside of its namespaces, a backup decides nothing in a cluster that is in use, and only the
- * settings of a new one, unless it is authenticated or the options accept more (S3).
+ * A backup decides nothing outside of its namespaces, unless the cluster is new and the backup is
+ * authenticated, or the options accept more (S3).
  */
 export class Restore {
   /** Number of records written. */
@@ -104,6 +105,8 @@ export class Restore {
     const view = await inside.wholeView((await inside.view()).epoch);
     refuseOlderCluster(contents, view);
     for (const target of targets) refuseOtherKind(target, view);
+    if (namespace !== undefined && source.isAuthenticated !== true)
+      refuseNewPool(targets[0]!, view);
     const isOther = view.clusterId !== contents.view.clusterId;
     const hasOwn = liveNamespaces(view).some(
       (one) => one.number > 0 && one.name !== ETCD_NAMESPACE,
@@ -115,9 +118,13 @@ export class Restore {
     const isTrusted = isNew && source.isAuthenticated === true;
     const { withUsers = isTrusted, withVersions = isTrusted } = this.options;
     if (withUsers) this.resumeWith.push('--with-users');
-    const versionFloor = this.floorFor(view, withVersions);
+    const wallMs = Date.now();
+    const versionFloor = versionFloorOf(contents, wallMs);
+    const isFileAhead = isAhead(versionFloor, view.parameters.versionFloor, wallMs);
+    if (isFileAhead && !withVersions) throw versionsAhead(versionFloor);
+    if (isFileAhead || this.options.withVersions) this.resumeWith.push('--with-versions');
     let epoch = await repeated(() =>
-      inside.restoreView({ versionFloor, users: [], replace: false }),
+      inside.restoreView({ versionFloor, users: [], replace: false, mayBeAhead: withVersions }),
     );
     this.hasBegun = true;
     await askEachLog(inside, SnapshotStep.Check, epoch);
@@ -125,22 +132,13 @@ export class Restore {
     const missing = targets.filter(({ name }) => namespaceNamed(view, name) === undefined);
     for (const target of targets) if (!missing.includes(target)) await this.open(target, view);
     if (namespace === undefined) await this.raiseOthers(epoch);
-    if (namespace === undefined) await this.changeSettings(view, isNew);
+    if (namespace === undefined) await this.changeSettings(view, isNew && withUsers);
     for (const target of missing) epoch = Math.max(epoch, await this.open(target, view));
     await this.writeAll(source);
     // Applications get access last, and a namespace may have been above its quota.
     const now = await inside.wholeView(epoch);
     await this.setQuotas(now);
     await this.addUsers(now, withUsers);
-  }
-
-  private floorFor({ parameters }: View, mayBeAhead: boolean): number {
-    const wallMs = Date.now();
-    const floor = versionFloorOf(this.contents, wallMs);
-    if (floor <= Math.max(versionsUntil(wallMs), parameters.versionFloor ?? 0)) return floor;
-    if (!mayBeAhead) throw versionsAhead(floor);
-    this.resumeWith.push('--with-versions');
-    return floor;
   }
 
   /** Returns what the namespaces that count have already, or ''. */
@@ -169,10 +167,10 @@ export class Restore {
     }
   }
 
-  private async changeSettings(view: View, isNew: boolean): Promise<void> {
+  private async changeSettings(view: View, areAccepted: boolean): Promise<void> {
     const saved = settingsOf(this.contents.view, view);
     if (isDeepStrictEqual(saved, settingsOf(view, view))) return;
-    if (!isNew) {
+    if (!areAccepted) {
       this.callbacks.note(
         `the cluster keeps its settings; the backup has ${JSON.stringify(saved)}`,
       );
@@ -348,7 +346,7 @@ export class Restore {
     const sent = usersToWire(new Map(users.map((user) => [user.name, user])));
     const replace = this.options.existing === 'replace';
     const epoch = await repeated(() =>
-      this.inside.restoreView({ versionFloor: 0, users: sent, replace }),
+      this.inside.restoreView({ versionFloor: 0, users: sent, replace, mayBeAhead: false }),
     );
     // Their tokens work when the command has ended.
     await askEachLog(this.inside, SnapshotStep.Check, epoch);

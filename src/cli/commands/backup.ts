@@ -82,7 +82,10 @@ function addRestoreCommand(program: Command, session: Session): void {
       ).choices(['keep', 'replace']),
     )
     .option('--as <name>', 'new name for the namespace of --namespace')
-    .option('--with-users', 'accept the users, tokens and permissions that `backup verify` lists')
+    .option(
+      '--with-users',
+      'accept the users that `backup verify` lists, and in a new cluster also the settings',
+    )
     .option('--with-versions', 'accept versions that are ahead of the clock, for the whole cluster')
     .addHelpText(
       'after',

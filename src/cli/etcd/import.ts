@@ -6,6 +6,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import { FIRST_REVISION, type KeyVersion, type RestorePart } from '../../core/common/ordered.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
 import { namespaceNamed } from '../../core/view/namespace.js';
+import { isAhead } from '../../core/view/version-floor.js';
 import { batchesOf } from '../../wire/backup-blocks.js';
 import { fromBinary } from '../../wire/binary.js';
 import { startOver } from '../backup/start-over.js';
@@ -43,7 +44,15 @@ export class EtcdImport {
   async begin(note: (text: string) => void): Promise<void> {
     const { namespace } = this;
     const { namespaces } = this.client.admin;
-    const known = namespaceNamed(await internals(this.client).view(), namespace);
+    const view = await internals(this.client).view();
+    const { revision } = this.source;
+    // The namespaces of a log share its versions, so the revision would raise theirs, too.
+    if (isAhead(revision, view.parameters.versionFloor, Date.now())) {
+      const what = `revision ${revision} would raise the versions of other namespaces too far`;
+      const hint = 'nothing was written; copy the keys with `etcdctl make-mirror` instead';
+      throw new CommandError('VERSIONS_AHEAD', what, hint, Exit.Refused);
+    }
+    const known = namespaceNamed(view, namespace);
     if (known === undefined) await namespaces.create(namespace, { kind: 'ordered' });
     else if (known.history === undefined) throw this.refusal('NAMESPACE', 'is not ordered');
     try {

@@ -7,6 +7,8 @@ const VERSIONS_PER_MS = 1000;
 const FIRST_MS = 1_767_225_600_000;
 /** Skipped where no clock shows how many versions were assigned. */
 const VERSIONS_SKIPPED = 2 ** 32;
+/** The machine that restores or imports may be ahead of the view leader by this, ms. */
+const AHEAD_MS = 60_000;
 
 /** Returns more versions than a log can assign in this time. */
 export function versionsIn(durationMs: number): number {
@@ -16,6 +18,11 @@ export function versionsIn(durationMs: number): number {
 /** Returns a number above all versions of all clusters whose clocks were right, up to this time. */
 export function versionsUntil(wallMs: number): Version {
   return Math.min(LIMITS.restoredFloor, versionsIn(wallMs - FIRST_MS));
+}
+
+/** True if this version would raise those of a cluster beyond its floor and beyond the clock. */
+export function isAhead(version: Version, floor: Version | undefined, wallMs: number): boolean {
+  return version > Math.max(floor ?? 0, versionsUntil(wallMs + AHEAD_MS));
 }
 
 /**

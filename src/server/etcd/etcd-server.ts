@@ -90,14 +90,14 @@ export class EtcdServer {
     return store === undefined || this.isHidden(sender, store.space) ? undefined : store;
   }
 
-  /** True if the sender is not bound, and has no permission in the usual namespace (S4). */
+  /** True if the sender has no permission in its namespace. A binding grants none (S4). */
   private isHidden(sender: Identity, known?: Namespace): boolean {
     const { view } = this.gateway;
     const user = ownerOf(sender);
     if (view === null || seesAll(view.users, user)) return false;
-    if (view.users.get(user)?.bound !== undefined) return false;
-    const space = known ?? namespaceNamed(view, ETCD_NAMESPACE);
-    return space === undefined || !sees(view.users, user, space);
+    const space = known ?? namespaceNamed(view, this.nameFor(sender));
+    if (space === undefined) return view.users.get(user)?.bound === undefined;
+    return !sees(view.users, user, space);
   }
 
   private openedFor(sender: Identity): ServedStore | undefined {

@@ -904,6 +904,7 @@ export const FIELDS = {
     versionFloor: [1, 'uint64'],
     users: [2, 'User', 'repeated'],
     replace: [3, 'bool'],
+    mayBeAhead: [4, 'bool'],
   },
   RestoreViewResponse: {
     epoch: [1, 'uint64'],

@@ -10,6 +10,8 @@ import { blocksOf } from '../../../src/cli/backup/blocks.js';
 import { verify } from '../../../src/cli/backup/contents.js';
 import { Restore } from '../../../src/cli/backup/restore.js';
 import { localSink, localSource } from '../../../src/cli/backup/storage.js';
+import { EtcdImport } from '../../../src/cli/etcd/import.js';
+import type { EtcdSource } from '../../../src/cli/etcd/source.js';
 import { internals } from '../../../src/client/internal.js';
 import { keyIn, namespaceNamed } from '../../../src/core/view/namespace.js';
 import { versionsUntil } from '../../../src/core/view/version-floor.js';
@@ -81,6 +83,7 @@ async function outside(): Promise<unknown> {
   const { version } = await payroll.set('next', '');
   return {
     parameters,
+    buckets: view.rows.length,
     users: view.users,
     space: namespaceNamed(view, 'payroll'),
     salary: String((await payroll.get('salary'))?.value),
@@ -174,6 +177,33 @@ test('a file cannot get other revisions after it was checked', async () => {
   await expect(run.run(swapped)).rejects.toThrow('begin at different revisions');
 });
 
+test('a file for one namespace adds no buckets, unless the operator has created it', async () => {
+  const file = await forged(({ header }) => set(header?.view?.namespaces[0], { replicas: 16 }));
+  const [args, before] = [[file, '--namespace', 'shop', '--as', 'wide'], await outside()];
+  expect((await restore(used, ...args)).stderr).toContain('would add buckets');
+  await used.admin.namespaces.create('wide', { kind: 'ordered' });
+  expect((await restore(used, ...args)).code).toBe(0);
+  expect(await outside()).toEqual(before);
+});
+
+test('the clock of the restoring machine alone cannot raise the versions', async () => {
+  const before = await outside();
+  const clock = jest.spyOn(Date, 'now').mockReturnValue(Date.now() + 1000 * HOUR_MS);
+  const { stderr } = await restore(used, plain, '-n', 'shop', '--as', 'late').finally(() =>
+    clock.mockRestore(),
+  );
+  expect(stderr).toContain("ahead of the view leader's clock");
+  expect(await outside()).toEqual(before);
+});
+
+test('an etcd cannot raise the versions by its revision', async () => {
+  const before = await outside();
+  const source = { clusterId: '1', revision: HUGE } as EtcdSource;
+  const begun = new EtcdImport(source, used, 'imported').begin(() => {});
+  await expect(begun).rejects.toMatchObject({ code: 'VERSIONS_AHEAD' });
+  expect(await outside()).toEqual(before);
+});
+
 test('a key does not suffice for a cluster in use', async () => {
   const before = await outside();
   expect((await restore(used, encrypted, ...WITH_KEY, '--existing', 'replace')).code).toBe(0);
@@ -191,13 +221,14 @@ test('the users of one namespace get nothing else, even if they are accepted', a
   ]);
 });
 
-test('a new cluster takes users and versions from a plain file only if they are accepted', async () => {
+test('a new cluster takes users, settings and versions of a plain file only if accepted', async () => {
   const client = await newStore();
   const file = await forged(({ header }) => set(header, { version: HUGE }));
   expect((await restore(client, file)).stderr).toContain('VERSIONS_AHEAD');
   const { stdout } = await restore(client, file, '--with-versions', '-o', 'json');
   expect(JSON.parse(stdout)).toMatchObject({ users: 0, users_left_out: 1 });
   expect(await client.admin.users.list()).toEqual([]);
+  expect(await client.admin.settings.get()).not.toMatchObject({ rebalanceRateBytes: 1e6 });
   expect((await client.set('next', '')).version).toBeGreaterThan(HUGE);
 });
 

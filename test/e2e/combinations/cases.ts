@@ -272,7 +272,7 @@ const CLIENT: Record<string, Case> = {
     expect((await internals(kvs).wholeView(0)).members.size).toBeGreaterThanOrEqual(3);
   }),
   'internal.restoreView': after(async ({ kvs }) => {
-    const nothing = { versionFloor: 0, users: [], replace: false };
+    const nothing = { versionFloor: 0, users: [], replace: false, mayBeAhead: false };
     expect(await internals(kvs).restoreView(nothing)).toBeGreaterThan(0);
   }),
   'internal.recordBackup': after(async ({ kvs }) => {

@@ -298,6 +298,19 @@ test('a transaction without keys does not show the revision of another', async (
   ).toContain('ann may not');
 });
 
+test('a binding without a grant does not show the revision of the namespace', async () => {
+  const { users } = secure.kvs.admin;
+  await users.grant('eve', { namespace: 'own', read: true });
+  await users.bind('eve', 'canary-ordered');
+  const token = await secure.newToken('eve');
+  const { listen } = secure.cluster.servers[0]!;
+  const path = '/etcdserverpb.Maintenance/Status';
+  const statusOf = async () => (await rawCall(listen, token, path)).body;
+  const before = await statusOf();
+  await secure.kvs.namespace('canary-ordered').set('next', '');
+  expect(await statusOf()).toBe(before);
+});
+
 test('connected clients follow grants and revocations, and receive no changes of others', async () => {
   const { namespaces, users } = secure.kvs.admin;
   const clients = [await clientOf(tokens.ann), await clientOf(tokens.ann, true)];

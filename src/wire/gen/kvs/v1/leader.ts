@@ -343,6 +343,11 @@ export interface RestoreViewRequest {
   users: User[];
   /** The other fields of existing users are replaced. */
   replace: boolean;
+  /**
+   * Accepts a floor that is ahead of the view leader's clock. Otherwise it is refused with
+   * VERSIONS_AHEAD.
+   */
+  mayBeAhead: boolean;
 }
 
 export interface RestoreViewResponse {
@@ -3859,7 +3864,7 @@ export const CreateTokenResponse: MessageFns<CreateTokenResponse> = {
 };
 
 function createBaseRestoreViewRequest(): RestoreViewRequest {
-  return { versionFloor: 0, users: [], replace: false };
+  return { versionFloor: 0, users: [], replace: false, mayBeAhead: false };
 }
 
 export const RestoreViewRequest: MessageFns<RestoreViewRequest> = {
@@ -3872,6 +3877,9 @@ export const RestoreViewRequest: MessageFns<RestoreViewRequest> = {
     }
     if (message.replace !== false) {
       writer.uint32(24).bool(message.replace);
+    }
+    if (message.mayBeAhead !== false) {
+      writer.uint32(32).bool(message.mayBeAhead);
     }
     return writer;
   },
@@ -3913,6 +3921,14 @@ export const RestoreViewRequest: MessageFns<RestoreViewRequest> = {
             message.replace = reader.bool();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.mayBeAhead = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3933,6 +3949,7 @@ export const RestoreViewRequest: MessageFns<RestoreViewRequest> = {
     message.versionFloor = object.versionFloor ?? 0;
     message.users = object.users?.map((e) => User.fromPartial(e)) || [];
     message.replace = object.replace ?? false;
+    message.mayBeAhead = object.mayBeAhead ?? false;
     return message;
   },
 };
