@@ -54,8 +54,8 @@ export async function localSink(target: string): Promise<BackupSink> {
   if (isStream(target)) return streamSink(target, createWriteStream(target));
   refuseExisting(target);
   const partial = `${target}.${randomBytes(4).toString('hex')}.partial`;
-  const file = await open(partial, 'ax', 0o600).catch((error: Error) => {
-    throw Object.assign(error, { path: target });
+  const file = await open(partial, 'ax', 0o600).catch((error: NodeJS.ErrnoException) => {
+    throw Object.assign(error, { path: error.code === 'ENOENT' ? `${dirname(target)}/` : target });
   });
   return fileSink(target, partial, file);
 }
