@@ -109,9 +109,6 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
   });
 
   test('stops a server in an update only when the others are in sync, and drains none', async () => {
-    // Pods that start stall the others here, and the tests from here on count the servers in sync.
-    const options = { 'slow-after': 'off', 'down-after': '3s' };
-    await upgrade({ viewLeaders: { minReadySeconds: 0, options } });
     await cluster.until('three copies', async () => isComplete(await cluster.view()));
     // Without a pause, only the readiness probe holds the update back.
     const servers = { minReadySeconds: 0, env: [{ name: 'TZ', value: 'UTC' }] };
@@ -152,7 +149,10 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
     await cluster.survives(
       pods,
       () => cluster.power('off', 'node1'),
-      () => cluster.follow('Replace a node', 0, `NODE=node1 POD=${server}`),
+      async () => {
+        await cluster.follow('Replace a node', 0, 'NODE=node1');
+        await cluster.follow('Replace a node', 1, `POD=${server}`);
+      },
     );
     expect(memberOf(await cluster.view(), server).machine).toBe('node4');
   });

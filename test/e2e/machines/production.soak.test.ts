@@ -24,7 +24,12 @@ describeInSandbox('minio')('production on machines', () => {
     for (const name of NAMES) {
       await machines.follow(REPLACE, 0, name);
       // The member of etcd must not start under its former id.
-      await machines.on(name, 'rm -r /var/lib/private/*; ! systemctl start kvs-etcd');
+      // A new file system has the mode 755, and a failed attempt to join leaves that directory.
+      await machines.on(
+        name,
+        `cd /var/lib/private; rm -r ./*; chmod 755 .; mkdir -p kvs-etcd/member/snap
+        ! systemctl start kvs-etcd`,
+      );
       await machines.follow(REPLACE, 1, name);
     }
     const after = await machines.serverIds();
@@ -49,6 +54,26 @@ describeInSandbox('minio')('production on machines', () => {
     await machines.follow('Change options or renew certificates');
     expect((await inUse()).filter((line) => before.includes(line))).toEqual([]);
     await machines.on('db3', 'test -e /var/lib/kvs-server/audit.log');
+    await machines.expectAllWrites();
+  });
+
+  test('keeps its keys when it is created again with others', async () => {
+    const other =
+      'cp -a ~/kvs ~/other; cd ~/other; rm backup.key; kvs-client backup keygen backup.key';
+    const refusal = await machines.run(`${other}; ! kvs-machines create 2>&1`);
+    expect(refusal).toContain('has the keys of another cluster');
+    expect(await machines.on('db1', 'cat /etc/kvs/backup.key')).toBe(
+      await machines.run('cat backup.key'),
+    );
+  });
+
+  test('gets new certificates while all its daemons are stopped', async () => {
+    await machines.stopWriter();
+    for (const name of NAMES)
+      await machines.on(name, 'systemctl stop kvs-{server,viewleader,etcd}');
+    await machines.run(`kvs-client cert create-cluster $(cat hosts) --certs-dir certs --force
+      kvs-machines create`);
+    await machines.startWriter();
     await machines.expectAllWrites();
   });
 
