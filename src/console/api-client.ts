@@ -22,7 +22,7 @@ import {
 
 const TIMEOUT_MS = 5000;
 /** A silent server delays the charts by this time. */
-const CALL_MS = 1500;
+const ACTIVITY_MS = 1500;
 
 /** What the view leader in this process knows without the others. */
 export interface LastKnown extends Pick<ListLeadersResponse, 'leaders' | 'store'> {
@@ -80,18 +80,19 @@ export class ApiClient {
   }
 
   activity(address: string, request: GetActivityRequest): Promise<GetActivityResponse | CallError> {
-    return this.call(address, KeyValueServiceService.getActivity, request);
+    return this.call(address, KeyValueServiceService.getActivity, request, ACTIVITY_MS);
   }
 
   private call<Request, Answer>(
     address: string,
     method: Callable<Request, Answer>,
     request: Request,
+    timeoutMs = TIMEOUT_MS,
   ): Promise<Answer | CallError> {
     const { channels, credentials } = this;
     for (const [name, { isUsable }] of channels) if (!isUsable) channels.delete(name);
     if (!channels.has(address)) channels.set(address, new Channel(address, { credentials }));
-    const options = { clusterId: this.views.clusterId, timeoutMs: CALL_MS };
+    const options = { clusterId: this.views.clusterId, timeoutMs };
     return new Promise((resolve) => {
       channels.get(address)!.unary(method, request, options, resolve);
     });
