@@ -3,14 +3,13 @@ import { Buffer } from 'node:buffer';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { gunzipSync } from 'node:zlib';
 
 import { expect } from '@jest/globals';
 
 import { BUILD } from '../../../src/core/common/build.js';
 import type { Member, View } from '../../../src/core/view/view.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { decodeView } from '../../../src/wire/convert-view.js';
+import { decodeRecord } from '../../../src/viewstore/record-codec.js';
 import { Page } from '../sandbox/page.js';
 import { Sandbox } from '../sandbox/sandbox.js';
 
@@ -100,8 +99,7 @@ ${script}`);
     const path = `/api/v1/namespaces/kvs/secrets?fieldSelector=metadata.name=kvs-view${at}`;
     const { items } = JSON.parse(await this.run(`kubectl get --raw '${path}'`));
     const bytes = Buffer.from(items[0].data.view, 'base64');
-    // Skips the first line, because this build refuses the protocol version after an upgrade.
-    return decodeView(gunzipSync(bytes.subarray(bytes.indexOf('\n') + 1)));
+    return decodeRecord({ version: '1', bytes }, 'the Secret').record.view!;
   }
 
   async addNode(name: string, zone: string): Promise<void> {

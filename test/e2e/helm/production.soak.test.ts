@@ -73,20 +73,6 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
   test('survives the replacement of every disk in turn (M3)', () =>
     cluster.survivesNewDisks(SERVERS));
 
-  test('is upgraded to a later protocol version (C1)', async () => {
-    await cluster.run(`node test/e2e/upgrade/test-build.js ~/later 0.2.0 1 2
-      printf 'FROM %s\\nCOPY programs dist/programs\\n' $IMAGE:0.1.0 >~/later/dist/Containerfile
-      podman build -t $IMAGE:0.2.0 ~/later/dist
-      podman push $IMAGE:0.2.0`);
-    const stops = await stopsDuring(() => cluster.follow('Upgrade'));
-    expect(stops.map(([pod]) => pod)).toEqual(SERVERS.toReversed());
-    await cluster.follow('Upgrade', 1);
-    const status = JSON.parse(await cluster.run('kvs-admin upgrade status -o json'));
-    expect(status).toMatchObject({ state: 'current', protocol: 2, builds: ['0.2.0'] });
-    await cluster.writesContinue();
-    await cluster.expectAllWrites();
-  });
-
   test('recovers from a disaster with a backup that the schedule has started', () =>
     cluster.survivesDisaster(async () => {
       await upgrade({ backup: { schedule: '* * * * *' } });
@@ -188,6 +174,22 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
       kubectl -n ${source} rollout status statefulset
       kubectl -n ${source} exec shop-kvs-viewleader-0 -- kvs-client --timeout 1m set a 1`);
     expect(value).toMatch(/^OK/m);
+  });
+
+  // It comes last, because this build cannot read the view afterwards.
+  test('is upgraded to a later protocol version (C1)', async () => {
+    await cluster.startWriter('node4');
+    await cluster.run(`node test/e2e/upgrade/test-build.js ~/later 0.2.0 1 2
+      printf 'FROM %s\\nCOPY programs dist/programs\\n' $IMAGE:0.1.0 >~/later/dist/Containerfile
+      podman build -t $IMAGE:0.2.0 ~/later/dist
+      podman push $IMAGE:0.2.0`);
+    const stops = await stopsDuring(() => cluster.follow('Upgrade'));
+    expect(stops.map(([pod]) => pod)).toEqual(SERVERS.toReversed());
+    await cluster.follow('Upgrade', 1);
+    const status = JSON.parse(await cluster.run('kvs-admin upgrade status -o json'));
+    expect(status).toMatchObject({ state: 'current', protocol: 2, builds: ['0.2.0'] });
+    await cluster.writesContinue();
+    await cluster.expectAllWrites();
   });
 
   test('has run every command of the page', () => expect(cluster.page.unused()).toEqual([]));
