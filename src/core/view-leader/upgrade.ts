@@ -31,10 +31,11 @@ export type Finalized = { readonly ok: true; readonly former: number } | Operato
 /** `leaders`: all view leaders, this one included. */
 export function upgradeOf(draft: NextView, leaders: readonly LeaderBuild[]): UpgradeStatus {
   const holders = draft.holders();
-  // A server that was removed or replaced is checked when it registers again.
-  const servers = draft
-    .members()
-    .filter(({ ordinal, state }) => state !== MemberState.Replaced || holders.has(ordinal));
+  // A server that has left, also by a drain, is checked when it registers again.
+  const servers = draft.members().filter(({ ordinal, state, drained }) => {
+    const hasLeft = state === MemberState.Replaced || (drained && state !== MemberState.Up);
+    return !hasLeft || holders.has(ordinal);
+  });
   const all = [
     ...servers.map(({ ordinal, address, state, build }) => {
       const down = state === MemberState.Up ? '' : ', which is down,';

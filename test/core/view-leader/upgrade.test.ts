@@ -50,6 +50,20 @@ describe('finalizing an upgrade', () => {
     expect(protocolOf(harness.restart().view)).toBe(2);
   });
 
+  test('does not wait for a server that was drained and stopped, which cannot return as it is', () => {
+    const harness = clusterOf(NEW, NEW, NEW);
+    harness.register(4, { build: OLD });
+    const { id } = harness.view.members.get(4)!;
+    expect(harness.operator.drain(id, false)).toMatchObject({ ok: true });
+    harness.pass(1000);
+    expect(harness.leader.finalizeUpgrade(LEADERS).ok).toBe(false);
+    harness.alive.delete(4);
+    harness.pass(3000);
+    expect(harness.leader.finalizeUpgrade(LEADERS)).toEqual({ ok: true, former: 1 });
+    const back = { build: OLD, incarnation: 2 };
+    expect(harness.register(4, back)).toMatchObject({ code: 'INCOMPATIBLE_BUILD' });
+  });
+
   test.each([OLD, undefined])('waits for a standby with the build %j', (build) => {
     const { leader } = clusterOf(NEW, NEW, NEW);
     const leaders = [...LEADERS, { address: 'standby:1', build }];
