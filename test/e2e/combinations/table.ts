@@ -183,10 +183,10 @@ etcd.Proclaim                   o     denied  denied  ok      ok      ok      ok
 etcd.Resign                     o     denied  denied  ok      ok      ok      ok      ok        token
 etcd.Leader                     o     denied  denied  ok      ok      ok      ok      leader    token
 etcd.Observe                    o     denied  denied  cut     ok      ok      ok      gone      cut
-etcd.MemberList                 o     ok      ok      ok      ok      ok      ok      ok        token
-etcd.Status                     o     ok      ok      ok      ok      ok      ok      ok        token
-etcd.Alarm                      o     ok      ok      ok      ok      ok      ok      ok        token
-etcd.Defragment                 o     ok      ok      ok      ok      ok      ok      ok        token
+etcd.MemberList                 o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Status                     o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Alarm                      o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Defragment                 o     denied  denied  ok      ok      ok      ok      ok        token
 etcd.Hash                       o     denied  denied  ok      ok      ok      ok      ok        token
 etcd.HashKV                     o     denied  denied  ok      ok      ok      ok      ok        token
 etcd.Snapshot                   o     denied  denied  denied  denied  denied  denied  denied    token
