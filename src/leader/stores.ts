@@ -30,7 +30,8 @@ export function isShared(store: string): boolean {
 }
 
 /** Opens the view leader's store, and moves the view there if the options say so. */
-export async function openStore(options: StoreOptions, log: Logger): Promise<ViewStore> {
+export async function openStore(given: StoreOptions, log: Logger): Promise<ViewStore> {
+  const options = { ...given, warn: (text: string) => log.warn(text) };
   const { viewStore, moveFrom } = options;
   if (options.insecureViewStore === true) {
     log.warn(`--insecure-view-store: every process that can write to ${viewStore} can become root`);

@@ -29,6 +29,10 @@ export const ETCD_HINT =
   'start every member with https URLs, --client-cert-auth, --peer-client-cert-auth and the ' +
   'etcd files of `kvs-client cert create-cluster`';
 
+const UNLISTED =
+  'denies its member list to this user, so only the given addresses were tried for strangers; ' +
+  'check that the peer port of every member has --peer-client-cert-auth';
+
 /** `refused`: in the handshake. `denied`: by etcd's permissions. */
 type Outcome = 'served' | 'refused' | 'denied' | 'unknown';
 type Attempt = (url: URL, tls: ConnectionOptions) => Promise<Outcome>;
@@ -49,12 +53,14 @@ export class EtcdProbes {
   private first: Promise<void> | null = null;
   private dueMs = 0;
   private clusterId = '';
+  private hasWarned = false;
 
   constructor(
     private readonly store: string,
     private readonly key: Buffer,
     private readonly etcd: EtcdConnection,
     private readonly certsDir: string,
+    private readonly warn: (text: string) => void,
   ) {}
 
   /**
@@ -98,6 +104,8 @@ export class EtcdProbes {
       )
       .catch((error: RemoteProblem) => {
         if (error.problem !== 'DENIED') throw error;
+        if (!this.hasWarned) this.warn(`${this.store} ${UNLISTED}`);
+        this.hasWarned = true;
         return { members: [] };
       });
     const ports = new Map(etcd.members.all.map((one) => [`https://${one.address}`, this.asClient]));

@@ -32,7 +32,10 @@ export class EtcdViewStore implements ViewStore {
   static async open(
     url: string,
     place: { readonly addresses: readonly string[]; readonly name: string },
-    options: EtcdOptions & { readonly mustAuthenticate: boolean },
+    options: EtcdOptions & {
+      readonly mustAuthenticate: boolean;
+      readonly warn: (text: string) => void;
+    },
     env: NodeJS.ProcessEnv,
   ): Promise<EtcdViewStore> {
     const etcd = await EtcdConnection.open(url, place.addresses, options, env);
@@ -43,7 +46,8 @@ export class EtcdViewStore implements ViewStore {
         'without etcd-ca.crt in --certs-dir, or --etcd-cacert, etcd is reached without TLS';
       throw insecure(url, what, ETCD_HINT);
     }
-    return new EtcdViewStore(url, key, etcd, new EtcdProbes(url, key, etcd, options.certsDir!));
+    const probes = new EtcdProbes(url, key, etcd, options.certsDir!, options.warn);
+    return new EtcdViewStore(url, key, etcd, probes);
   }
 
   async read(signal: AbortSignal): Promise<StoredValue | null> {

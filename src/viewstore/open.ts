@@ -18,6 +18,8 @@ export interface ViewStoreOptions {
   readonly certsDir?: string;
   /** Lets a cluster with certificates use a store that strangers can write. */
   readonly insecureViewStore?: boolean;
+  /** Called if it cannot be tried completely whether the store admits strangers. */
+  readonly warn?: (text: string) => void;
   /** Source of `ETCDCTL_…`, `KUBECONFIG` and the like. Default: that of this process. */
   readonly env?: NodeJS.ProcessEnv;
 }
@@ -35,13 +37,18 @@ export async function openViewStore(
   url: string,
   options: ViewStoreOptions = {},
 ): Promise<ViewStore> {
-  const { env = process.env, certsDir } = options;
+  const { env = process.env, certsDir, warn = () => undefined } = options;
   const mustAuthenticate = needsAuthentication(options);
   const etcd = ETCD_URL.exec(url);
   if (etcd !== null) {
     const place = { addresses: parseAddresses(etcd[1]!, ETCD_PORT), name: etcd[2]! };
     const { EtcdViewStore } = await import('./etcd.js');
-    return EtcdViewStore.open(url, place, { ...options.etcd, certsDir, mustAuthenticate }, env);
+    return EtcdViewStore.open(
+      url,
+      place,
+      { ...options.etcd, certsDir, mustAuthenticate, warn },
+      env,
+    );
   }
   const kubernetes = KUBERNETES_URL.exec(url);
   if (kubernetes !== null) {

@@ -9,6 +9,7 @@ import { createClient, createCluster, createNode } from '../../../src/cli/files/
 import { EtcdCluster, type EtcdOptions } from '../../../src/tools/harness/etcd-cluster.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { freePorts } from '../../../src/tools/harness/spawned.js';
+import { EtcdConnection } from '../../../src/viewstore/etcd-connection.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime } from '../../viewstore/contract.js';
 import { afterTest, newCluster, temporaryDirectory } from '../support.js';
@@ -150,6 +151,21 @@ describeWith('etcd', 'etcdctl')('the etcd of a cluster with certificates', () =>
     await becomes(store, /^used/);
     await etcd.control('auth', 'disable');
     await becomes(store, OWN_CA);
+  });
+
+  test('one that denies its member list is used with one warning', async () => {
+    const { call } = EtcdConnection.prototype;
+    const spy = jest.spyOn(EtcdConnection.prototype, 'call');
+    afterTest(() => spy.mockRestore());
+    // Only some releases of etcd deny it to users other than root.
+    spy.mockImplementation(function (this: EtcdConnection, ...args) {
+      if (!args[1].path.endsWith('/MemberList')) return call.apply(this, args);
+      return Promise.reject(Object.assign(new Error('denied'), { problem: 'DENIED' }));
+    });
+    const warn = jest.fn();
+    const store = await open((await start()).url(), { certsDir, warn });
+    expect(await verdictOf(store)).toBe('used');
+    expect(warn.mock.calls).toEqual([[expect.stringContaining('denies its member list')]]);
   });
 
   test('a password over TLS counts only once etcd requires it', async () => {
