@@ -80,15 +80,13 @@ groups:
           runbook_url: docs/operating.md#kvsrequestsfailing
 
       - alert: KvsClientsRefused
-        # These calls never become requests. A server that has had no request has no such series.
-        expr: |
-          sum by (job) (rate(kvs_calls_refused_total{reason!="not_allowed"}[5m]))
-          > (sum by (job) (rate(kvs_requests_total[5m])) or 0 * group by (job) (kvs_ready))
+        # These calls never become requests. One client that fails once a minute is enough.
+        expr: sum by (job) (increase(kvs_calls_refused_total{reason!="not_allowed"}[5m])) > 4
         for: 10m
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.job }} refuses more calls than it answers requests.'
+          summary: '{{ $labels.job }} keeps refusing the calls of a client.'
           runbook_url: docs/operating.md#kvsclientsrefused
 
       - alert: KvsRequestsStopped

@@ -28,7 +28,10 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     kvs_damages_total: '1x60',
   },
   KvsCertificateExpired: { kvs_certificate_expiry_timestamp_seconds: '600x10 stale' },
-  KvsClientsRefused: { kvs_calls_refused_total: '0+60x60' },
+  'KvsClientsRefused for one client among many': {
+    kvs_calls_refused_total: '0+1x60',
+    kvs_requests_total: '0+9000x60',
+  },
   'KvsRequestsFailing in a small namespace': {
     'kvs_requests_total namespace="large",code="OK"': '0+9000x60',
     'kvs_requests_total namespace="small",code="DAMAGED"': '0+9x60',

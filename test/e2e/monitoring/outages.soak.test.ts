@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
-import { connect } from '../../../src/client/index.js';
+import { connect, type ConnectOptions } from '../../../src/client/index.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { SmallDisk } from '../../support/small-disk.js';
@@ -113,7 +113,7 @@ const OUTAGES: readonly Outage[] = [
     alert: 'KvsCertificateExpired',
   },
   {
-    name: 'the certificate of a running client expires',
+    name: 'the certificate of one running client expires, while another one is busy',
     cause: writeBeyondExpiry,
     alert: 'KvsClientsRefused',
   },
@@ -135,10 +135,17 @@ function hang(processes: readonly Process[]): void {
 }
 
 async function writeBeyondExpiry({ certsDir, cluster }: Site): Promise<void> {
+  const valid = temporaryDirectory();
+  await createClient('root', valid, { caDir: certsDir });
+  await keepWriting({ ...cluster.clientOptions, tls: { directory: valid } }, 10);
   await createClient('root', certsDir, { validMs: 15_000, force: true });
-  const client = await connect(cluster.clientOptions);
+  await keepWriting(cluster.clientOptions, 500);
+}
+
+async function keepWriting(options: ConnectOptions, everyMs: number): Promise<void> {
+  const client = await connect(options);
   afterTest(() => client.close({ timeoutMs: 0 }));
-  const timer = setInterval(() => void client.set('key', 'value').catch(() => null), 500);
+  const timer = setInterval(() => void client.set('key', 'value').catch(() => null), everyMs);
   afterTest(() => clearInterval(timer));
 }
 
