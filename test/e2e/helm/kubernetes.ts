@@ -43,6 +43,9 @@ export class Kubernetes {
   acknowledged = 0;
   private sandbox!: Sandbox;
 
+  /** `writerOptions`: source text that is added to the options of the page's program. */
+  constructor(private readonly writerOptions = '') {}
+
   /** Starts node1 in the zone z1, and so on up to node3, and follows step 1. */
   async start({ dnsCacheSeconds = 0 } = {}): Promise<void> {
     this.sandbox = await Sandbox.start();
@@ -125,7 +128,7 @@ ${script}`);
 import { readFile } from 'node:fs/promises';
 import { setTimeout } from 'node:timers/promises';
 import { connect } from '/opt/kvs/dist/client/index.js';
-${this.page.commands('5. Connect a program', 1).replace('connect({', 'connect({ timeoutMs: 60_000,')}
+${this.page.commands('5. Connect a program', 1).replace('connect({', `connect({ ${this.writerOptions}`)}
 for (let key = ${this.acknowledged + 1}; ; key += 1) {
   await kvs.set(String(key), 'value');
   console.log(key);

@@ -27,7 +27,8 @@ interface Endpoint {
 const TEMPLATE = 'helm template kvs deploy/helm/kvs -n kvs --values ~/kvs/values.yaml';
 
 describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
-  const cluster = new Kubernetes();
+  // Other tests share the CPUs. The soak test has the default timeout.
+  const cluster = new Kubernetes('timeoutMs: 60_000,');
 
   beforeAll(() => cluster.start());
   beforeAll(async () => {

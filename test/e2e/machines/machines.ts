@@ -25,6 +25,9 @@ export class Machines {
   private acknowledged = 0;
   private sandbox!: Sandbox;
 
+  /** `writerOptions`: source text that is added to the options of the page's program. */
+  constructor(private readonly writerOptions = '') {}
+
   /** Boots the machines, follows the six steps, and starts the writer. */
   async start(): Promise<void> {
     this.sandbox = await Sandbox.start();
@@ -104,7 +107,7 @@ export class Machines {
 import { readFile } from 'node:fs/promises';
 import { setTimeout } from 'node:timers/promises';
 import { connect } from '/root/package/dist/index.js';
-${this.page.commands('5. Connect a program', 1).replace('connect({', 'connect({ timeoutMs: 60_000,')}
+${this.page.commands('5. Connect a program', 1).replace('connect({', `connect({ ${this.writerOptions}`)}
 for (let key = ${this.acknowledged + 1}; ; key += 1) {
   await kvs.set(String(key), 'value');
   console.log(key);

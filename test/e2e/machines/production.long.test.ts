@@ -8,7 +8,8 @@ import { Machines, REPLACE } from './machines.js';
 jest.setTimeout(900_000);
 
 describeInSandbox('minio')('production on machines', () => {
-  const machines = new Machines();
+  // Other tests share the CPUs. The soak test has the default timeout.
+  const machines = new Machines('timeoutMs: 60_000,');
 
   beforeAll(() => machines.start());
   afterAll(() => machines.stop());
