@@ -82,6 +82,8 @@ test('the newest backup is chosen only among those of one cluster', async () => 
 test('a directory that does not exist is not created, because its disk may be missing', async () => {
   const { code, stderr } = await kvsClient(['backup', `${directory}missing/`], { client });
   expect([code, stderr]).toEqual([1, expect.stringContaining('FILE_NOT_FOUND')]);
+  const named = await kvsClient(['backup', `${directory}missing/monday.kvs`], { client });
+  expect(named.stderr).toContain(`there is no directory ${directory}missing/`);
   expect(readdirSync(directory)).toEqual([]);
 });
 

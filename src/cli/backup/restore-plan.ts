@@ -29,6 +29,8 @@ export interface RestoreOptions {
   readonly withUsers?: boolean | undefined;
   /** Accepts versions that are ahead of the clock. */
   readonly withVersions?: boolean | undefined;
+  /** Accepts numbers of replicas that add buckets to a cluster in use. */
+  readonly withReplicas?: boolean | undefined;
 }
 
 /** A namespace of the backup, with its name in the cluster. */
@@ -74,17 +76,20 @@ export function refuseOtherKind({ saved: { space }, name }: RestoreTarget, view:
   throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
 
-/** Throws if the namespace would add buckets, which stay after its deletion. */
-export function refuseNewPool({ saved, name }: RestoreTarget, view: View): void {
+/** True if the namespace would add buckets, which stay after its deletion. */
+export function addsBuckets({ saved, name }: RestoreTarget, view: View): boolean {
   const { replicas } = saved.space;
-  if (replicas === 0 || view.parameters.policy === 'shards') return;
-  if (namespaceNamed(view, name) !== undefined) return;
-  if (Array.from(view.namespaces.values()).some((one) => one.replicas === replicas)) return;
-  const what = `namespace ${name} has ${replicas} replicas, which would add buckets to the cluster`;
-  const hint =
-    'nothing was written; create it first with `kvs-client namespace create`, with the number of ' +
-    'replicas that you want';
-  throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
+  if (replicas === 0 || view.parameters.policy === 'shards') return false;
+  if (namespaceNamed(view, name) !== undefined) return false;
+  return !Array.from(view.namespaces.values()).some((one) => one.replicas === replicas);
+}
+
+export function bucketsAdded({ saved, name }: RestoreTarget): CommandError {
+  const what =
+    `namespace ${name} has ${saved.space.replicas} replicas, which would add buckets to the ` +
+    'cluster for good; nothing was written';
+  const hint = 'add --with-replicas, or create the namespace first with other replicas';
+  return new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
 
 /** Throws if the backup may use what the cluster has not activated (C1). */

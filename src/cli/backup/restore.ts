@@ -25,9 +25,10 @@ import { badBackup, blocksOf } from './blocks.js';
 import { askEachLog } from './cluster-snapshot.js';
 import { type Contents, recordsIn, type SavedRecord } from './contents.js';
 import {
+  addsBuckets,
+  bucketsAdded,
   isOriginal,
   kindOf,
-  refuseNewPool,
   refuseOlderCluster,
   refuseOtherKind,
   type RestoreOptions,
@@ -105,8 +106,6 @@ export class Restore {
     const view = await inside.wholeView((await inside.view()).epoch);
     refuseOlderCluster(contents, view);
     for (const target of targets) refuseOtherKind(target, view);
-    if (namespace !== undefined && source.isAuthenticated !== true)
-      refuseNewPool(targets[0]!, view);
     const isOther = view.clusterId !== contents.view.clusterId;
     const hasOwn = liveNamespaces(view).some(
       (one) => one.number > 0 && one.name !== ETCD_NAMESPACE,
@@ -118,6 +117,9 @@ export class Restore {
     const isTrusted = isNew && source.isAuthenticated === true;
     const { withUsers = isTrusted, withVersions = isTrusted } = this.options;
     if (withUsers) this.resumeWith.push('--with-users');
+    const wider = targets.find((target) => addsBuckets(target, view));
+    if (wider !== undefined && !isNew && !this.options.withReplicas) throw bucketsAdded(wider);
+    if (wider !== undefined) this.resumeWith.push('--with-replicas');
     const wallMs = Date.now();
     const versionFloor = versionFloorOf(contents, wallMs);
     const isFileAhead = isAhead(versionFloor, view.parameters.versionFloor, wallMs);

@@ -87,6 +87,7 @@ function addRestoreCommand(program: Command, session: Session): void {
       'accept the users that `backup verify` lists, and in a new cluster also the settings',
     )
     .option('--with-versions', 'accept versions that are ahead of the clock, for the whole cluster')
+    .option('--with-replicas', 'accept numbers of replicas that add buckets to a cluster in use')
     .addHelpText(
       'after',
       '\nExamples:\n  $ kvs-client restore s3://backups/kvs/ --backup-key-file backup.key\n' +

@@ -13,6 +13,7 @@ import {
 } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { AHEAD_MS, isAhead } from '../view/version-floor.js';
 import { checkpointIn } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
@@ -39,6 +40,10 @@ export const BEING_RESTORED =
 
 const OTHER_BACKUP =
   'the namespace has a part of another backup: finish that restore, or delete the namespace';
+
+const AHEAD =
+  "the revision is ahead of the server's clock, and would raise the versions of other " +
+  'namespaces; nothing was written; check the clocks of the server and of this machine';
 
 const DAMAGED_PARTS =
   'every copy of what was restored so far is damaged; run the command again, with ' +
@@ -99,6 +104,14 @@ export class Restores {
     if (isTooLarge(part)) {
       const why = `a part of a backup has at most ${LIMITS.orderedKeys} keys, and fewer large ones`;
       host.refuse(request, log.id, Code.TooLarge, why);
+      return;
+    }
+    // The namespaces of a log share its versions, so the revision would raise theirs, too (S3).
+    if (
+      !isUnderWay &&
+      isAhead(part.oldest, host.view.parameters.versionFloor, host.wallMs + AHEAD_MS)
+    ) {
+      host.refuse(request, log.id, Code.Invalid, AHEAD);
       return;
     }
     if (!isUnderWay) this.begin(space, part);

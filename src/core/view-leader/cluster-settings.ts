@@ -2,7 +2,7 @@ import type { NextView } from './next-view.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
 import type { BucketId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { floorAfterLoss, isAhead } from '../view/version-floor.js';
+import { AHEAD_MS, floorAfterLoss, isAhead } from '../view/version-floor.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn, liveNamespaces } from '../view/namespace.js';
 import type { View, ViewParameters } from '../view/view.js';
@@ -54,7 +54,7 @@ export class ClusterSettings {
 
   /** True if this floor of versions is above the present one, and ahead of the clock. */
   isAhead(versionFloor: number): boolean {
-    return isAhead(versionFloor, this.draft.parameters.versionFloor, this.time().wallMs);
+    return isAhead(versionFloor, this.draft.parameters.versionFloor, this.time().wallMs + AHEAD_MS);
   }
 
   /** Raises the floor of versions. It never falls. */

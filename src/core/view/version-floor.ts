@@ -7,8 +7,8 @@ const VERSIONS_PER_MS = 1000;
 const FIRST_MS = 1_767_225_600_000;
 /** Skipped where no clock shows how many versions were assigned. */
 const VERSIONS_SKIPPED = 2 ** 32;
-/** The machine that restores or imports may be ahead of the view leader by this, ms. */
-const AHEAD_MS = 60_000;
+/** The clock of the machine that restores or imports may be ahead of a daemon's by this, ms. */
+export const AHEAD_MS = 60_000;
 
 /** Returns more versions than a log can assign in this time. */
 export function versionsIn(durationMs: number): number {
@@ -22,7 +22,7 @@ export function versionsUntil(wallMs: number): Version {
 
 /** True if this version would raise those of a cluster beyond its floor and beyond the clock. */
 export function isAhead(version: Version, floor: Version | undefined, wallMs: number): boolean {
-  return version > Math.max(floor ?? 0, versionsUntil(wallMs + AHEAD_MS));
+  return version > Math.max(floor ?? 0, VERSIONS_SKIPPED, versionsUntil(wallMs));
 }
 
 /**

@@ -177,13 +177,29 @@ test('a file cannot get other revisions after it was checked', async () => {
   await expect(run.run(swapped)).rejects.toThrow('begin at different revisions');
 });
 
-test('a file for one namespace adds no buckets, unless the operator has created it', async () => {
+test('a file adds buckets to a cluster in use only if that is accepted', async () => {
   const file = await forged(({ header }) => set(header?.view?.namespaces[0], { replicas: 16 }));
   const [args, before] = [[file, '--namespace', 'shop', '--as', 'wide'], await outside()];
   expect((await restore(used, ...args)).stderr).toContain('would add buckets');
+  expect((await restore(used, file, '--existing', 'keep')).stderr).toContain('would add buckets');
   await used.admin.namespaces.create('wide', { kind: 'ordered' });
   expect((await restore(used, ...args)).code).toBe(0);
   expect(await outside()).toEqual(before);
+  const other = await newStore();
+  await other.set('own', '');
+  expect((await restore(other, file, '--existing', 'keep', '--with-replicas')).code).toBe(0);
+  expect((await restore(await newStore(), file)).code).toBe(0);
+});
+
+test('a file cannot raise the versions to a few seconds ahead of the clock', async () => {
+  const createdMs = Date.now();
+  const version = versionsUntil(createdMs + 50_000) - 2 ** 36;
+  const file = await forged(({ header }) => set(header, { version, createdMs: createdMs + 1 }));
+  const clock = jest.spyOn(Date, 'now').mockReturnValue(createdMs);
+  const { stderr } = await restore(used, file, '-n', 'shop', '--as', 'early').finally(() =>
+    clock.mockRestore(),
+  );
+  expect(stderr).toContain('the backup would raise the versions');
 });
 
 test('the clock of the restoring machine alone cannot raise the versions', async () => {
@@ -201,6 +217,16 @@ test('an etcd cannot raise the versions by its revision', async () => {
   const source = { clusterId: '1', revision: HUGE } as EtcdSource;
   const begun = new EtcdImport(source, used, 'imported').begin(() => {});
   await expect(begun).rejects.toMatchObject({ code: 'VERSIONS_AHEAD' });
+  expect(await outside()).toEqual(before);
+});
+
+test('an etcd cannot raise the versions if the clock of the importing machine is ahead', async () => {
+  const revision = versionsUntil(Date.now() + HOUR_MS);
+  const run = new EtcdImport({ clusterId: '1', revision } as EtcdSource, used, 'imported');
+  const before = await outside();
+  const clock = jest.spyOn(Date, 'now').mockReturnValue(Date.now() + 2 * HOUR_MS);
+  const begun = run.begin(() => {}).finally(() => clock.mockRestore());
+  await expect(begun).rejects.toThrow("ahead of the server's clock");
   expect(await outside()).toEqual(before);
 });
 
