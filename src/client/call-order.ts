@@ -4,12 +4,12 @@ import { Code, CODES } from '../core/common/codes.js';
 import {
   changesOf,
   type Draft,
-  isOfBucket,
   isWrite,
   type Operation,
   type Result,
   stamped,
 } from '../core/common/operation.js';
+import { isOfBucket } from '../core/common/operation-kinds.js';
 import {
   conditionsIn,
   isInRange,

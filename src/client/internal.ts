@@ -1,6 +1,7 @@
 import type { BucketId, Epoch } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
-import { OperationKind, type Result } from '../core/common/operation.js';
+import type { Result } from '../core/common/operation.js';
+import { OperationKind } from '../core/common/operation-kinds.js';
 import type { RestorePart } from '../core/common/ordered.js';
 import type { SnapshotRequest } from '../core/common/snapshot.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../core/view/namespace.js';

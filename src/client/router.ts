@@ -5,17 +5,16 @@ import { holdersOf } from '../core/causal/gossip.js';
 import {
   afterDoubt,
   type Draft,
-  isOfBucket,
   isLongPoll,
   isRecordedAbort,
   isWrite,
   type Operation,
-  OperationKind,
   refused,
   type Result,
   sizeOf,
   stamped,
 } from '../core/common/operation.js';
+import { isOfBucket, OperationKind } from '../core/common/operation-kinds.js';
 import { Mode, namespaceOf, namespaceText } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { WindowMap } from '../core/common/window-map.js';
@@ -23,7 +22,7 @@ import { Code, CODES } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import { slownessOf } from '../core/view/slow-members.js';
 import { isUp, type Member, type View } from '../core/view/view.js';
-import { WriteClock } from '../core/common/write-clock.js';
+import { WriteClock } from './write-clock.js';
 import { perProcess } from '../runtime/this-process.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { type Asker, LARGE_BYTES, type LinkBroken } from '../transport/streams/exchange-client.js';

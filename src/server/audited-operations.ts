@@ -9,14 +9,13 @@ import { LIMITS } from '../core/common/limits.js';
 import {
   changesOf,
   ConditionKind,
-  isOfBucket,
   isWrite,
   keysOf,
   NO_SUCH_VERSION,
   type Operation,
-  OperationKind,
   type Result,
 } from '../core/common/operation.js';
+import { isOfBucket, OperationKind } from '../core/common/operation-kinds.js';
 import {
   onlyKeyOf,
   type OrderedRequest,

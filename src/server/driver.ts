@@ -9,13 +9,8 @@ import type {
   PeerMessage,
   ViewUpdate,
 } from '../core/protocol/messages.js';
-import {
-  isOfLog,
-  isRead,
-  type Operation,
-  readdressed,
-  type Result,
-} from '../core/common/operation.js';
+import { type Operation, readdressed, type Result } from '../core/common/operation.js';
+import { isOfLog, isRead } from '../core/common/operation-kinds.js';
 import { causalHalves } from '../core/protocol/causal-record.js';
 import {
   DamagedBucket,
@@ -248,7 +243,7 @@ export class Driver implements Outbox {
    * cannot wait for that, because its checks must hold at the instant at which it reads.
    */
   private sortFor(operation: Operation): Promise<void> | null {
-    if (!isOfLog(operation) || operation.snapshot !== null) return null;
+    if (!isOfLog(operation.kind) || operation.snapshot !== null) return null;
     const { view, running } = this.machine;
     const isCausal = view.namespaces.get(namespaceOf(operation.key))?.mode === Mode.Causal;
     const buckets = (isCausal ? view : running).rows[operation.bucket]?.buckets;

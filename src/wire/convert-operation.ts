@@ -4,10 +4,10 @@ import {
   type ConditionalWrite,
   NO_RECORDS,
   Operation,
-  OperationKind,
   Result,
   type AnsweredRecord,
 } from '../core/common/operation.js';
+import { type OperationKind, Part, takes } from '../core/common/operation-kinds.js';
 import { Code } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import { asBuffer, fromBinary, toBinary, WireError } from './binary.js';
@@ -130,17 +130,15 @@ export function operationFromWire(
   const operation = maySpeakAsServer(identity) ? sent : withoutServerFields(sent);
   const writes = operation.writes.length === 0 ? null : operation.writes.map(writeFromWire);
   const keys = operation.keys.map(toBinary);
-  const isGetr = operation.kind === (OperationKind.GetR as number);
+  const kind = operation.kind as number as OperationKind;
   // Operations with several keys are routed by the first one.
-  const isSetr = operation.kind === (OperationKind.SetR as number);
-  const { Set, Add } = OperationKind;
-  const hasValue = operation.kind === (Set as number) || operation.kind === (Add as number);
-  const key = isSetr ? writes?.[0]?.key : isGetr ? keys[0] : undefined;
-  const draft = Operation.draft(
-    operation.kind as unknown as OperationKind,
-    key ?? toBinary(operation.key),
-  );
-  draft.value = hasValue ? operation.value : null;
+  const key = takes(kind, Part.Writes)
+    ? writes?.[0]?.key
+    : takes(kind, Part.Reads)
+      ? keys[0]
+      : null;
+  const draft = Operation.draft(kind, key ?? toBinary(operation.key));
+  draft.value = takes(kind, Part.Value) ? operation.value : null;
   draft.condition = conditionFromWire(operation.condition);
   draft.ifVersion = operation.ifVersion;
   draft.client = client;
@@ -154,7 +152,7 @@ export function operationFromWire(
   draft.bucketEpoch = operation.bucketEpoch;
   draft.timeoutMs = Math.min(operation.timeoutMs, LIMITS.timeoutMs);
   draft.hops = operation.hops;
-  draft.reads = isGetr ? { keys, holdMs: operation.holdMs } : null;
+  draft.reads = takes(kind, Part.Reads) ? { keys, holdMs: operation.holdMs } : null;
   draft.context = operation.context === undefined ? null : contextFromWire(operation.context);
   draft.ttlMs = operation.ttlMs;
   draft.stamp = operation.clock === 0 ? null : { clock: operation.clock, isFirm: operation.firm };

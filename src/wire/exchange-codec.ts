@@ -5,10 +5,10 @@ import {
   ConditionKind,
   type ConditionalWrite,
   Operation,
-  OperationKind,
   readdressed,
   sizeOf,
 } from '../core/common/operation.js';
+import { OperationKind, isKind, Part, takes, TRAITS } from '../core/common/operation-kinds.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { OrderedRequest } from '../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../core/common/session-context.js';
@@ -332,7 +332,7 @@ function readOperation(
     ordered !== null
       ? kind === OperationKind.OrderedRead && writes === null
       : writes === null
-        ? isOfOneKey(kind)
+        ? isKind(kind) && TRAITS[kind].target === 'key'
         : kind === OperationKind.SetR;
   if (!isPlain || !isInRange || !isOfThese) {
     input.at = start;
@@ -345,7 +345,7 @@ function readOperation(
     kind as OperationKind, // Operations with several keys are routed by the first one.
     writes?.[0]?.key ?? key,
   );
-  operation.value = kind === OperationKind.Set || kind === OperationKind.Add ? value : null;
+  operation.value = takes(operation.kind, Part.Value) ? value : null;
   operation.condition = conditionOf(condition);
   operation.ifVersion = ifVersion;
   operation.client = client;
@@ -372,11 +372,6 @@ let lastContext = NO_CONTEXT;
 function contextAt(epoch: Epoch): Context {
   if (lastContext.epoch !== epoch) lastContext = { ...NO_CONTEXT, epoch };
   return lastContext;
-}
-
-function isOfOneKey(kind: number): boolean {
-  const { Get, Set, Delete, Add, Expire } = OperationKind;
-  return kind === Get || kind === Set || kind === Delete || kind === Add || kind === Expire;
 }
 
 function conditionOf(number: number): ConditionKind {

@@ -4,12 +4,11 @@ import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { Code } from '../../src/core/common/codes.js';
 import {
   ConditionKind,
-  isRead,
   NO_SUCH_VERSION,
   Operation,
-  OperationKind,
   type Result,
 } from '../../src/core/common/operation.js';
+import { isRead, OperationKind } from '../../src/core/common/operation-kinds.js';
 import { only, type Step } from '../../src/core/common/ordered.js';
 import { bothOf, NO_CONTEXT } from '../../src/core/common/session-context.js';
 import { FIRST_ORDERED, keyIn } from '../../src/core/view/namespace.js';

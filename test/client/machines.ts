@@ -7,7 +7,7 @@ import { Links } from '../../src/client/links.js';
 import { Router } from '../../src/client/router.js';
 import { Code } from '../../src/core/common/codes.js';
 import { readdressed, refused } from '../../src/core/common/operation.js';
-import { WriteClock } from '../../src/core/common/write-clock.js';
+import { WriteClock } from '../../src/client/write-clock.js';
 import { FIRST_ORDERED, Mode, type Namespace } from '../../src/core/view/namespace.js';
 import type { LogRow, View } from '../../src/core/view/view.js';
 import { codecOf } from '../../src/tools/sim/codec.js';

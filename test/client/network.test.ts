@@ -10,7 +10,8 @@ import { connect, type ConnectOptions, type KvsClient } from '../../src/client/i
 import { Links } from '../../src/client/links.js';
 import { ServerRoutes } from '../../src/client/server-routes.js';
 import { ViewSource } from '../../src/client/view-source.js';
-import { Operation, OperationKind } from '../../src/core/common/operation.js';
+import { Operation } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { waitFor } from '../../src/embedded/daemon.js';
 import { Relay } from '../../src/tools/harness/relay.js';
 import { Listener } from '../../src/transport/listener.js';

@@ -2,7 +2,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { HashedStore } from '../../src/client/store/hashed-store.js';
 import { Code } from '../../src/core/common/codes.js';
-import { OperationKind } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 import { hashedWith } from './offline.js';
 

@@ -16,11 +16,11 @@ import {
   ConditionKind,
   type ConditionalWrite,
   Operation,
-  OperationKind,
   type ReadSet,
   type Result,
   type StoredRecord,
 } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import type {
   Alarm,
   Completion,

@@ -10,10 +10,10 @@ import {
   type ConditionalWrite,
   NO_SUCH_VERSION,
   Operation,
-  OperationKind,
   refused,
   type Result,
 } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { answerAt, only, type OrderedRequest, type Step } from '../../src/core/common/ordered.js';
 import { keyIn } from '../../src/core/view/namespace.js';
 import { kindOf } from '../../src/core/view/validate-operation.js';

@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { DEFAULT_SERVER_SETTINGS } from '../../src/core/protocol/server-context.js';
-import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { Operation, Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { LogReplay } from '../../src/core/server/log-replay.js';
 import { Code } from '../../src/core/common/codes.js';
 import { causalHalves } from '../../src/core/protocol/causal-record.js';

@@ -5,7 +5,8 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../src/core/common/codes.js';
-import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { Operation, Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { answerAt } from '../../src/core/common/ordered.js';
 import { DEFAULT_NAMESPACE, USUAL_HISTORY } from '../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../src/core/view/view.js';

@@ -2,7 +2,8 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../src/core/common/operation.js';
+import { Operation } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../../src/core/view/namespace.js';
 import { MemberState, NO_VIEW, type View } from '../../src/core/view/view.js';
 import { addNamespaces, ViewEvents } from '../../src/leader/metrics.js';

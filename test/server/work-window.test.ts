@@ -4,7 +4,8 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../src/core/common/codes.js';
-import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { Operation, Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { only } from '../../src/core/common/ordered.js';
 import { clock } from '../../src/runtime/clock.js';
 import { GatewayCall } from '../../src/server/gateway/gateway-call.js';

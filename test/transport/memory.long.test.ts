@@ -5,7 +5,8 @@ import { credentials, type ServiceError, status } from '@grpc/grpc-js';
 import { expect, jest, test } from '@jest/globals';
 
 import { clock } from '../../src/runtime/clock.js';
-import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
+import { Operation, type Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { Code } from '../../src/core/common/codes.js';
 import { Flag, Setting, settingsOf } from '../../src/transport/http2/frame.js';
 import { Memory } from '../../src/transport/http2/memory.js';

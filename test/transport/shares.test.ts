@@ -12,7 +12,8 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { Code } from '../../src/core/common/codes.js';
-import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
+import { Operation, type Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import type { View } from '../../src/core/view/view.js';
 import { leaderRelay, RELAYED } from '../../src/server/leader-relay.js';
 import { Channel } from '../../src/transport/grpc/channel.js';

@@ -1,7 +1,8 @@
 // Servers and clients of operations for the tests of the transport.
 import { afterEach } from '@jest/globals';
 
-import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { Operation, Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { Code } from '../../src/core/common/codes.js';
 import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';

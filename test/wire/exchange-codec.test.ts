@@ -8,7 +8,8 @@ import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import { MAX_INCARNATION } from '../../src/core/common/ids.js';
 import { type PeerMessage, Prepare } from '../../src/core/protocol/messages.js';
-import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { Operation, Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { Code } from '../../src/core/common/codes.js';
 import { fromBinary, toBinary, WireError } from '../../src/wire/binary.js';
 import {

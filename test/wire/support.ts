@@ -10,10 +10,10 @@ import {
   ConditionKind,
   NO_RECORDS,
   Operation,
-  OperationKind,
   Result,
   stamped,
 } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { Code } from '../../src/core/common/codes.js';
 import { NO_CONTEXT } from '../../src/core/common/session-context.js';
 import {

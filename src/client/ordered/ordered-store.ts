@@ -2,7 +2,8 @@ import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import { int64Of } from '../../core/common/int64.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { OperationKind, Result } from '../../core/common/operation.js';
+import { Result } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import {
   answerAt,
   type Change,

@@ -2,12 +2,8 @@ import { clock, sleep } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
-import {
-  OperationKind,
-  type AnsweredRecord,
-  type Result,
-  sizeOf,
-} from '../../core/common/operation.js';
+import { type AnsweredRecord, type Result, sizeOf } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { isDamageMark } from '../../core/protocol/outbox.js';
 import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';

@@ -1,7 +1,8 @@
 import { Code } from '../../core/common/codes.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
-import { type AnsweredRecord, OperationKind, type Result } from '../../core/common/operation.js';
+import type { AnsweredRecord, Result } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import type { KeyRange, OrderedRequest } from '../../core/common/ordered.js';
 import type { SnapshotRequest } from '../../core/common/snapshot.js';

@@ -1,6 +1,6 @@
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { OperationKind } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { KeyRange, OrderedAnswer } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluation.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';

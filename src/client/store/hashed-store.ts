@@ -5,9 +5,9 @@ import {
   type ConditionalWrite,
   ConditionKind,
   KEPT_TTL,
-  OperationKind,
   Result,
 } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { KeyRange } from '../../core/common/ordered.js';
 import { commonStart } from '../../core/view/access.js';
 import { bucketOf } from '../../core/view/key-location.js';

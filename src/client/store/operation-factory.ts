@@ -3,12 +3,10 @@ import { LIMITS } from '../../core/common/limits.js';
 import {
   type ConditionalWrite,
   ConditionKind,
-  isRead,
-  isScan,
   Operation,
-  type OperationKind,
   type ReadSet,
 } from '../../core/common/operation.js';
+import { isRead, isScan, type OperationKind } from '../../core/common/operation-kinds.js';
 import type { OrderedRequest } from '../../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../../core/common/session-context.js';
 import type { SnapshotRequest } from '../../core/common/snapshot.js';

@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import { isOfBucket, type OperationKind, type Result } from '../../core/common/operation.js';
+import type { Result } from '../../core/common/operation.js';
+import { isOfBucket, type OperationKind } from '../../core/common/operation-kinds.js';
 import { bothOf, type Context, NO_CONTEXT } from '../../core/common/session-context.js';
 import { namespaceText } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';

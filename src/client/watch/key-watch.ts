@@ -1,6 +1,7 @@
 import { isInSpans } from '../../core/view/bucket-spans.js';
 import type { BucketId, Key, LogId, Sequence } from '../../core/common/ids.js';
-import { OperationKind, type Result } from '../../core/common/operation.js';
+import type { Result } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import {
   answerAt,
   type Follow,

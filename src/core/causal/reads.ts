@@ -10,15 +10,8 @@ import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protoco
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
-import {
-  isOfLog,
-  isScan,
-  type Operation,
-  OperationKind,
-  type AnsweredRecord,
-  type Result,
-  type StoredRecord,
-} from '../common/operation.js';
+import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/operation.js';
+import { isOfLog, isScan, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { lastOf, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp } from '../view/view.js';
@@ -96,7 +89,7 @@ export class CausalReads {
   /** Answers the read, keeps it until the missing writes arrive, or forwards it. */
   private serve(read: Waiting, bucket: BucketId): void {
     const { request, operation } = read;
-    const id = isOfLog(operation) ? this.awaitedBy(operation) : bucket;
+    const id = isOfLog(operation.kind) ? this.awaitedBy(operation) : bucket;
     const row = this.host.view.rows[id]!;
     const isHere = this.callbacks.serves(id, row);
     if (isHere && this.tryRead(request, operation, id, row)) return;
@@ -185,8 +178,8 @@ export class CausalReads {
   ): void {
     const { host } = this;
     const { bucket: id } = operation;
-    const buckets = isOfLog(operation) ? row.buckets : [id];
-    const log = isOfLog(operation) ? row.log : 0;
+    const buckets = isOfLog(operation.kind) ? row.buckets : [id];
+    const log = isOfLog(operation.kind) ? row.log : 0;
     const onRead = (completion: Completion): void => {
       if (completion.type !== 'scanned') return;
       if (completion.damage !== undefined || !this.areLost(completion.records)) {

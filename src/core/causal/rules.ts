@@ -1,24 +1,17 @@
 import type { Key } from '../common/ids.js';
 import { namespaceTextFor } from '../view/access.js';
 import { isNamed, Mode, namespaceOf } from '../view/namespace.js';
-import {
-  ConditionKind,
-  keysOf,
-  NO_TTL,
-  type Operation,
-  OperationKind,
-} from '../common/operation.js';
+import { ConditionKind, keysOf, NO_TTL, type Operation } from '../common/operation.js';
+import { OperationKind, TRAITS } from '../common/operation-kinds.js';
 import type { View } from '../view/view.js';
 
 /** Returns why a causal namespace refuses the operation, or null. */
 export function objectionTo({ kind, condition, after, ttlMs }: Operation): string | null {
-  const { SetR, GetR, ConfirmedGet, Add, Follow, Expire, Clear } = OperationKind;
-  if (kind === Follow) {
+  if (kind === OperationKind.Follow) {
     const why = 'because its writes have no committed order';
     return `a causal namespace cannot be watched, ${why}; use a strong namespace`;
   }
-  const isAtomic = kind === SetR || kind === GetR || kind === Add || kind === Expire;
-  if (isAtomic || kind === ConfirmedGet || kind === Clear) {
+  if (!TRAITS[kind].alsoIn.includes('causal')) {
     return 'a causal namespace takes get, set and delete: nothing orders its writes in time';
   }
   if (kind === OperationKind.Get && after !== null) {

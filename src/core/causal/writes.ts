@@ -17,13 +17,8 @@ import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';
-import {
-  ConditionKind,
-  type Operation,
-  OperationKind,
-  OUT_OF_ORDER,
-  Result,
-} from '../common/operation.js';
+import { ConditionKind, type Operation, OUT_OF_ORDER, Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
 import { including, provisional } from '../common/version-vector.js';

@@ -3,35 +3,8 @@ import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
 import type { Ballot, BucketId, ClientId, Epoch, Key, LogId, Ordinal, Version } from './ids.js';
 import { Code, CODES } from './codes.js';
+import { isRead, OperationKind } from './operation-kinds.js';
 import type { SnapshotAnswer, SnapshotRequest } from './snapshot.js';
-
-/** The numbers are those of `OperationKind` on the wire. */
-export const OperationKind = {
-  Get: 1,
-  Set: 2,
-  Delete: 3,
-  SetR: 4,
-  Scan: 5,
-  ConfirmedGet: 6,
-  GetR: 7,
-  Count: 8,
-  /** A step of a snapshot of the cluster, for a backup. */
-  Snapshot: 9,
-  /** Adds a whole number to a value that is one. */
-  Add: 10,
-  /** A read of an ordered namespace, or a write that may be repeated without harm. */
-  OrderedRead: 11,
-  OrderedWrite: 12,
-  /** Reads the changes of a log, for a watch of hashed keys. */
-  Follow: 13,
-  /** Like a scan, of all buckets that share the log of the bucket. */
-  ScanLog: 14,
-  /** Replaces the time to live of a hashed key, and keeps its value. */
-  Expire: 15,
-  /** Deletes the first hashed keys of a range, in all buckets that share the log of the bucket. */
-  Clear: 16,
-} as const;
-export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
 /** The numbers are those of `ConditionKind` on the wire. */
 export const ConditionKind = {
@@ -265,12 +238,6 @@ export function stamped(operation: Operation, stamp: WriteStamp | null): Operati
   return readdressed(operation, bucketEpoch, timeoutMs, hops, stamp);
 }
 
-export function isRead(kind: OperationKind): boolean {
-  const { Set, Delete, SetR, Add, OrderedWrite, Expire, Clear } = OperationKind;
-  const isChange = kind === SetR || kind === Add || kind === OrderedWrite;
-  return kind !== Set && kind !== Delete && !isChange && kind !== Expire && kind !== Clear;
-}
-
 /** True when the operation logs a stored value again, with another time to live. */
 export function keepsValue({ kind, writes, ordered }: Operation): boolean {
   if (writes !== null) return writes.at(-1)?.condition === ConditionKind.KeepsValue;
@@ -278,22 +245,6 @@ export function keepsValue({ kind, writes, ordered }: Operation): boolean {
   return stepsIn(ordered).some(
     (step) => step.type === 'expire' || (step.type === 'put' && step.keepsValue === true),
   );
-}
-
-export function isScan(kind: OperationKind): boolean {
-  return kind === OperationKind.Scan || kind === OperationKind.ScanLog;
-}
-
-/** True if the operation reads all buckets of the log that has its bucket. */
-export function isOfLog({ kind }: Operation): boolean {
-  const { Clear, Count, ScanLog, Snapshot } = OperationKind;
-  return kind === ScanLog || kind === Count || kind === Clear || kind === Snapshot;
-}
-
-/** True when the operation names a bucket instead of keys. */
-export function isOfBucket(kind: OperationKind): boolean {
-  const { Count, Clear, Snapshot, Follow } = OperationKind;
-  return isScan(kind) || kind === Count || kind === Clear || kind === Snapshot || kind === Follow;
 }
 
 /** True when the operation changes data, so that its outcome may be unknown. */

@@ -4,7 +4,8 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
-import { type Draft, type Operation, OperationKind, Result } from '../common/operation.js';
+import { type Draft, type Operation, Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
 

@@ -6,7 +6,8 @@ import {
   type Ordinal,
   type Sequence,
 } from '../common/ids.js';
-import { Operation, OperationKind, type Result } from '../common/operation.js';
+import { Operation, type Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import type { Change, Follow } from '../common/ordered.js';
 import { Turns } from '../common/turns.js';
 import { Cohort, type Lagging } from '../watches/cohort.js';

@@ -30,7 +30,7 @@ interface ClearCallbacks {
   readonly participant: { readonly locks: { holder(key: Key): string | undefined } };
   admitWrite(request: number, operation: Operation): boolean;
   /** Parks the operation while a transaction is undecided that was logged before it arrived. */
-  isUndecided(request: number, operation: Operation): boolean;
+  parksIfUndecided(request: number, operation: Operation): boolean;
   /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean;
   isLost(key: Key, isHead: boolean): boolean;
@@ -60,7 +60,7 @@ export class Clears {
     this.found.delete(request);
     if (!this.serving.admitWrite(request, operation)) return;
     if (found !== undefined) this.delete(request, operation, found);
-    else if (!this.serving.isUndecided(request, operation)) this.read(request, operation);
+    else if (!this.serving.parksIfUndecided(request, operation)) this.read(request, operation);
   }
 
   /** Forgets requests that were answered while they waited. */

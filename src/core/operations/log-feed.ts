@@ -29,7 +29,7 @@ interface FeedCallbacks {
     intentOf(entry: Entry): Entry | null;
   };
   /** Parks the operation while the primary has no lease. */
-  unleased(request: number, operation: Operation): boolean;
+  parksIfUnleased(request: number, operation: Operation): boolean;
   /** True if the primary holds the lease, or was confirmed after the request arrived. */
   mayAnswer(request: number): boolean;
 }
@@ -60,7 +60,7 @@ export class LogFeed {
   submit(request: number, operation: Operation): void {
     const { host, primary } = this;
     const { bucket, key, ordered: follow } = operation;
-    if (follow?.type !== 'follow' || this.serving.unleased(request, operation)) return;
+    if (follow?.type !== 'follow' || this.serving.parksIfUnleased(request, operation)) return;
     if (follow.previous && !logsPrevious(key, host.view)) {
       host.refuse(request, primary.state.id, Code.Invalid, NO_PREVIOUS);
       return;

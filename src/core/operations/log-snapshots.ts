@@ -77,7 +77,7 @@ export class LogSnapshots {
     const { host } = this;
     const asked = operation.snapshot!;
     // Only a primary that no other one has succeeded knows the newest commit point.
-    if (primary.serving.unleased(request, operation)) return;
+    if (primary.serving.parksIfUnleased(request, operation)) return;
     const { state } = primary;
     if (asked.step === SnapshotStep.Pause) this.pause(request, operation, primary);
     else if (asked.step === SnapshotStep.Keep) this.keep(request, operation, state);

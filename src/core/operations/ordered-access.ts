@@ -21,7 +21,7 @@ import type { View } from '../view/view.js';
 /** The operations on a log, as far as ordered namespaces use them. */
 interface OrderedCallbacks {
   admitWrite(request: number, operation: Operation): boolean;
-  unleased(request: number, operation: Operation): boolean;
+  parksIfUnleased(request: number, operation: Operation): boolean;
   /** True if the primary holds the lease, or was confirmed after the request arrived. */
   mayAnswer(request: number): boolean;
   log(
@@ -130,8 +130,8 @@ export class OrderedAccess implements OrderedLog {
     return this.serving.admitWrite(request, operation);
   }
 
-  unleased(request: number, operation: Operation): boolean {
-    return this.serving.unleased(request, operation);
+  parksIfUnleased(request: number, operation: Operation): boolean {
+    return this.serving.parksIfUnleased(request, operation);
   }
 
   logRows(

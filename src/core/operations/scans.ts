@@ -1,13 +1,8 @@
 import type { Expiry } from './expiry.js';
 import type { Participant } from '../transactions/participant.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import {
-  isScan,
-  type Operation,
-  OperationKind,
-  Result,
-  type StoredRecord,
-} from '../common/operation.js';
+import { type Operation, Result, type StoredRecord } from '../common/operation.js';
+import { isScan, OperationKind } from '../common/operation-kinds.js';
 import type { Completion } from '../protocol/outbox.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
@@ -26,7 +21,7 @@ interface ScanCallbacks {
   readonly expiry: Expiry;
   readonly participant: Participant;
   /** Parks the operation while the primary has no lease. */
-  unleased(request: number, operation: Operation): boolean;
+  parksIfUnleased(request: number, operation: Operation): boolean;
   /** True if the primary holds the lease, or was confirmed after the request arrived. */
   mayAnswer(request: number): boolean;
   /** Parks the operation until the end of expired records is committed. */
@@ -52,8 +47,8 @@ export class Scans {
   ) {}
 
   submit(request: number, operation: Operation): void {
-    if (this.isUndecided(request, operation)) return;
-    if (this.serving.unleased(request, operation)) return;
+    if (this.parksIfUndecided(request, operation)) return;
+    if (this.serving.parksIfUnleased(request, operation)) return;
     if (isScan(operation.kind)) this.scan(request, operation);
     else this.count(request, operation);
   }
@@ -71,7 +66,7 @@ export class Scans {
    * arrived, because its client may have the outcome. It does not wait for later transactions,
    * because there may always be some.
    */
-  isUndecided(request: number, operation: Operation): boolean {
+  parksIfUndecided(request: number, operation: Operation): boolean {
     const { intents, id } = this.primary.state;
     const known = this.awaited.get(request);
     const before = known?.transactions ?? Array.from(intents.keys());

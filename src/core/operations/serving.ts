@@ -35,7 +35,6 @@ import {
   keepsValue,
   lockOf,
   Operation,
-  OperationKind,
   type StoredRecord,
   Result,
   sizeOf,
@@ -43,6 +42,7 @@ import {
   OUT_OF_ORDER,
   KEPT_TTL,
 } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
 import { transactionKey } from '../replication/replica-state.js';
@@ -141,7 +141,7 @@ export class Serving {
       return;
     }
     const isBehind = operation.after !== null && operation.kind === OperationKind.Get;
-    if (isBehind && !this.isInTurn(request, operation)) return;
+    if (isBehind && !this.admitsInTurn(request, operation)) return;
     if (operation.kind === OperationKind.ConfirmedGet && !this.isConfirmed(request)) {
       this.awaitConfirmation(request, operation);
       return;
@@ -184,13 +184,18 @@ export class Serving {
       case OperationKind.Follow:
         this.feed.submit(request, operation);
         break;
+      // These have keys of ordered namespaces, or go to `LogSnapshots`.
+      case OperationKind.OrderedRead:
+      case OperationKind.OrderedWrite:
+      case OperationKind.Snapshot:
+        break;
       default:
-      // The others have keys of ordered namespaces, or go to `LogSnapshots`.
+        operation.kind satisfies never;
     }
   }
 
   private get(request: number, operation: Operation, bucket: BucketId): void {
-    if (this.blocked(request, operation) || this.unleased(request, operation)) return;
+    if (this.parksIfLocked(request, operation) || this.parksIfUnleased(request, operation)) return;
     // The answer is written at once.
     const record = this.host.store.peek(bucket, operation.key);
     if (record === undefined) {
@@ -217,7 +222,8 @@ export class Serving {
       return true;
     }
     // A get that waits after it has taken its turn would queue again.
-    if (this.blocked(request, operation) || this.unleased(request, operation)) return true;
+    if (this.parksIfLocked(request, operation) || this.parksIfUnleased(request, operation))
+      return true;
     this.turns.take(key, this.host.now);
     return false;
   }
@@ -236,7 +242,8 @@ export class Serving {
     const { keys = [], holdMs = 0 } = operation.reads ?? {};
     const { host, primary } = this;
     if (holdMs > 0) for (const key of keys) this.holds.hold(key, host.now, holdMs);
-    if (this.isAnyLocked(request, operation, keys) || this.unleased(request, operation)) return;
+    if (this.parksIfAnyLocked(request, operation, keys) || this.parksIfUnleased(request, operation))
+      return;
     const { state } = primary;
     const stored: StoredRecord[] = [];
     let bytes = 0;
@@ -354,13 +361,14 @@ export class Serving {
     this.host.outbox.deleted({ cause: 'DeleteRange', user, keys, revision: version, lease: 0 });
   }
 
-  isUndecided(request: number, operation: Operation): boolean {
-    return this.scans.isUndecided(request, operation);
+  parksIfUndecided(request: number, operation: Operation): boolean {
+    return this.scans.parksIfUndecided(request, operation);
   }
 
   awaitsKey(request: number, operation: Operation, key: Key): boolean {
     return (
-      this.blocked(request, operation, key) || this.awaitsReader(request, operation, [{ key }])
+      this.parksIfLocked(request, operation, key) ||
+      this.awaitsReader(request, operation, [{ key }])
     );
   }
 
@@ -418,7 +426,7 @@ export class Serving {
     const { state } = this.primary;
     const asked = changesOf(operation);
     const keys = asked.map(({ key }) => key);
-    if (this.isAnyLocked(request, operation, keys)) return;
+    if (this.parksIfAnyLocked(request, operation, keys)) return;
     if (this.awaitsReader(request, operation, asked)) return;
     const excess = this.replaced.excessOf(asked);
     if (excess !== '') {
@@ -697,8 +705,8 @@ export class Serving {
     const due = records.filter((record) => this.expiry.isDue(record)).map(({ key }) => key);
     if (due.length === 0) return false;
     // A commit that locks one of the keys may renew it, or leave it to expire.
-    if (due.some((key) => this.blocked(request, operation, key))) return true;
-    if (this.closed(request, operation, 'to agree that a value has expired')) return true;
+    if (due.some((key) => this.parksIfLocked(request, operation, key))) return true;
+    if (this.parksIfClosed(request, operation, 'to agree that a value has expired')) return true;
     this.endWhatIsDue(due);
     const last = Math.max(...due.map((key) => this.preparedOf(key)?.sequence ?? 0));
     // An expire may have renewed a record since it was read, so that it was never absent.
@@ -716,7 +724,7 @@ export class Serving {
   }
 
   /** Parks the operation if a transaction locks `key`. Returns true if so. */
-  blocked(request: number, operation: Operation, key = operation.key): boolean {
+  parksIfLocked(request: number, operation: Operation, key = operation.key): boolean {
     const holder = this.participant.locks.holder(key);
     if (holder === undefined) return false;
     this.participant.hasten(holder);
@@ -724,9 +732,9 @@ export class Serving {
     return true;
   }
 
-  /** Like `blocked`, and keeps later transactions from taking the keys in turn (T1). */
-  private isAnyLocked(request: number, operation: Operation, keys: readonly Key[]): boolean {
-    const isLocked = keys.some((key) => this.blocked(request, operation, key));
+  /** Like `parksIfLocked`, and keeps later transactions from taking the keys in turn (T1). */
+  private parksIfAnyLocked(request: number, operation: Operation, keys: readonly Key[]): boolean {
+    const isLocked = keys.some((key) => this.parksIfLocked(request, operation, key));
     if (!isLocked) this.participant.waiting.deleteOperation(request);
     else if (keys.length > 1 || operation.isQueued) this.enqueue(request, operation, keys);
     return isLocked;
@@ -746,7 +754,8 @@ export class Serving {
 
   /** Returns false if the write of one key was answered or refused, or waits. */
   private admits(request: number, operation: Operation): boolean {
-    if (!this.admitWrite(request, operation) || this.blocked(request, operation)) return false;
+    if (!this.admitWrite(request, operation) || this.parksIfLocked(request, operation))
+      return false;
     return !this.awaitsReader(request, operation, [operation]);
   }
 
@@ -799,7 +808,7 @@ export class Serving {
     why: string,
     current = this.current(operation.key),
   ): void {
-    if (current.sequence === 0 && this.unleased(request, operation)) return;
+    if (current.sequence === 0 && this.parksIfUnleased(request, operation)) return;
     const bucket = this.primary.state.bucketOf(operation.key);
     const result = Result.from(this.host, bucket, code);
     result.version = current.version;
@@ -812,8 +821,8 @@ export class Serving {
   admitWrite(request: number, operation: Operation): boolean {
     const { primary, host } = this;
     const { id } = primary.state;
-    if (this.closed(request, operation, 'for a write')) return false;
-    if (operation.client === '') return this.hasRoom(request, operation);
+    if (this.parksIfClosed(request, operation, 'for a write')) return false;
+    if (operation.client === '') return this.admitsIfRoom(request, operation);
     if (operation.client === LOST_REQUESTS.client) {
       host.refuse(request, id, Code.Invalid, 'this client id is reserved; use 16 random bytes');
       return false;
@@ -838,9 +847,9 @@ export class Serving {
     }
     const sequence = this.pending.find(operation.client, operation.clientSequence);
     if (sequence === undefined) {
-      if (operation.after !== null && !this.isInTurn(request, operation)) return false;
+      if (operation.after !== null && !this.admitsInTurn(request, operation)) return false;
       const why = this.newClients.objection(operation.client, host.now);
-      if (why === '') return this.hasRoom(request, operation);
+      if (why === '') return this.admitsIfRoom(request, operation);
       host.refuse(request, id, Code.Overloaded, why);
       return false;
     }
@@ -860,7 +869,7 @@ export class Serving {
    * or if it is a read that waits until they are committed. An aborted `setr` does not count,
    * because its client may repeat it under a new number.
    */
-  private isInTurn(request: number, operation: Operation): boolean {
+  private admitsInTurn(request: number, operation: Operation): boolean {
     const { client, after, kind } = operation;
     const { dedup, prepared, id } = this.primary.state;
     let last = 0;
@@ -878,7 +887,7 @@ export class Serving {
     return false;
   }
 
-  private hasRoom(request: number, operation: Operation): boolean {
+  private admitsIfRoom(request: number, operation: Operation): boolean {
     const { bytes, last } = this.keptValues;
     if (
       bytes > KEPT_VALUE_BYTES &&
@@ -908,7 +917,7 @@ export class Serving {
   }
 
   /** Parks an operation that needs a new entry while the log accepts none. */
-  private closed(request: number, operation: Operation, what: string): boolean {
+  private parksIfClosed(request: number, operation: Operation, what: string): boolean {
     const { primary, host } = this;
     if (primary.writable) return false;
     if (primary.isClosed) this.park(request, operation, ENDS);
@@ -929,7 +938,7 @@ export class Serving {
   }
 
   /** Parks a read unless `mayAnswer`. Returns true if it waits. */
-  unleased(request: number, operation: Operation): boolean {
+  parksIfUnleased(request: number, operation: Operation): boolean {
     if (this.mayAnswer(request)) return false;
     this.awaitConfirmation(request, operation);
     return true;

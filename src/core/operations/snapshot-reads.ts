@@ -1,12 +1,7 @@
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Key, LogId } from '../common/ids.js';
-import {
-  Operation,
-  OperationKind,
-  Result,
-  sizeOf,
-  type StoredRecord,
-} from '../common/operation.js';
+import { Operation, Result, sizeOf, type StoredRecord } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { logFor, NO_LOG } from '../view/log-layout.js';

@@ -1,6 +1,7 @@
 import { Code, CODES } from '../common/codes.js';
 import type { BucketId } from '../common/ids.js';
-import { Operation, OperationKind, Result } from '../common/operation.js';
+import { Operation, Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import {
   PAUSE_MS,
   type SnapshotAnswer,

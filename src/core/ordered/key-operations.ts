@@ -1,7 +1,8 @@
 import { Code } from '../common/codes.js';
 import { met } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
-import { ConditionKind, type Operation, OperationKind, Result } from '../common/operation.js';
+import { ConditionKind, type Operation, Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import {
   answerAt,
   type KeyVersion,
@@ -38,7 +39,7 @@ export class KeyOperations {
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
-    if (this.log.unleased(request, operation)) return;
+    if (this.log.parksIfUnleased(request, operation)) return;
     const version = this.spaces.rows.peek(space, keyWithin(space.prefix, operation.key), true);
     if (version === undefined) {
       this.host.answer(request, Result.from(this.host, space.bucket));
@@ -144,7 +145,7 @@ export class KeyOperations {
     const result = this.resultOf(space, Code.ConditionNotMet, false, version, 0, why);
     const pending = spaces.rows.pendingAt(space, newestRow(keyWithin(space.prefix, operation.key)));
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (!log.unleased(request, operation)) host.answer(request, result);
+    else if (!log.parksIfUnleased(request, operation)) host.answer(request, result);
   }
 
   private resultOf(

@@ -41,7 +41,7 @@ export interface OrderedLog {
   /** Returns false if the write was answered, refused, or waits. */
   admitWrite(request: number, operation: Operation): boolean;
   /** Parks a read that cannot be answered now. Returns true if it waits. */
-  unleased(request: number, operation: Operation): boolean;
+  parksIfUnleased(request: number, operation: Operation): boolean;
   /** True if the primary holds the lease, or was confirmed after the request arrived. */
   mayAnswer(request: number): boolean;
   /**

@@ -1,13 +1,8 @@
 import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key, Sequence } from '../common/ids.js';
-import {
-  type ConditionalWrite,
-  isOfBucket,
-  type Operation,
-  OperationKind,
-  Result,
-} from '../common/operation.js';
+import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
+import { isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import {
   answerAt,
   type Change,
@@ -207,7 +202,7 @@ export class OrderedSpaces implements SpaceWriter {
         this.transactions.submit(request, operation, space, ordered);
         break;
       case 'changes':
-        if (this.log.unleased(request, operation)) return;
+        if (this.log.parksIfUnleased(request, operation)) return;
         this.feed.watch(request, operation, space, ordered);
         break;
       case 'grant':
@@ -215,7 +210,7 @@ export class OrderedSpaces implements SpaceWriter {
         this.leases.grant(request, operation, space, ordered.lease, ordered.ttlMs);
         break;
       case 'renew':
-        if (this.log.unleased(request, operation)) return;
+        if (this.log.parksIfUnleased(request, operation)) return;
         this.leases.renew(request, operation, space, ordered.leases);
         break;
       case 'revoke':
@@ -223,11 +218,11 @@ export class OrderedSpaces implements SpaceWriter {
         this.leases.revoke(request, operation, space, ordered.lease);
         break;
       case 'leases':
-        if (this.log.unleased(request, operation)) return;
+        if (this.log.parksIfUnleased(request, operation)) return;
         this.leases.list(request, operation, space, ordered.after);
         break;
       case 'timeToLive':
-        if (this.log.unleased(request, operation)) return;
+        if (this.log.parksIfUnleased(request, operation)) return;
         this.leases.timeToLive(request, operation, space, ordered);
         break;
       case 'compact':

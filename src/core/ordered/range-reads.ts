@@ -47,7 +47,7 @@ export class RangeReads {
     const { newest, former } = this.sources;
     const state = this.spaces.rows.stateOf(space, true);
     const revision = options.revision === 0 ? state.revision : options.revision;
-    if (!this.isReadable(request, operation, space, revision)) return;
+    if (!this.admitsRevision(request, operation, space, revision)) return;
     if (options.holdsHistory === true) this.hold(space, Math.max(revision, state.trimmed));
     const key = onlyKeyOf(range);
     const isHidden = state.sweep !== null && key === null && options.after === undefined;
@@ -195,15 +195,15 @@ export class RangeReads {
     else if (outcome.type === 'late') host.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
     else if (
       outcome.type !== 'unreadable' ||
-      this.isReadable(request, operation, space, outcome.revision)
+      this.admitsRevision(request, operation, space, outcome.revision)
     ) {
       host.route(request, operation);
     }
   }
 
   /** Returns false if the request waits, or was refused because of its revision. */
-  isReadable(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
-    if (this.log.unleased(request, operation)) return false;
+  admitsRevision(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
+    if (this.log.parksIfUnleased(request, operation)) return false;
     const state = this.spaces.rows.stateOf(space, true);
     // Only a hold from before the compaction reaches behind it.
     const { isForNames = false, holdsHistory: holds } = reachOf(operation);

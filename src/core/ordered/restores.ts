@@ -85,7 +85,7 @@ export class Restores {
    */
   submit(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { host, log, spaces } = this;
-    if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
+    if (!log.admitWrite(request, operation) || log.parksIfUnleased(request, operation)) return;
     const state = spaces.rows.stateOf(space, true);
     const isUnderWay = this.isUnderWay(space);
     const mayBegin = isUnused(state) && !isUnderWay;

@@ -16,7 +16,8 @@ import {
 import { newestRow, readableFrom, Row, unpackSweep } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import { LOCK_LOST, type Operation, OperationKind, Result } from '../common/operation.js';
+import { LOCK_LOST, type Operation, Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
@@ -67,7 +68,7 @@ export class OrderedTransactions {
   ): void {
     const isWrite = operation.kind === OperationKind.OrderedWrite;
     const { log, spaces } = this;
-    if (isWrite ? !log.admitWrite(request, operation) : log.unleased(request, operation)) {
+    if (isWrite ? !log.admitWrite(request, operation) : log.parksIfUnleased(request, operation)) {
       spaces.release(space, request);
       return;
     }
@@ -85,7 +86,7 @@ export class OrderedTransactions {
       return;
     }
     const { under } = transaction;
-    if (under !== undefined && this.isLost(request, operation, space, under)) {
+    if (under !== undefined && this.refusesIfLockLost(request, operation, space, under)) {
       spaces.release(space, request);
       return;
     }
@@ -97,7 +98,7 @@ export class OrderedTransactions {
       this.fetch(request, operation, space, transaction, isWrite);
       return;
     }
-    if (!this.isRefused(request, operation, space, evaluation)) {
+    if (!this.refusesOrAwaits(request, operation, space, evaluation)) {
       this.carryOut(request, operation, space, evaluation, isWrite);
     }
     spaces.release(space, request);
@@ -139,7 +140,7 @@ export class OrderedTransactions {
     transaction: TransactRequest,
     { previous: revision, committed: hasChanged }: DedupResult,
   ): void {
-    if (this.log.unleased(request, operation)) return;
+    if (this.log.parksIfUnleased(request, operation)) return;
     const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
     const run = {
@@ -186,13 +187,18 @@ export class OrderedTransactions {
    * Returns true if the lock is lost, and refuses the transaction once that is committed. The
    * refusal needs no entry, because a late copy of the request finds the lock lost, too (D4).
    */
-  private isLost(request: number, operation: Operation, space: Space, lock: HeldLock): boolean {
+  private refusesIfLockLost(
+    request: number,
+    operation: Operation,
+    space: Space,
+    lock: HeldLock,
+  ): boolean {
     const { host, log, spaces } = this;
     if (spaces.rows.bareVersionOf(space, lock.key, false)?.created === lock.created) return false;
     const { rows } = spaces;
     const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
-    else if (!log.unleased(request, operation)) {
+    else if (!log.parksIfUnleased(request, operation)) {
       host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
     }
     return true;
@@ -214,7 +220,7 @@ export class OrderedTransactions {
   }
 
   /** Returns true if the transaction is refused, or waits for the end of a lease or a sweep. */
-  private isRefused(
+  private refusesOrAwaits(
     request: number,
     operation: Operation,
     space: Space,
@@ -290,7 +296,7 @@ export class OrderedTransactions {
     result.version = version;
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (!log.unleased(request, operation)) host.answer(request, result);
+    else if (!log.parksIfUnleased(request, operation)) host.answer(request, result);
   }
 
   /** Returns undefined if ranges must be read from the store before. */

@@ -1,5 +1,6 @@
 import type { Ordinal } from '../common/ids.js';
-import { isOfBucket, isWrite, type Operation, OperationKind } from '../common/operation.js';
+import { isWrite, type Operation } from '../common/operation.js';
+import { isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';

@@ -3,7 +3,8 @@ import type { CausalServer } from '../causal/causal-server.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Epoch, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { isOfLog, isOfBucket, type Operation, OperationKind } from '../common/operation.js';
+import type { Operation } from '../common/operation.js';
+import { isOfLog, isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import { ENDS } from '../operations/answers.js';
 import type { ChangeHistory } from '../operations/change-history.js';
 import type { LogSnapshots } from '../operations/log-snapshots.js';
@@ -109,7 +110,7 @@ export class OperationRouter {
   /** True if rows may have vanished here from a bucket that the operation reads. */
   private mayLackRows(operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { repair } = this.parts;
-    return !repair.isIdle && repair.mayLackRows(isOfLog(operation) ? row.buckets : [bucket]);
+    return !repair.isIdle && repair.mayLackRows(isOfLog(operation.kind) ? row.buckets : [bucket]);
   }
 
   /** Forwards to the primary, unless it is down or the operation has reached the hop limit. */

@@ -1,12 +1,7 @@
 import { Code } from '../common/codes.js';
 import type { Key, Ordinal } from '../common/ids.js';
-import {
-  changesOf,
-  ConditionKind,
-  type Operation,
-  OperationKind,
-  sizeOf,
-} from '../common/operation.js';
+import { changesOf, ConditionKind, type Operation, sizeOf } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import { type OrderedRequest, putsOf } from '../common/ordered.js';
 import { sizeText } from '../common/size-text.js';
 import type { LogSize, SizeReport } from '../protocol/messages.js';

@@ -1,6 +1,7 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { isRead, isScan, type Operation, OperationKind } from '../common/operation.js';
+import type { Operation } from '../common/operation.js';
+import { isRead, isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import {
   conditionsIn,
   type KeyRange,
@@ -148,7 +149,7 @@ export function accessObjection(
   const { identity, kind } = operation;
   const forbidden = forbiddenKey(users, identity, operation);
   if (forbidden === null) return null;
-  const { Add, Clear, Count, Snapshot } = OperationKind;
+  const { Add, Snapshot } = OperationKind;
   if (kind === Snapshot) {
     return `only an administrator may use snapshots, and ${identity} is none`;
   }
@@ -163,9 +164,8 @@ export function accessObjection(
   const key = plainKey(forbidden);
   const isShown = key.length <= SHOWN_BYTES && PRINTABLE.test(key);
   const name = isShown ? ` ${JSON.stringify(key)}` : '';
-  const isRange = isScan(kind) || kind === Count || kind === Clear || kind === OperationKind.Follow;
   const start = key === '' ? '' : isShown ? ` that begin with${name}` : ' with this prefix';
-  const what = isRange ? `all keys${start}` : `the key${name}`;
+  const what = isOfBucket(kind) ? `all keys${start}` : `the key${name}`;
   const space = namespaces.get(namespaceOf(forbidden));
   const place =
     space === undefined || !sees(users, identity, space) ? '' : ` in namespace ${space.name}`;

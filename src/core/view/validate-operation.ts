@@ -3,15 +3,14 @@ import { DECIMAL_RANGE, fromDecimal } from '../common/decimal.js';
 import {
   changesOf,
   ConditionKind,
-  isRead,
   KEPT_TTL,
   keysOf,
   lockOf,
   NO_TTL,
   type Operation,
-  OperationKind,
   sizeOf,
 } from '../common/operation.js';
+import { Part, takes, TRAITS, OperationKind } from '../common/operation-kinds.js';
 import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
 import {
   type Branches,
@@ -45,8 +44,7 @@ export function objection(
     return invalid('keys that begin with the bytes ff ff are reserved for namespaces');
   }
   if (ttlMs !== 0 && !(ttlMs === NO_TTL && kind === OperationKind.Set)) {
-    const { Add, Expire, Set } = OperationKind;
-    const problem = ttlObjection(kind === Set || kind === Add || kind === Expire, ttlMs);
+    const problem = ttlObjection(takes(kind, Part.Ttl), ttlMs);
     if (problem !== null) return problem;
   }
   if (context !== null && !isForOrdered(operation) && keysOf(operation).some(isOrdered)) {
@@ -117,23 +115,22 @@ function isIfMissing({ kind, condition }: Operation): boolean {
 
 /** True for a part that the checks of this kind do not look at, such as the writes of a read. */
 function hasForeignPart(operation: Operation): boolean {
-  const { kind, end, ordered, reads, writes, after, client } = operation;
-  const { Clear, Count, Follow, GetR, OrderedRead, OrderedWrite, SetR } = OperationKind;
-  if (after !== null && (client === '' || (isRead(kind) && kind !== OperationKind.Get)))
-    return true;
-  if (writes !== null && kind !== SetR) return true;
-  if (reads !== null && kind !== GetR) return true;
-  if (operation.isQueued && kind !== OperationKind.Get && kind !== OperationKind.SetR) return true;
-  if (operation.snapshot !== null && kind !== OperationKind.Snapshot) return true;
-  if (end !== '' && kind !== Count && kind !== Clear) return true;
-  return ordered !== null && kind !== OrderedRead && kind !== OrderedWrite && kind !== Follow;
+  const { kind, end, ordered, reads, writes, after, client, snapshot, isQueued } = operation;
+  if (after !== null && client === '') return true;
+  const parts =
+    (after === null ? 0 : Part.After) |
+    (writes === null ? 0 : Part.Writes) |
+    (reads === null ? 0 : Part.Reads) |
+    (snapshot === null ? 0 : Part.Snapshot) |
+    (ordered === null ? 0 : Part.Ordered) |
+    (end === '' ? 0 : Part.End) |
+    (isQueued ? Part.Queued : 0);
+  return !takes(kind, parts);
 }
 
-/** True for the kinds of operations that may name a key of an ordered namespace. */
+/** True if the operation may name a key of an ordered namespace. */
 function isForOrdered({ kind, ttlMs }: Operation): boolean {
-  const { ConfirmedGet, Delete, Get, OrderedRead, OrderedWrite, Set, SetR } = OperationKind;
-  if (kind === OrderedRead || kind === OrderedWrite || kind === Get || kind === SetR) return true;
-  return kind === ConfirmedGet || ((kind === Set || kind === Delete) && ttlMs === 0);
+  return ttlMs === 0 && TRAITS[kind].alsoIn.includes('ordered');
 }
 
 function isFollow({ key, ordered }: Operation): boolean {

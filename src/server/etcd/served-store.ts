@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto';
 
 import { Code } from '../../core/common/codes.js';
-import { Operation, OperationKind, type Result } from '../../core/common/operation.js';
+import { Operation, type Result } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { only, type OrderedRequest, type Revision } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import { bucketOf, replicasWanted } from '../../core/view/key-location.js';

@@ -9,7 +9,6 @@ import { LIMITS } from '../../core/common/limits.js';
 import {
   afterDoubt,
   type Draft,
-  isOfBucket,
   isWrite,
   type Operation,
   readdressed,
@@ -17,6 +16,7 @@ import {
   type Result,
   sizeOf,
 } from '../../core/common/operation.js';
+import { isOfBucket } from '../../core/common/operation-kinds.js';
 import { Mode, type Namespace } from '../../core/view/namespace.js';
 import { backoffMs } from '../../runtime/backoff.js';
 import { clock, sleep } from '../../runtime/clock.js';

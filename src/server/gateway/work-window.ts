@@ -1,11 +1,5 @@
-import {
-  isLongPoll,
-  isOfBucket,
-  isWrite,
-  type Operation,
-  OperationKind,
-  sizeOf,
-} from '../../core/common/operation.js';
+import { isLongPoll, isWrite, type Operation, sizeOf } from '../../core/common/operation.js';
+import { isOfBucket, OperationKind } from '../../core/common/operation-kinds.js';
 import { onlyKeyOf, putsOf } from '../../core/common/ordered.js';
 import { clock, type Timer } from '../../runtime/clock.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';

@@ -1,10 +1,11 @@
 import { Code, CODES } from '../../core/common/codes.js';
+import { LABELS } from '../../core/common/operation-kinds.js';
 import type { Operation } from '../../core/common/operation.js';
 import { namespaceOf } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { BOUNDS_MS, Histogram } from '../../runtime/histogram.js';
 import { type Labels, NAMED_NAMESPACES, OTHER_NAMESPACES } from '../../runtime/metrics-page.js';
-import { FIRST_WRITE, operationIndex, OPERATIONS, OTHER, placeKeyOf, WATCH } from './request.js';
+import { FIRST_WRITE, operationIndex, OTHER, placeKeyOf, WATCH } from './request.js';
 
 /** Refusals that mean that the cluster could not serve a valid request. */
 const FAILURES: readonly Code[] = [
@@ -41,7 +42,7 @@ export interface RequestTotals {
  */
 export class RequestCounts {
   /** By operation. Watches have none, because their requests wait for a change. */
-  readonly latencies = OPERATIONS.slice(0, WATCH).map(() => new Histogram());
+  readonly latencies = LABELS.slice(0, WATCH).map(() => new Histogram());
   failures = 0;
   private readonly others = tableOf(OTHER_NAMESPACES);
   /** By the number of the namespace. */
@@ -79,7 +80,7 @@ export class RequestCounts {
     for (const { name: namespace, counts } of [this.usual, ...this.named.values(), this.others]) {
       for (let at = 0; at < counts.length; at += 1) {
         if (counts[at] === 0) continue;
-        const operation = OPERATIONS[Math.floor(at / ALL_CODES.length)]!;
+        const operation = LABELS[Math.floor(at / ALL_CODES.length)]!;
         const code = CODES[ALL_CODES[at % ALL_CODES.length]!].name;
         series.push([{ operation, namespace, code }, counts[at]!]);
       }
@@ -115,7 +116,7 @@ export class RequestCounts {
 }
 
 function tableOf(name: string): Table {
-  return { name, counts: new Float64Array(OPERATIONS.length * ALL_CODES.length) };
+  return { name, counts: new Float64Array(LABELS.length * ALL_CODES.length) };
 }
 
 function merged(histograms: readonly Histogram[]): number[] {

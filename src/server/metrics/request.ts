@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key, Ordinal } from '../../core/common/ids.js';
-import { type Operation, OperationKind } from '../../core/common/operation.js';
+import type { Operation } from '../../core/common/operation.js';
+import { LABELS, TRAITS } from '../../core/common/operation-kinds.js';
 import { namespaceOf } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import type { Answers } from '../../transport/streams/operation-sink.js';
@@ -27,55 +28,18 @@ export class ServedRequest {
   ) {}
 }
 
-/** Values of the label `operation`. The reads come first. */
-export const OPERATIONS = [
-  'get',
-  'getr',
-  'scan',
-  'count',
-  'set',
-  'delete',
-  'add',
-  'expire',
-  'setr',
-  'clear',
-  'transaction',
-  'lease',
-  'other',
-  'watch',
-] as const;
-
-type Name = (typeof OPERATIONS)[number];
-
-export const FIRST_WRITE = OPERATIONS.indexOf('set');
-export const OTHER = OPERATIONS.indexOf('other');
-export const WATCH = OPERATIONS.indexOf('watch');
+export const FIRST_WRITE = LABELS.indexOf('set');
+export const OTHER = LABELS.indexOf('other');
+export const WATCH = LABELS.indexOf('watch');
 const [SCAN, COUNT, TRANSACTION, LEASE] = (['scan', 'count', 'transaction', 'lease'] as const).map(
-  (name) => OPERATIONS.indexOf(name),
+  (name) => LABELS.indexOf(name),
 ) as [number, number, number, number];
 
-const NAMES: Readonly<Record<OperationKind, Name>> = {
-  [OperationKind.Get]: 'get',
-  [OperationKind.ConfirmedGet]: 'get',
-  [OperationKind.GetR]: 'getr',
-  [OperationKind.Scan]: 'scan',
-  [OperationKind.ScanLog]: 'scan',
-  [OperationKind.Count]: 'count',
-  [OperationKind.Set]: 'set',
-  [OperationKind.Delete]: 'delete',
-  [OperationKind.Add]: 'add',
-  [OperationKind.Expire]: 'expire',
-  [OperationKind.SetR]: 'setr',
-  [OperationKind.Clear]: 'clear',
-  [OperationKind.Snapshot]: 'other',
-  [OperationKind.OrderedRead]: 'other',
-  [OperationKind.OrderedWrite]: 'other',
-  [OperationKind.Follow]: 'watch',
-};
-const BY_KIND = new Uint8Array(256).fill(OTHER);
-for (const [kind, name] of Object.entries(NAMES)) BY_KIND[Number(kind)] = OPERATIONS.indexOf(name);
+const BY_KIND = new Uint8Array(256);
+for (const [kind, { label }] of Object.entries(TRAITS))
+  BY_KIND[Number(kind)] = LABELS.indexOf(label);
 
-/** Returns the place of the operation's name in `OPERATIONS`. */
+/** Returns the place of the operation's name in `LABELS`. */
 export function operationIndex({ kind, ordered }: Operation): number {
   if (ordered === null) return BY_KIND[kind]!;
   if (ordered.type === 'transact') return TRANSACTION;

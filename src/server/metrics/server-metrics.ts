@@ -1,4 +1,5 @@
 import type { Ordinal } from '../../core/common/ids.js';
+import { LABELS } from '../../core/common/operation-kinds.js';
 import { RESOURCES, type Shares } from '../../core/common/shares.js';
 import { replicaLags } from '../../core/server/diagnosis.js';
 import { serviceOf } from '../../core/server/readiness.js';
@@ -13,7 +14,6 @@ import type { Guard } from '../../transport/security/guard.js';
 import type { GetActivityRequest, GetActivityResponse } from '../../wire/gen/kvs/v1/activity.js';
 import { type Driver, monotonicMs } from '../driver.js';
 import type { RequestCounts } from './request-counts.js';
-import { OPERATIONS } from './request.js';
 
 /** Most watches in the answer to `GetActivity`. */
 const MOST_WATCHES = 200;
@@ -91,7 +91,7 @@ function addRequests(page: MetricsPage, { counts, driver }: ServerState): void {
   page.histogram(
     'kvs_request_duration_seconds',
     'Time from the arrival of a request to its answer, without watches',
-    counts.latencies.map((one, index) => [{ operation: OPERATIONS[index]! }, one]),
+    counts.latencies.map((one, index) => [{ operation: LABELS[index]! }, one]),
   );
   page.counter(
     'kvs_slow_requests_total',

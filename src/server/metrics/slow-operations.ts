@@ -1,4 +1,5 @@
 import { CODES } from '../../core/common/codes.js';
+import { LABELS } from '../../core/common/operation-kinds.js';
 import type { Key, Ordinal } from '../../core/common/ids.js';
 import { isWrite, type Operation } from '../../core/common/operation.js';
 import { awaitedBy } from '../../core/server/diagnosis.js';
@@ -7,13 +8,7 @@ import { plainKey } from '../../core/view/namespace.js';
 import type { Logger } from '../../runtime/logger.js';
 import { fromBinary } from '../../wire/binary.js';
 import type { SlowOperation } from '../../wire/gen/kvs/v1/activity.js';
-import {
-  namespaceNameOf,
-  operationIndex,
-  OPERATIONS,
-  type ServedRequest,
-  WATCH,
-} from './request.js';
+import { namespaceNameOf, operationIndex, type ServedRequest, WATCH } from './request.js';
 
 /** An operation that takes this time is logged, ms. */
 const SLOW_MS = 250;
@@ -177,7 +172,7 @@ export class SlowOperations {
     return {
       endedMs: now,
       durationMs: now - arrivedMs,
-      operation: OPERATIONS[operationIndex(operation)]!,
+      operation: LABELS[operationIndex(operation)]!,
       namespace: namespaceNameOf(operation, this.machine.view),
       key: fromBinary(firstKeyOf(operation)),
       user: operation.identity,

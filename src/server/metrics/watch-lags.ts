@@ -1,4 +1,5 @@
-import { type Operation, OperationKind } from '../../core/common/operation.js';
+import type { Operation } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { primaryFor } from '../../core/server/diagnosis.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
 import { namespaceOf } from '../../core/view/namespace.js';

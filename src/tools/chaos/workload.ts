@@ -8,12 +8,11 @@ import type { ClientId, Key, Version } from '../../core/common/ids.js';
 import {
   ConditionKind,
   type ConditionalWrite,
-  isRead,
   Operation,
-  OperationKind,
   type ReadSet,
   type StoredRecord,
 } from '../../core/common/operation.js';
+import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import { countAnswer } from '../checkers/operation-kinds.js';
 import { coverage } from './coverage.js';

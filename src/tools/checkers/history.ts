@@ -1,12 +1,6 @@
 import type { Key, Version } from '../../core/common/ids.js';
-import {
-  ConditionKind,
-  isRead,
-  isScan,
-  type Operation,
-  OperationKind,
-  type Result,
-} from '../../core/common/operation.js';
+import { ConditionKind, type Operation, type Result } from '../../core/common/operation.js';
+import { isRead, isScan, OperationKind } from '../../core/common/operation-kinds.js';
 
 /**
  * Outcome of an operation as its client knows it. ok: done · refused: a condition was false, so not

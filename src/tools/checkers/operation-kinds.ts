@@ -1,12 +1,8 @@
 // The kinds of operations that `Coverage` counts. Each table is keyed by a type of the product, so
 // a new kind does not compile until it has a row, and then fails the simulator until it succeeds.
 import { Code } from '../../core/common/codes.js';
-import {
-  ConditionKind,
-  type Operation,
-  OperationKind,
-  type Result,
-} from '../../core/common/operation.js';
+import { ConditionKind, type Operation, type Result } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { OrderedRequest, Step } from '../../core/common/ordered.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import type { Coverage } from './coverage.js';

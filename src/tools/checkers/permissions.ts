@@ -1,12 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import {
-  isRead,
-  isScan,
-  type Operation,
-  OperationKind,
-  type Result,
-} from '../../core/common/operation.js';
+import type { Operation, Result } from '../../core/common/operation.js';
+import { isRead, isScan, OperationKind } from '../../core/common/operation-kinds.js';
 import {
   conditionsIn,
   type KeyRange,

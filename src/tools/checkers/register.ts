@@ -1,6 +1,7 @@
 import { fromDecimal } from '../../core/common/decimal.js';
 import type { Key, Version } from '../../core/common/ids.js';
-import { ConditionKind, OperationKind } from '../../core/common/operation.js';
+import { ConditionKind } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { Call, Change, History, Violation } from './history.js';
 import { linearize, type Step, type Verdict } from './linearizability.js';
 

@@ -1,6 +1,7 @@
 import { fromDecimal } from '../../core/common/decimal.js';
 import type { Key } from '../../core/common/ids.js';
-import { OperationKind, type StoredRecord } from '../../core/common/operation.js';
+import type { StoredRecord } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { type Call, type History, type CallOutcome, toText, type Violation } from './history.js';
 
 /** Returns the balance in an account's value: the digits before the colon. */

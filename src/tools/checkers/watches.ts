@@ -7,7 +7,7 @@ import {
   type KeyVersion,
 } from '../../core/common/ordered.js';
 import type { LogPositions } from '../../core/view/log-positions.js';
-import { OperationKind } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { type Call, type History, toText, type Violation } from './history.js';
 
 /** A change of a key as a watch delivered it. */

@@ -1,6 +1,7 @@
 import { Code, CODES } from '../../core/common/codes.js';
 import type { Key, Version } from '../../core/common/ids.js';
-import { ConditionKind, Operation, OperationKind } from '../../core/common/operation.js';
+import { ConditionKind, Operation } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
 import { toBytes, type Violation } from '../checkers/history.js';
 import type { Prng } from '../checkers/prng.js';

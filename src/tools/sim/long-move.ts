@@ -1,7 +1,8 @@
 import { Code } from '../../core/common/codes.js';
 import { bucketInPool } from '../../core/common/hash.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
-import { Operation, OperationKind } from '../../core/common/operation.js';
+import { Operation } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
 import { learnersOf, type LogRow } from '../../core/view/view.js';
 import { toBytes, toText, type Violation } from '../checkers/history.js';

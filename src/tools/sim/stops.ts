@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import { Operation, OperationKind, type Result } from '../../core/common/operation.js';
+import { Operation, type Result } from '../../core/common/operation.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import { only, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import { SKEW_MS } from '../../core/protocol/server-clocks.js';

@@ -1,6 +1,7 @@
 import type { Ordinal } from '../../core/common/ids.js';
 import { withAddresses } from '../../core/view/server-addresses.js';
-import { isRead, type Operation, type Result } from '../../core/common/operation.js';
+import type { Operation, Result } from '../../core/common/operation.js';
+import { isRead } from '../../core/common/operation-kinds.js';
 import { Code } from '../../core/common/codes.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
 import { describeSlow, isSlow } from '../../core/view/slow-members.js';

@@ -4,14 +4,8 @@ import { status } from '@grpc/grpc-js';
 
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import {
-  isOfBucket,
-  type Operation,
-  OperationKind,
-  readdressed,
-  refused,
-  type Result,
-} from '../../core/common/operation.js';
+import { type Operation, readdressed, refused, type Result } from '../../core/common/operation.js';
+import { isOfBucket, OperationKind } from '../../core/common/operation-kinds.js';
 import { WireError } from '../../wire/binary.js';
 import { readRequest } from '../../wire/exchange-codec.js';
 import { ProtobufWriter } from '../../wire/protobuf-writer.js';

@@ -1,12 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import {
-  isOfBucket,
-  type Operation,
-  OperationKind,
-  refused,
-  type Result,
-} from '../../core/common/operation.js';
+import { type Operation, refused, type Result } from '../../core/common/operation.js';
+import { isOfBucket, OperationKind } from '../../core/common/operation-kinds.js';
 import { SCAN_BYTES } from '../../core/records/scan-pages.js';
 import type { MemoryShare } from '../http2/memory.js';
 import { NO_MEMORY } from '../limits.js';

@@ -2,12 +2,8 @@
 import { type Context, NO_CONTEXT, STEPS } from '../../../src/core/common/session-context.js';
 import type { Ordinal } from '../../../src/core/common/ids.js';
 import { keyIn, Mode, type Namespace } from '../../../src/core/view/namespace.js';
-import {
-  Operation,
-  OperationKind,
-  type Result,
-  type WriteStamp,
-} from '../../../src/core/common/operation.js';
+import { Operation, type Result, type WriteStamp } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { MemberState, type View } from '../../../src/core/view/view.js';
 import { Cluster, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';

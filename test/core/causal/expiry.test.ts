@@ -1,7 +1,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind, stamped } from '../../../src/core/common/operation.js';
+import { Operation, stamped } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { VIEW_LEADER } from '../../../src/core/protocol/server-clocks.js';
 import { LogReplay } from '../../../src/core/server/log-replay.js';
 import { Carts, Session } from './carts.js';

@@ -2,7 +2,8 @@ import { expect, jest, test } from '@jest/globals';
 
 import { CausalReads } from '../../../src/core/causal/reads.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { text } from '../cluster.js';

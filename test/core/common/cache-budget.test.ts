@@ -2,7 +2,8 @@ import { expect, test } from '@jest/globals';
 
 import { divideMemory } from '../../../src/core/common/cache-budget.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
+import type { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { Cluster } from '../cluster.js';
 import { ALL, answerOf, asked, ordered, put, read, transaction } from '../ordered/namespace.js';

@@ -2,11 +2,8 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import {
-  ConditionKind,
-  type Operation,
-  OperationKind,
-} from '../../../src/core/common/operation.js';
+import { ConditionKind, type Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { withExpiry } from '../../../src/core/records/stored-value.js';
 import { Right } from '../../../src/core/view/access.js';
 import { type Cluster, entriesIn, text, threeServers } from '../cluster.js';

@@ -4,7 +4,8 @@ import { runInNewContext } from 'node:vm';
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { partResult, SnapshotReads } from '../../../src/core/operations/snapshot-reads.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { ReplicationContext } from '../../../src/core/replication/replication-context.js';

@@ -2,7 +2,8 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import { Operation, type Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import type { Follow } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { keyIn, Mode, plainKey } from '../../../src/core/view/namespace.js';

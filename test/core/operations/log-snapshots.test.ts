@@ -2,7 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import {
   PAUSE_MS,

@@ -1,12 +1,8 @@
 // Reads of whole buckets at the primary.
 import { describe, expect, jest, test } from '@jest/globals';
 
-import {
-  ConditionKind,
-  Operation,
-  OperationKind,
-  type Result,
-} from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation, type Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Carts, Session, viewOfCarts } from '../causal/carts.js';

@@ -2,7 +2,8 @@
 import { jest } from '@jest/globals';
 
 import { MAX_EPOCH } from '../../../src/core/common/ids.js';
-import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import { Operation, type Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import {
   type Comparison,
   Field,

@@ -3,7 +3,8 @@ import { expect, test } from '@jest/globals';
 
 import { piecesOf, wholeOf } from '../../../src/core/protocol/meta-pieces.js';
 import type { DedupRow, SnapshotChunk } from '../../../src/core/protocol/messages.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';

@@ -3,7 +3,8 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Ordinal } from '../../../src/core/common/ids.js';
-import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
+import type { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';

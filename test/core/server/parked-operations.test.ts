@@ -2,7 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { ServerContext } from '../../../src/core/protocol/server-context.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { ParkedOperations } from '../../../src/core/server/parked-operations.js';
 import { Slices } from '../../../src/core/protocol/slices.js';
 import { Code } from '../../../src/core/common/codes.js';

@@ -2,7 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { ReportedSizes } from '../../../src/core/protocol/namespace-sizes.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';

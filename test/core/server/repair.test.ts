@@ -2,12 +2,8 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import {
-  ConditionKind,
-  type Operation,
-  OperationKind,
-  type Result,
-} from '../../../src/core/common/operation.js';
+import { ConditionKind, type Operation, type Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { blockRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
 import { DamagedBucket, damageMark, isDamageMark } from '../../../src/core/protocol/outbox.js';
 import { repairOf } from '../../../src/core/server/readiness.js';

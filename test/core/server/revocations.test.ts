@@ -2,7 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
+import type { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Field, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
 import { snapshotRequest, SnapshotStep } from '../../../src/core/common/snapshot.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';

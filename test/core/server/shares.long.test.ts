@@ -4,7 +4,8 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import type { Operation, Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { type KeyRange, only, Relation } from '../../../src/core/common/ordered.js';
 import {
   type ResourceBounds,

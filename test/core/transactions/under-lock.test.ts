@@ -1,11 +1,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import {
-  ConditionKind,
-  type Operation,
-  OperationKind,
-} from '../../../src/core/common/operation.js';
+import { ConditionKind, type Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';

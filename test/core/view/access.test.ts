@@ -1,7 +1,8 @@
 // Decisions about permissions, compared with a model that looks at each key byte by byte.
 import { describe, expect, test } from '@jest/globals';
 
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import {
   accessObjection,
   type Grant,

@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { objection } from '../../../src/core/view/validate-operation.js';
 

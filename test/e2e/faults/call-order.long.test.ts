@@ -8,7 +8,8 @@ import { afterAll, afterEach, beforeAll, expect, jest, test } from '@jest/global
 import { connect, type KvsClient, type Namespace } from '../../../src/client/index.js';
 import { Router } from '../../../src/client/router.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { OperationKind, refused } from '../../../src/core/common/operation.js';
+import { refused } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 

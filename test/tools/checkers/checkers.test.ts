@@ -3,10 +3,10 @@ import { describe, expect, test } from '@jest/globals';
 import {
   ConditionKind,
   Operation,
-  OperationKind,
   Result,
   type StoredRecord,
 } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { linearize } from '../../../src/tools/checkers/linearizability.js';
 import { checkHistory, checkLastWrites, judge } from '../../../src/tools/checkers/register.js';

@@ -2,12 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 
 import { checkLists } from '../../../src/tools/checkers/lists.js';
 import { History, toBytes } from '../../../src/tools/checkers/history.js';
-import {
-  ConditionKind,
-  Operation,
-  OperationKind,
-  Result,
-} from '../../../src/core/common/operation.js';
+import { ConditionKind, Operation, Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Code } from '../../../src/core/common/codes.js';
 
 type Values = Readonly<Record<string, string>>;

@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 
-import { isScan, Operation } from '../../../src/core/common/operation.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { isScan } from '../../../src/core/common/operation-kinds.js';
 import { Coverage } from '../../../src/tools/checkers/coverage.js';
 import { run } from '../../../src/tools/sim/run.js';
 import { wrap } from '../../../src/tools/sim/sabotage/patch.js';

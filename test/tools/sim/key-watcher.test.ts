@@ -1,7 +1,8 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { isScan, Result } from '../../../src/core/common/operation.js';
+import { Result } from '../../../src/core/common/operation.js';
+import { isScan } from '../../../src/core/common/operation-kinds.js';
 import { answerAt } from '../../../src/core/common/ordered.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { WatchHistory } from '../../../src/tools/checkers/watches.js';

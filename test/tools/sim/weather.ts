@@ -1,7 +1,8 @@
 // A simulated cluster with the default settings under an open-loop load, for tests of H2.
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { isSlow } from '../../../src/core/view/slow-members.js';
 import type { LogRow, ViewParameters } from '../../../src/core/view/view.js';

@@ -5,7 +5,8 @@ import { Client } from '@grpc/grpc-js';
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
+import { Operation, Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { channelOptions, insecure } from '../../../src/tools/harness/grpc-js.js';
 import { type HeaderFields, valueOf } from '../../../src/transport/http2/hpack.js';
 import { Listener } from '../../../src/transport/listener.js';

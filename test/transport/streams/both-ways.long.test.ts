@@ -1,7 +1,8 @@
 // Large writes and large answers on one stream at the same time: neither end may wait for the other.
 import { expect, test } from '@jest/globals';
 
-import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
+import { Operation, Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { ask, clientOf, exchange, get, listen, resultOf } from '../support.js';
 
 const BIG = Buffer.alloc(1024 * 1024 - 1024, 7);

@@ -4,7 +4,8 @@ import { Duplex } from 'node:stream';
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
+import { Operation, type Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { TRUSTED } from '../../../src/transport/security/identity.js';
 import { ExchangeServer } from '../../../src/transport/streams/exchange-server.js';

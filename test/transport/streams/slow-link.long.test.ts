@@ -1,7 +1,8 @@
 // A write that takes seconds to upload: the link is slow, not dead.
 import { expect, test } from '@jest/globals';
 
-import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
+import { Operation, Result } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Relay } from '../../../src/tools/harness/relay.js';
 import { ask, clientOf, exchange, get, listen, resultOf, undo } from '../support.js';
 

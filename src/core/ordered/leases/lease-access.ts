@@ -59,7 +59,7 @@ export class LeaseAccess {
    * Returns those of the leases that the request may use. Null if it was refused because there is
    * none, or if it is routed again once their keys are read.
    */
-  allowed(
+  admitted(
     request: number,
     operation: Operation,
     space: Space,

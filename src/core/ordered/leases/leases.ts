@@ -246,7 +246,7 @@ export class Leases {
     const { rows } = this.spaces;
     // A lost lease fails only when the client asks for it alone.
     const intact = named.filter((lease) => !rows.isLost(space, leaseRow(lease)));
-    const leases = this.access.allowed(
+    const leases = this.access.admitted(
       request,
       operation,
       space,
@@ -356,7 +356,7 @@ export class Leases {
   timeToLive(request: number, operation: Operation, space: Space, asked: TimeToLive): void {
     const { host, log } = this;
     const { lease, withKeys, after = '' } = asked;
-    if (this.access.allowed(request, operation, space, [lease]) === null) return;
+    if (this.access.admitted(request, operation, space, [lease]) === null) return;
     // Throws if the lease is lost, which `report` must not do after a page.
     this.spaces.rows.leaseOf(space, lease);
     if (!withKeys || this.mayHoldHidden(space, lease, true)) {
@@ -474,7 +474,7 @@ export class Leases {
    * request waits for that, and is then answered like a retry (D4).
    */
   revoke(request: number, operation: Operation, space: Space, lease: LeaseId): void {
-    if (this.access.allowed(request, operation, space, [lease]) === null) return;
+    if (this.access.admitted(request, operation, space, [lease]) === null) return;
     const { rows } = this.spaces;
     const name = leaseRow(lease);
     const isLost = rows.isLost(space, name);
@@ -502,7 +502,7 @@ export class Leases {
     // Logged entries may have decided the branch. Another primary may have granted the lease.
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) this.log.awaits(pending, request, operation, result);
-    else if (!this.log.unleased(request, operation)) this.host.answer(request, result);
+    else if (!this.log.parksIfUnleased(request, operation)) this.host.answer(request, result);
   }
 
   get any(): boolean {

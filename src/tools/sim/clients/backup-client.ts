@@ -1,7 +1,8 @@
 import type { HashedStore } from '../../../client/store/hashed-store.js';
 import { Code } from '../../../core/common/codes.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import { OperationKind, type Result, type StoredRecord } from '../../../core/common/operation.js';
+import type { Result, StoredRecord } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import {
   type SnapshotRequest,
   snapshotRequest,

@@ -3,7 +3,8 @@ import type { OperationParts } from '../../../client/store/operation-factory.js'
 import { SessionStore } from '../../../client/store/session-store.js';
 import { Code } from '../../../core/common/codes.js';
 import type { Key } from '../../../core/common/ids.js';
-import { OperationKind, type Result } from '../../../core/common/operation.js';
+import type { Result } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { bothOf } from '../../../core/common/session-context.js';
 import { bucketOf } from '../../../core/view/key-location.js';
 import { keyIn } from '../../../core/view/namespace.js';

@@ -2,15 +2,8 @@ import type { HashedStore } from '../../../client/store/hashed-store.js';
 import { Code, CODES } from '../../../core/common/codes.js';
 import { bucketInPool } from '../../../core/common/hash.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import {
-  ConditionKind,
-  isRead,
-  isScan,
-  Operation,
-  OperationKind,
-  type ReadSet,
-  Result,
-} from '../../../core/common/operation.js';
+import { ConditionKind, Operation, type ReadSet, Result } from '../../../core/common/operation.js';
+import { isRead, isScan, OperationKind } from '../../../core/common/operation-kinds.js';
 import { plainKey } from '../../../core/view/namespace.js';
 import { sleep } from '../../../runtime/clock.js';
 import type { Call, CallOutcome, History } from '../../checkers/history.js';

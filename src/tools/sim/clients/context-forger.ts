@@ -1,6 +1,7 @@
 import type { Prng } from '../../checkers/prng.js';
 import type { Key, Ordinal } from '../../../core/common/ids.js';
-import { Operation, OperationKind, stamped } from '../../../core/common/operation.js';
+import { Operation, stamped } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { type Context, NO_CONTEXT, STEPS } from '../../../core/common/session-context.js';
 import { including } from '../../../core/common/version-vector.js';
 import type { CausalRecord } from '../../../core/protocol/causal-record.js';

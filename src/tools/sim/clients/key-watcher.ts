@@ -3,7 +3,7 @@ import type { ChangeBatch } from '../../../client/store/store.js';
 import { untilAnswered } from '../../../client/signals.js';
 import { Code, CODES } from '../../../core/common/codes.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import { OperationKind } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import type { KeyRange, KeyVersion } from '../../../core/common/ordered.js';
 import { intentFor } from '../../../core/operations/entry-changes.js';
 import { bucketOf } from '../../../core/view/key-location.js';

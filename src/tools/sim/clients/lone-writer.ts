@@ -1,7 +1,8 @@
 import { NO_CONTEXT } from '../../../core/common/session-context.js';
 import type { Key } from '../../../core/common/ids.js';
 import { keyIn, Mode } from '../../../core/view/namespace.js';
-import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
+import { Operation, type Result } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { bucketOf } from '../../../core/view/key-location.js';
 import { Code } from '../../../core/common/codes.js';
 import type { View } from '../../../core/view/view.js';

@@ -2,7 +2,8 @@ import type { OrderedStore } from '../../../client/ordered/ordered-store.js';
 import type { HashedStore } from '../../../client/store/hashed-store.js';
 import { CODES, Code } from '../../../core/common/codes.js';
 import type { Key } from '../../../core/common/ids.js';
-import { type Operation, OperationKind, type Result } from '../../../core/common/operation.js';
+import type { Operation, Result } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import {
   answerAt,
   type OrderedAnswer,

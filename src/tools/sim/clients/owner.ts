@@ -1,5 +1,6 @@
 import { Code, CODES } from '../../../core/common/codes.js';
-import { isRead, Operation, type Result } from '../../../core/common/operation.js';
+import { Operation, type Result } from '../../../core/common/operation.js';
+import { isRead } from '../../../core/common/operation-kinds.js';
 import type { Violation } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
 import type { Node } from '../network.js';

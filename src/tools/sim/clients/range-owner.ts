@@ -1,7 +1,8 @@
 import { Code } from '../../../core/common/codes.js';
 import { bucketInPool } from '../../../core/common/hash.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import { ConditionKind, OperationKind } from '../../../core/common/operation.js';
+import { ConditionKind } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { toBytes, toText } from '../../checkers/history.js';
 import { CLIENTS } from '../network.js';
 import { LONG_MS, Owner, type Steps } from './owner.js';

@@ -1,11 +1,8 @@
 import { bucketInPool } from '../../../core/common/hash.js';
 import { toDecimal } from '../../../core/common/decimal.js';
 import type { BucketId, Key, Version } from '../../../core/common/ids.js';
-import {
-  type ConditionalWrite,
-  ConditionKind,
-  OperationKind,
-} from '../../../core/common/operation.js';
+import { type ConditionalWrite, ConditionKind } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { balanceOf } from '../../checkers/transactions.js';
 import type { Script, Wish } from './client.js';
 import { type Call, toBytes } from '../../checkers/history.js';

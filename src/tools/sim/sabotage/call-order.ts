@@ -1,4 +1,4 @@
-import { OperationKind } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
@@ -10,7 +10,7 @@ export const CALL_ORDER: readonly Sabotage[] = [
     breaks: 'D8: a write is logged before the earlier one that it names',
     pipelines: true,
     install: () =>
-      wrap(Serving.prototype, 'isInTurn', (original, _, [request, operation]) => {
+      wrap(Serving.prototype, 'admitsInTurn', (original, _, [request, operation]) => {
         return operation.kind !== OperationKind.Get || original(request, operation);
       }),
   },
@@ -19,7 +19,7 @@ export const CALL_ORDER: readonly Sabotage[] = [
     breaks: 'D8: a read is answered before the write that it names is committed',
     pipelines: true,
     install: () =>
-      wrap(Serving.prototype, 'isInTurn', (original, _, [request, operation]) => {
+      wrap(Serving.prototype, 'admitsInTurn', (original, _, [request, operation]) => {
         return operation.kind === OperationKind.Get || original(request, operation);
       }),
   },

@@ -4,7 +4,8 @@ import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../core/transactions/waiting-votes.js';
 import { SnapshotReads } from '../../../core/operations/snapshot-reads.js';
 import { unmetIn } from '../../../core/common/condition.js';
-import { changesOf, OperationKind } from '../../../core/common/operation.js';
+import { changesOf } from '../../../core/common/operation.js';
+import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { Code } from '../../../core/common/codes.js';
 import { Scans } from '../../../core/operations/scans.js';
@@ -132,7 +133,7 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'read-past-locks',
     breaks: 'D3: a getr does not wait for a commit that holds one of its keys',
     install: () =>
-      wrap(Serving.prototype, 'blocked', (original, _self, args) => {
+      wrap(Serving.prototype, 'parksIfLocked', (original, _self, args) => {
         return args[1].kind === OperationKind.GetR ? false : original(...args);
       }),
   },
@@ -149,7 +150,7 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'D3: a commit of one bucket does not wait for another that holds one of its keys',
     settings: contended,
     install: () =>
-      wrap(Serving.prototype, 'blocked', (original, _self, args) => {
+      wrap(Serving.prototype, 'parksIfLocked', (original, _self, args) => {
         return args[1].kind === OperationKind.SetR ? false : original(...args);
       }),
   },
@@ -171,7 +172,7 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'scan-past-commits',
     breaks: 'D3: a scan does not wait for a transaction that is not resolved in its bucket',
     settings: stormy(() => ({ clients: 6, thinkMs: 4 })),
-    install: () => wrap(Scans.prototype, 'isUndecided', () => false),
+    install: () => wrap(Scans.prototype, 'parksIfUndecided', () => false),
   },
   {
     name: 'judge-committed-only',

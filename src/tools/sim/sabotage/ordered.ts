@@ -332,7 +332,7 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'transaction-ignores-lock',
     breaks: 'L1: a transaction under a lost lock is carried out',
     ordered: CLIENTS,
-    install: () => wrap(OrderedTransactions.prototype, 'isLost', () => false),
+    install: () => wrap(OrderedTransactions.prototype, 'refusesIfLockLost', () => false),
   },
   {
     name: 'counter-ends-early',

@@ -10,7 +10,7 @@ import { contended, type Sabotage } from './sabotage.js';
 
 /** Skips both checks of a revocation: when it arrives, and when the keys are deleted. */
 function revokeUnchecked(): Undo {
-  const undoArrival = wrap(LeaseAccess.prototype, 'allowed', (original, _, args) =>
+  const undoArrival = wrap(LeaseAccess.prototype, 'admitted', (original, _, args) =>
     args[1].ordered?.type === 'revoke' ? args[3] : original(...args),
   );
   const undoEnd = wrap(Leases.prototype, 'finish', (original, _, args) =>

@@ -3,7 +3,8 @@ import { expect, test } from '@jest/globals';
 
 import { deletedKeysOf } from '../../../../src/client/ordered/deleted-keys.js';
 import { Code } from '../../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../../src/core/common/operation.js';
+import { Operation } from '../../../../src/core/common/operation.js';
+import { OperationKind } from '../../../../src/core/common/operation-kinds.js';
 import {
   only,
   type OrderedRequest,

@@ -3,7 +3,8 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../../src/core/common/codes.js';
-import { Operation, OperationKind, type Result } from '../../../../src/core/common/operation.js';
+import { Operation, type Result } from '../../../../src/core/common/operation.js';
+import { OperationKind } from '../../../../src/core/common/operation-kinds.js';
 import {
   only,
   type OrderedRequest,

@@ -2,7 +2,8 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../../src/core/common/codes.js';
-import { Operation, OperationKind } from '../../../../src/core/common/operation.js';
+import { Operation } from '../../../../src/core/common/operation.js';
+import { OperationKind } from '../../../../src/core/common/operation-kinds.js';
 import {
   only,
   type OrderedRequest,

@@ -1,4 +1,4 @@
-import { STEPS } from './session-context.js';
+import { STEPS } from '../core/common/session-context.js';
 
 /**
  * The clock that a client gives its writes in causal namespaces. It follows the client's wall
