@@ -436,8 +436,8 @@ describe('words', () => {
     ]);
     const wrong = src.flatMap(({ path, code }) => {
       const identifiers = new Set(code.match(/[A-Za-z_$][\w$]*/g));
-      // A field of etcd's API.
-      identifiers.delete('raftTerm');
+      // A field of etcd's API, and methods of Commander.
+      for (const name of ['raftTerm', 'subcommandTerm', 'optionTerm']) identifiers.delete(name);
       return [...identifiers].flatMap((identifier) =>
         wordsOf(identifier)
           .map((word) => word.replace(/s$/, ''))

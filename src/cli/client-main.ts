@@ -28,6 +28,7 @@ import { addUpgradeCommands } from './commands/upgrade.js';
 import { addUserCommands } from './commands/users.js';
 import { CommandError, Exit, type Failure, failureOf } from './exit-code.js';
 import { ALIASES } from './habits.js';
+import { groupHelp } from './help-groups.js';
 import {
   applyConfig,
   makeProgram,
@@ -46,6 +47,18 @@ import { Session, type Surroundings, connectOptionsOf, type Target } from './ses
 
 /** `status` reports a server that does not serve within this time. */
 const TRIAL_MS = 2000;
+
+const HELP_GROUPS = {
+  'Read and write': 'get set setr getr del add scan count clear ttl expire watch',
+  'Inspect the cluster': 'status members locate view leader',
+  'Import, export and back up': 'import export import-etcd backup restore',
+  'Namespaces, locks and leases': 'namespace txn lock elect lease compact',
+  'Change the cluster': 'server rebalance placement shards settings upgrade',
+  Security: 'cert user token',
+  Tools: 'shell bench call completion help',
+  'Common options': '--leader --namespace --output --timeout --key-format --server --data-dir',
+  'Security options': '--certs-dir --user --token-file --backup-key-file',
+};
 
 /** Runs `kvs-client` with the arguments after its name; resolves to its exit code. */
 export async function main(argv: string[]): Promise<number> {
@@ -142,6 +155,7 @@ export function addCommands(program: Command, surroundings: Surroundings): Sessi
   addBenchCommand(program, session);
   addShellCommand(program, session, run);
   for (const command of program.commands) command.aliases(ALIASES[command.name()] ?? []);
+  groupHelp(program, HELP_GROUPS);
   return session;
 }
 

@@ -88,6 +88,12 @@ export interface DaemonParts<Settings> {
   start(settings: Settings, log: Logger): Promise<Running>;
 }
 
+/** Groups in the help for the options of `daemonProgram`. */
+export const DAEMON_HELP_GROUPS = {
+  Security: '--certs-dir --insecure --audit-log --audit-size --audit-files',
+  'Logs and configuration': '--log-level --log-format --ports-file --config --check-config',
+};
+
 /** Creates a program with the options that both daemons have. */
 export function daemonProgram(name: string, description: string): Command {
   return makeProgram(name, description)

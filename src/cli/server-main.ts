@@ -8,9 +8,16 @@ import { WEIGHTS } from '../core/view-leader/registration.js';
 import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
 import type { ServerOptions } from '../server/server-process.js';
 import { parseUrl } from '../transport/address.js';
-import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
+import {
+  auditOptions,
+  DAEMON_HELP_GROUPS,
+  daemonProgram,
+  guardOptions,
+  runDaemon,
+} from './daemon.js';
 import { DEV_ADDRESS, type DevSettings, devSettings, startDev } from './dev.js';
 import { CommandError } from './exit-code.js';
+import { groupHelp } from './help-groups.js';
 import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
 
@@ -25,6 +32,15 @@ const MEMORY_SHARE = 1 / 8;
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
 type Settings = Omit<ServerOptions, 'log'>;
+
+const HELP_GROUPS = {
+  'Common options': '--dev --leader --data-dir --listen --advertise --http',
+  Placement: '--zone --machine --weight',
+  'Memory and disk': '--memory --min-free --scrub-interval --if-damaged',
+  'Limits for clients': '--client-operations --client-bytes --client-connections',
+  "etcd's API": '--etcd-listen --etcd-max-request --etcd-progress-interval --etcd-json-calls',
+  ...DAEMON_HELP_GROUPS,
+};
 
 /** Runs `kvs-server` with the arguments after its name; resolves to its exit code. */
 export function main(argv: string[]): Promise<number> {
@@ -156,6 +172,7 @@ export function main(argv: string[]): Promise<number> {
         '  $ kvs-server --leader 127.0.0.1:7400 --data-dir /var/lib/kvs',
     );
   addLocationOptions(program);
+  groupHelp(program, HELP_GROUPS);
   return runDaemon<Settings | DevSettings>(program, argv, {
     settings: (options) => {
       const { listen, advertise, http, dataDir, scrubInterval } = options;

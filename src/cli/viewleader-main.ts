@@ -6,9 +6,16 @@ import { SPREADS } from '../core/view-leader/shard-commands.js';
 import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
 import { isWildcard, parseAddress } from '../transport/address.js';
-import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
+import {
+  auditOptions,
+  DAEMON_HELP_GROUPS,
+  daemonProgram,
+  guardOptions,
+  runDaemon,
+} from './daemon.js';
 import { etcdOptionsOf } from './etcd/credentials.js';
 import { CommandError } from './exit-code.js';
+import { groupHelp } from './help-groups.js';
 import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from './options.js';
 
@@ -17,6 +24,19 @@ type Settings = Omit<ViewLeaderOptions, 'log'>;
 const MOST_SHARDS = 1024;
 /** A multiple of most small numbers of servers, so that hash mod buckets mod N is hash mod N. */
 const MODULO_BUCKETS = 5040;
+
+const HELP_GROUPS = {
+  'Common options': '--data-dir --listen --advertise --http --replicas --min-in-sync',
+  Placement: '--zone --machine --policy --buckets --shards --shard-spread --rebalance-rate',
+  Failover:
+    '--heartbeat-interval --down-after --slow-after --replace-after --degrade-after --lease ' +
+    '--max-drift',
+  'View store, for standby view leaders':
+    '--view-store --move-from --insecure-view-store --etcd-cacert --etcd-cert --etcd-key ' +
+    '--etcd-user --etcd-password-file --kubeconfig --kube-context',
+  Recovery: '--recover --recover-without',
+  ...DAEMON_HELP_GROUPS,
+};
 
 /** Runs `kvs-viewleader` with the arguments after its name; resolves to its exit code. */
 export function main(argv: string[]): Promise<number> {
@@ -185,6 +205,7 @@ export function main(argv: string[]): Promise<number> {
     )
     .addHelpText('after', '\nExample:\n  $ kvs-viewleader --data-dir /var/lib/kvs-leader');
   addLocationOptions(program);
+  groupHelp(program, HELP_GROUPS);
   const isGiven = (option: Option): boolean => {
     const source = program.getOptionValueSource(option.attributeName());
     return source !== undefined && source !== 'default';

@@ -1,3 +1,6 @@
+import { execFileSync } from 'node:child_process';
+import process from 'node:process';
+
 import { describe, expect, test } from '@jest/globals';
 
 import { parseDuration, parseSize, parseVersion, wholeNumber } from '../../src/cli/options.js';
@@ -49,4 +52,15 @@ test('whole numbers have bounds', () => {
   for (const text of ['0', '17', '1.5', 'x']) {
     expect(() => wholeNumber(1, 16)(text)).toThrow('from 1 to 16');
   }
+});
+
+test.each([
+  ['kvs-client', ['get', 'set', 'setr']],
+  ['kvs-server', ['--dev', '--leader', '--data-dir']],
+  ['kvs-viewleader', ['--data-dir', '--listen']],
+])('the help of %s has small groups, and begins with %j', (program, first) => {
+  const help = execFileSync(process.execPath, [`bin/${program}.js`, '--help']).toString();
+  const groups = help.split(/^\S.*:$/m).map((part) => part.match(/(?<=^ {2})[-a-z]+/gm) ?? []);
+  expect(groups.filter((names) => names.length > 15)).toEqual([]);
+  expect(groups.flat().slice(0, first.length)).toEqual(first);
 });
