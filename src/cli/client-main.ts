@@ -207,8 +207,8 @@ function makeClientProgram(surroundings: Surroundings): Command {
         .default(5000, '5s'),
     )
     .addOption(
-      setting('-o, --output <format>', 'output format: text for people, json for programs')
-        .choices(['text', 'json'])
+      setting('-o, --output <format>', 'text for people, wide for whole tables, json for programs')
+        .choices(['text', 'wide', 'json'])
         .default('text'),
     )
     .addOption(setting('--config <file>', 'YAML file with values for these options'))

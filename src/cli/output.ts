@@ -8,6 +8,10 @@ import { type Failure, failureJson, failureLine } from './exit-code.js';
 
 export { agoText, count, durationText, plural, secondsText, size } from '../runtime/units.js';
 
+/** Most columns of a table, except with `-o wide`. */
+const TABLE_WIDTH = 100;
+const GAP = '  ';
+
 /** Standard output or standard error. */
 export type Terminal = Writable & { readonly isTTY?: boolean };
 
@@ -22,7 +26,17 @@ export class Output {
     private readonly stderr: Terminal,
     /** True for one JSON object per line instead of text. */
     readonly json: boolean,
+    /** True for tables with all their columns, at any width. */
+    readonly wide = false,
   ) {}
+
+  /** Formats a table. Unless it is wide, it omits the columns `wideOnly` and fits 100 columns. */
+  table(head: readonly string[], rows: Rows, wideOnly: readonly string[] = []): string {
+    if (this.wide) return table(head, rows);
+    const shown = (row: readonly string[]): string[] =>
+      row.filter((_, index) => !wideOnly.includes(head[index] ?? ''));
+    return table(shown(head), rows.map(shown), TABLE_WIDTH);
+  }
 
   /** Prints one result in the selected form, with a line end. `paint` colours the escaped text. */
   async result(
@@ -35,7 +49,7 @@ export class Output {
 
   /** Returns an output whose results go to stderr, for a command that fills stdout with data. */
   toStderr(): Output {
-    return new Output(this.program, this.stderr, this.stderr, this.json);
+    return new Output(this.program, this.stderr, this.stderr, this.json, this.wide);
   }
 
   /** Prints a value unchanged, but on a terminal with escapes and a line end. */
@@ -98,21 +112,31 @@ function decoded(bytes: Buffer): string {
   return text;
 }
 
-/** Formats a table. Columns with only numbers are aligned right. */
-export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
+type Rows = readonly (readonly string[])[];
+
+/**
+ * Formats a table. Columns with only numbers are aligned right. If a line would exceed `mostWidth`,
+ * the longest cells are cut, and end in `…`.
+ */
+export function table(head: readonly string[], rows: Rows, mostWidth = Infinity): string {
   const columns = head.map((title, index) => {
     const cells = rows.map((row) => row[index] ?? '');
     const numeric =
       cells.some((cell) => cell !== '-') && cells.every((cell) => /^(?:[\d,.]*|-)$/.test(cell));
     return { numeric, width: Math.max(...[title, ...cells].map((cell) => cell.length)) };
   });
+  const total = columns.reduce((sum, { width }) => sum + GAP.length + width, -GAP.length);
+  for (let excess = total - mostWidth; excess > 0; excess--) {
+    columns.reduce((widest, column) => (column.width > widest.width ? column : widest)).width--;
+  }
   const line = (row: readonly string[]): string =>
     columns
       .map(({ numeric, width }, index) => {
-        const cell = row[index] ?? '';
+        const whole = row[index] ?? '';
+        const cell = whole.length > width ? `${whole.slice(0, width - 1)}…` : whole;
         return numeric ? cell.padStart(width) : cell.padEnd(width);
       })
-      .join('  ')
+      .join(GAP)
       .trimEnd();
   return [head, ...rows].map(line).join('\n');
 }

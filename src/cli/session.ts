@@ -67,7 +67,7 @@ interface GlobalOptions {
   readonly tokenFile?: string;
   /** In ms. */
   readonly timeout: number;
-  readonly output: 'text' | 'json';
+  readonly output: 'text' | 'wide' | 'json';
   readonly namespace?: string;
   readonly keyFormat: 'text' | 'hex' | 'base64';
 }
@@ -91,7 +91,7 @@ export class Session {
   get output(): Output {
     const { stdout, stderr } = this.surroundings;
     const { output } = this.program.opts<GlobalOptions>();
-    return new Output(this.program.name(), stdout, stderr, output === 'json');
+    return new Output(this.program.name(), stdout, stderr, output === 'json', output === 'wide');
   }
 
   get backupKeyFile(): string | undefined {

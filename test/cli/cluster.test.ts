@@ -252,17 +252,21 @@ describe('without the view leader', () => {
   });
 
   test.each(['members', 'view'])('%s marks the view as the last known one', async (command) => {
-    const { stdout, stderr } = await kvsClient([command], fakesWithout(2));
+    const { stdout, stderr } = await kvsClient([command, '-o', 'wide'], fakesWithout(2));
     expect(stdout).toMatch(/id-1 +\S+ +up .*\n.*id-2 +\S+ +silent/);
     expect(stderr).toContain('this is the last known view');
     const relayed = await kvsClient(['--server', '127.0.0.1:1', command], fakesWithout(2));
-    expect(relayed.stdout).toMatch(/id-2 +\S+ +unknown/);
+    expect(relayed.stdout).toMatch(/ 2 +\S+ +unknown/);
   });
 });
 
 describe('members', () => {
   test('are a table for people', async () => {
-    const { stdout } = await kvsClient(['members'], { status });
+    expect((await kvsClient(['members'], { status })).stdout.split('\n').slice(0, 2)).toEqual([
+      'SERVER  ADDRESS      STATE     BUCKETS  PRIMARIES  RECORDS  SIZE     FREE',
+      '     1  127.0.0.1:1  up              2          2     1500  4.0 KiB  16.0 GiB',
+    ]);
+    const { stdout } = await kvsClient(['members', '-o', 'wide'], { status });
     expect(stdout.split('\n').slice(0, 2)).toEqual([
       'SERVER  ID    ADDRESS      STATE     ZONE  MACHINE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE     DATA     LOG      FREE      BUILD',
       '     1  id-1  127.0.0.1:1  up                            1        2          2     1500  4.0 KiB  8.0 KiB  5.0 MiB  16.0 GiB  -',
@@ -391,7 +395,7 @@ describe('view', () => {
     });
     const text = (await kvsClient(['view'], { client })).stdout;
     expect(text).toContain('epoch    5\n');
-    expect(text).toMatch(/^SERVER +ID +ADDRESS .* BUCKETS +PRIMARIES\n +1 +id-1 .* 2 +2$/m);
+    expect(text).toMatch(/^SERVER +ADDRESS +STATE +BUCKETS +PRIMARIES\n +1 +\S+ +up +2 +2$/m);
   });
 
   test('--watch prints a line an epoch until Ctrl-C', async () => {

@@ -83,7 +83,7 @@ test('administrators need no scope, and nothing else does without', async () => 
 });
 
 test('lists show what each user may do', async () => {
-  const { stdout } = await run('user', 'list');
+  const { stdout } = await run('user', 'list', '-o', 'wide');
   expect(stdout.split('\n').map((line) => line.split(/ {2,}/))).toEqual([
     ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'],
     ['ann', 'certificate', 'read carts/eu/, write carts/eu/, read carts, write /\\xff', '-', '-'],

@@ -65,7 +65,7 @@ testIfPossible('the services of compose.yaml survive the loss of a machine', asy
   };
   const isWell = (): boolean => /"well":true.*"phase":"idle"/.test(client('status', '-o', 'json'));
   await waitFor('a cluster without warnings', 60_000, isWell);
-  const members = client('members');
+  const members = client('members', '-o', 'wide');
   for (const at of [1, 2, 3])
     expect(members).toMatch(new RegExp(` ${hosts[at - 1]}:7411 .* m${at} `));
   await server!.kill();

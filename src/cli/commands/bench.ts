@@ -4,7 +4,7 @@ import { InvalidArgumentError } from 'commander';
 import { LIMITS } from '../../core/common/limits.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
-import { count, plural, table } from '../output.js';
+import { count, plural } from '../output.js';
 import { Progress } from '../progress.js';
 import type { Session } from '../session.js';
 import type { Latencies } from '../workload/latencies.js';
@@ -198,7 +198,7 @@ async function tell(
     `workload ${mix.name}: ${mix.about}; ${plural(records, 'record')} of ` +
       `${mix.valueBytes} bytes, ` +
       `${concurrency} in flight${pace}, ${seconds.toFixed(1)} s`,
-    table(
+    output.table(
       ['', 'operations', 'a second', 'p50 ms', 'p99 ms', 'p99.9 ms'],
       rows.filter(([, part]) => part.count > 0).map(([name, part]) => row(name, part, seconds)),
     ),

@@ -9,7 +9,6 @@ import type { Channel } from '../../transport/grpc/channel.js';
 import type { Credentials } from '../../transport/security/credentials.js';
 import type { Session } from '../session.js';
 import { CommandError } from '../exit-code.js';
-import { table } from '../output.js';
 
 /** Longest search for the active view leader. */
 const FIND_MS = 3000;
@@ -208,7 +207,7 @@ async function describe({ output }: Session, { input }: DescMethod): Promise<voi
   else if (rows.length === 0) await output.result({}, 'the request has no fields');
   else {
     const cells = rows.map(({ field, takes }) => [field, takes]);
-    await output.result({}, table(['FIELD', 'TAKES'], cells));
+    await output.result({}, output.table(['FIELD', 'TAKES'], cells));
   }
 }
 

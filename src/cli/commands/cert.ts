@@ -3,7 +3,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { Session } from '../session.js';
 import type { CertificateFile, IssueOptions } from '../files/certs-directory.js';
 import { parseDuration } from '../options.js';
-import { plural, table } from '../output.js';
+import { plural } from '../output.js';
 
 const DAY_MS = 86_400_000;
 const LONGEST_DAYS = 36_500;
@@ -182,7 +182,7 @@ async function list(session: Session, dir: string): Promise<void> {
     const rows = certificates.map(({ file, name, kind, expires }) => {
       return [file, name, kind, dayOf(expires)];
     });
-    await output.result({}, table(['FILE', 'NAME', 'KIND', 'EXPIRES'], rows));
+    await output.result({}, output.table(['FILE', 'NAME', 'KIND', 'EXPIRES'], rows));
   }
   for (const { file, name, kind, expires } of certificates) {
     const leftMs = expires.getTime() - Date.now();

@@ -14,7 +14,7 @@ import { type Member, MemberState, type View } from '../../core/view/view.js';
 import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { addChangeCommand } from './view-change.js';
 import { leaderProblemIn, showStatus, silentIn } from './status.js';
-import { bytesField, plural, size, table } from '../output.js';
+import { bytesField, type Output, plural, size } from '../output.js';
 import type { Session } from '../session.js';
 
 /** Adds `status`, `members`, `view` and `locate`. */
@@ -29,9 +29,10 @@ export function addClusterCommands(program: Command, session: Session): void {
     .description('list the servers and what each of them holds')
     .addHelpText(
       'after',
-      '\nSIZE counts keys and values. DATA and LOG are the space that the server takes on its\n' +
-        'disk, and FREE is the space that is left there.\n' +
-        '\nExample:\n  $ kvs-client members -o json',
+      '\nSIZE counts keys and values, and FREE is the space that is left on the disk.\n' +
+        '-o wide adds ID, ZONE, MACHINE, WEIGHT and BUILD, and the space that the server\n' +
+        'takes on its disk: DATA and LOG.\n' +
+        '\nExample:\n  $ kvs-client members -o wide',
     )
     .action(() => showMembers(session));
   const view = program
@@ -77,6 +78,7 @@ type MemberLine = readonly [MemberRow, Held, string | null];
 
 const MEMBER_HEAD = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES'.split(' ');
 const HELD_HEAD = ['RECORDS', 'SIZE', 'DATA', 'LOG', 'FREE'];
+const WIDE_ONLY = ['ID', 'ZONE', 'MACHINE', 'WEIGHT', 'DATA', 'LOG', 'BUILD'];
 
 function heldBy(status?: MemberStatus): Held {
   return {
@@ -117,7 +119,7 @@ async function showMembers(session: Session): Promise<void> {
     ...Object.values(sizes).map((bytes) => (bytes === null ? '-' : size(bytes))),
     build ?? '-',
   ]);
-  await output.result({}, table([...MEMBER_HEAD, ...HELD_HEAD, 'BUILD'], cells));
+  await output.result({}, output.table([...MEMBER_HEAD, ...HELD_HEAD, 'BUILD'], cells, WIDE_ONLY));
 }
 
 /** Notes that the view leader does not confirm the view. Returns the result of `silentIn`. */
@@ -175,7 +177,7 @@ async function showView(session: Session, watch: boolean): Promise<void> {
     );
     await output.result(
       { ...viewFields(now, rows), ...markOf(problem !== '') },
-      viewScreen(now, rows),
+      viewScreen(output, now, rows),
     );
   });
 }
@@ -202,7 +204,7 @@ function viewLine(view: View): string {
   return `epoch ${view.epoch}  ${at}  ${up} up, ${down} down  ${view.reason}`;
 }
 
-function viewScreen(view: View, rows: readonly MemberRow[]): string {
+function viewScreen(output: Output, view: View, rows: readonly MemberRow[]): string {
   const { bucketCount, replicaCount, minInSync, policy } = view.parameters;
   const lines = [
     `cluster  ${view.clusterId}`,
@@ -219,7 +221,7 @@ function viewScreen(view: View, rows: readonly MemberRow[]): string {
     '',
   ];
   const cells = rows.map((row) => Object.values(row).map(String));
-  return lines.join('\n') + table(MEMBER_HEAD, cells);
+  return lines.join('\n') + output.table(MEMBER_HEAD, cells, WIDE_ONLY);
 }
 
 async function showLocation(session: Session, key: Bytes): Promise<void> {

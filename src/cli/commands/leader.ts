@@ -4,7 +4,6 @@ import { isLive } from '../../transport/discovery/liveness.js';
 import type { ViewLeaderStatus, ViewStoreStatus } from '../../wire/gen/kvs/v1/leader.js';
 import type { Session } from '../session.js';
 import { Exit } from '../exit-code.js';
-import { table } from '../output.js';
 
 /** Adds `leader`, which shows the view leaders. */
 export function addLeaderCommands(program: Command, session: Session): void {
@@ -46,7 +45,8 @@ async function listLeaders(session: Session): Promise<void> {
     ];
   });
   const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID', 'ZONE', 'MACHINE', 'BUILD'];
-  await output.result({}, `${table(head, cells)}\n\nstore  ${storeLine(store)}`);
+  const text = output.table(head, cells, ['ID', 'ZONE', 'MACHINE']);
+  await output.result({}, `${text}\n\nstore  ${storeLine(store)}`);
 }
 
 interface LeaderFields {

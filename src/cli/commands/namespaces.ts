@@ -9,7 +9,7 @@ import { liveNamespaces, Mode, type Namespace, USUAL_HISTORY } from '../../core/
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { type Keys, keysIn } from '../keys.js';
-import { durationText, plural, size, table } from '../output.js';
+import { durationText, plural, size } from '../output.js';
 import type { Session } from '../session.js';
 
 interface CreateOptions {
@@ -183,7 +183,7 @@ async function list(session: Session): Promise<void> {
         rows.push([name, kind, history, String(replicas), lives, String(records ?? '-'), ...use]);
       }
     }
-    if (!output.json) await output.result({}, table(HEAD, rows));
+    if (!output.json) await output.result({}, output.table(HEAD, rows));
   });
 }
 

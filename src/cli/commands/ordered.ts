@@ -22,7 +22,7 @@ import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, parseLeaseId, wholeNumber } from '../options.js';
 import { unlessEnded } from '../run-program.js';
-import { bytesField, count, durationText, printable, table } from '../output.js';
+import { bytesField, count, durationText, printable } from '../output.js';
 
 const parsePositive = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
@@ -294,7 +294,8 @@ async function listLocks(session: Session): Promise<void> {
       if (output.json) await output.result({ ...fields, token: String(token), waiting }, '');
       else rows.push([printable(name), printable(holder), String(token), String(waiting)]);
     }
-    if (!output.json) await output.result({}, table(['NAME', 'HOLDER', 'TOKEN', 'WAITING'], rows));
+    if (!output.json)
+      await output.result({}, output.table(['NAME', 'HOLDER', 'TOKEN', 'WAITING'], rows));
   });
 }
 
@@ -327,7 +328,10 @@ async function listLeases(
     }
   }
   if (output.json) return;
-  await output.result({}, [table(['ID', 'TTL', 'REMAINING', 'KEYS'], rows), ...names].join('\n'));
+  await output.result(
+    {},
+    [output.table(['ID', 'TTL', 'REMAINING', 'KEYS'], rows), ...names].join('\n'),
+  );
 }
 
 async function keepAlive(session: Session, id: LeaseId): Promise<void> {

@@ -14,7 +14,7 @@ import type {
 } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { gather, parseSize, wholeNumber } from '../options.js';
-import { count, plural, size, table } from '../output.js';
+import { count, type Output, plural, size } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { bar, changeLine } from '../view-change.js';
@@ -127,7 +127,7 @@ async function showRebalance(session: Session): Promise<void> {
       rate_bytes: viewChange.rateBytes,
       servers: rows.map(workFields),
     },
-    rebalanceScreen(answer, viewChange, eta, rows),
+    rebalanceScreen(session.output, answer, viewChange, eta, rows),
   );
 }
 
@@ -143,6 +143,7 @@ function workFields(row: MemberStatus): Record<string, unknown> {
 }
 
 function rebalanceScreen(
+  output: Output,
   answer: GetStatusResponse,
   change: ViewChangeStatus,
   eta: number | null,
@@ -160,8 +161,9 @@ function rebalanceScreen(
     ...(left === '' ? [] : [`time left ${left}`]),
     '',
   ];
-  const head = ['ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];
+  const head = ['SERVER', 'ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];
   const cells = rows.map((row) => [
+    String(row.member?.ordinal ?? ''),
     row.member?.id ?? '',
     count(row.recordsToSend),
     count(row.recordsSent),
@@ -169,7 +171,7 @@ function rebalanceScreen(
     count(row.recordsToGet),
     count(row.recordsGot),
   ]);
-  return lines.join('\n') + table(head, cells);
+  return lines.join('\n') + output.table(head, cells, ['ID']);
 }
 
 async function preview(session: Session, added: number, without: string[]): Promise<void> {
@@ -194,11 +196,11 @@ async function compare(session: Session, servers: number | undefined): Promise<v
       String(row.servers),
       row.replicasOverMean.toFixed(3),
       row.primariesOverMean.toFixed(3),
-      movement(row.join),
-      movement(row.leave),
+      movement(row.join, output.wide),
+      movement(row.leave, output.wide),
     ]);
     const head = ['POLICY', 'SERVERS', 'REPLICAS', 'PRIMARIES', '+1 SERVER MOVES', '-1 MOVES'];
-    await output.result({}, `fullest over mean; replicas moved\n${table(head, cells)}`);
+    await output.result({}, `fullest over mean; replicas moved\n${output.table(head, cells)}`);
   });
 }
 
@@ -215,10 +217,10 @@ function comparisonFields(row: PolicyRow): Record<string, unknown> {
   };
 }
 
-/** Returns the moved replicas as a share of all. */
-function movement({ moved, least, all }: Movement): string {
-  const share = moved / Math.max(1, all);
-  return `${bar(share)} ${count(moved)} (least ${count(least)})`;
+/** Returns the number of moved replicas, optionally after a bar with their share of all. */
+function movement({ moved, least, all }: Movement, withBar: boolean): string {
+  const text = `${count(moved)} (least ${count(least)})`;
+  return withBar ? `${bar(moved / Math.max(1, all))} ${text}` : text;
 }
 
 /**
@@ -234,9 +236,12 @@ export async function showPreview(
   const { members } = await session.surroundings.status(session.target);
   const names = new Map(members.map(({ member }) => [member?.ordinal ?? 0, member?.id ?? '']));
   const nameOf = (ordinal: number): string => names.get(ordinal) ?? `new server ${ordinal}`;
-  await session.output.result(
+  const numberOf = (ordinal: number): string =>
+    `${names.has(ordinal) ? '' : 'new '}server ${ordinal}`;
+  const { output } = session;
+  await output.result(
     { ...more, ...previewFields(answer, nameOf) },
-    [...lines, previewScreen(answer, nameOf)].join('\n'),
+    [...lines, previewScreen(output, answer, output.wide ? nameOf : numberOf)].join('\n'),
   );
 }
 
@@ -264,7 +269,7 @@ function previewFields(answer: Preview, nameOf: NameOf): Record<string, unknown>
   };
 }
 
-function previewScreen(answer: Preview, nameOf: NameOf): string {
+function previewScreen(output: Output, answer: Preview, nameOf: NameOf): string {
   const { moves, loads, replicasLeast, seconds } = answer;
   const { replicas, records, bytes } = totals(answer);
   const time = seconds === 0 ? '' : `, about ${Math.ceil(seconds)} s at the present rate`;
@@ -272,7 +277,7 @@ function previewScreen(answer: Preview, nameOf: NameOf): string {
     `would move ${plural(replicas, 'replica')} (least possible ${count(replicasLeast)}), ` +
       `about ${plural(records, 'record')}, ${size(bytes)}${time}`,
     '',
-    table(
+    output.table(
       ['FROM', 'TO', 'REPLICAS', 'RECORDS', 'SIZE'],
       moves.map((move) => [
         nameOf(move.from),
@@ -283,7 +288,7 @@ function previewScreen(answer: Preview, nameOf: NameOf): string {
       ]),
     ),
     '',
-    table(
+    output.table(
       ['SERVER', 'REPLICAS', 'THEN', 'PRIMARIES', 'THEN'],
       loads.map((load) => [
         nameOf(load.server),

@@ -33,7 +33,7 @@ export function addServerCommands(program: Command, session: Session): void {
   server
     .command('ok-to-stop')
     .description('check that all keys stay readable and writable without these servers')
-    .argument('<servers...>', 'numbers, ids or addresses, as `members` shows them')
+    .argument('<servers...>', 'numbers, ids or addresses, as `members -o wide` shows them')
     .addHelpText(
       'after',
       '\nExits with 0 if they may stop together, and with 4 if not.\n\n' +
@@ -43,7 +43,7 @@ export function addServerCommands(program: Command, session: Session): void {
   server
     .command('drain')
     .description('move the data of a server to other servers, so that it can be stopped')
-    .argument('<server>', 'number, id or address, as `members` shows them')
+    .argument('<server>', 'number, id or address, as `members -o wide` shows them')
     .addOption(new Option('--undo', 'cancel the drain: the server gets its share of the data back'))
     .addOption(new Option('--dry-run', 'only show what would move').conflicts('undo'))
     .addOption(new Option('--no-wait', 'return without waiting until the data has moved'))
@@ -58,7 +58,7 @@ export function addServerCommands(program: Command, session: Session): void {
   server
     .command('remove')
     .description('remove a server that is gone for good; its copies are rebuilt on other servers')
-    .argument('<server>', 'number, id or address, as `members` shows them')
+    .argument('<server>', 'number, id or address, as `members -o wide` shows them')
     .addOption(
       new Option(
         '--accept-data-loss',

@@ -5,7 +5,7 @@ import type { Shard } from '../../client/index.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
-import { count, plural, table } from '../output.js';
+import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
 
@@ -27,7 +27,7 @@ export function addShardCommands(program: Command, session: Session): void {
   shards
     .command('of')
     .description('print the shard of a server')
-    .argument('<server>', 'number, id or address, as `members` shows them')
+    .argument('<server>', 'number, id or address, as `members -o wide` shows them')
     .action((id: string) => shardOf(session, id));
   shards
     .command('keys')
@@ -38,7 +38,7 @@ export function addShardCommands(program: Command, session: Session): void {
     .command('add-member')
     .description('add a server to a shard; it receives a copy of its data')
     .argument('<shard>', 'number of the shard', number)
-    .argument('<server>', 'number, id or address, as `members` shows them')
+    .argument('<server>', 'number, id or address, as `members -o wide` shows them')
     .action((shard: number, id: string) => addMember(session, shard, id));
   shards
     .command('reshard')
@@ -68,16 +68,19 @@ async function list(session: Session): Promise<void> {
       String(one.shard),
       count(one.members.length),
       keyCount(one),
-      one.members.map(({ id }) => id).join(' '),
+      one.members.map(({ id, address }) => (output.wide ? id : address)).join(' '),
     ]);
-    await output.result({}, table(['SHARD', 'SERVERS', 'KEYS', 'MEMBERS'], cells));
+    await output.result({}, output.table(['SHARD', 'SERVERS', 'KEYS', 'MEMBERS'], cells));
   });
 }
 
 async function members(session: Session, shard: number): Promise<void> {
   await withShard(session, shard, async (one) => {
     const cells = one.members.map(({ id, address, records }) => [id, address, count(records)]);
-    await session.output.result(fieldsOf(one), table(['ID', 'ADDRESS', 'KEYS'], cells));
+    await session.output.result(
+      fieldsOf(one),
+      session.output.table(['ID', 'ADDRESS', 'KEYS'], cells),
+    );
   });
 }
 

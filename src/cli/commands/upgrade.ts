@@ -4,7 +4,6 @@ import { memberStateOf } from '../../client/health.js';
 import { internals } from '../../client/internal.js';
 import type { Build } from '../../core/common/build.js';
 import type { GetStatusResponse, UpgradeStatus } from '../../wire/gen/kvs/v1/leader.js';
-import { table } from '../output.js';
 import type { Session } from '../session.js';
 import { leaderFields } from './leader.js';
 
@@ -33,7 +32,7 @@ async function show({ output, surroundings, target }: Session): Promise<void> {
   });
   const { upgrade } = answer;
   const lines = [
-    table(['PROCESS', 'ADDRESS', 'STATE', 'BUILD', 'PROTOCOLS'], cells),
+    output.table(['PROCESS', 'ADDRESS', 'STATE', 'BUILD', 'PROTOCOLS'], cells),
     ...(upgrade === undefined ? [] : ['', upgradeLine(upgrade)]),
   ];
   await output.result({ ...upgradeFields(upgrade), processes }, lines.join('\n'));

@@ -8,7 +8,7 @@ import { DEFAULT_NAMESPACE } from '../../core/view/namespace.js';
 import { tokenIdOf } from '../../core/view/access.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { parseDuration } from '../options.js';
-import { bytesField, printable, table } from '../output.js';
+import { bytesField, printable } from '../output.js';
 import type { Session } from '../session.js';
 
 interface CreateOptions {
@@ -215,7 +215,8 @@ async function list(session: Session): Promise<void> {
       const rows = users.map((user) => {
         return [user.name, user.kind, grantsText(user), user.expires ?? '-', user.bound ?? '-'];
       });
-      await output.result({}, table(['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'], rows));
+      const head = ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'];
+      await output.result({}, output.table(head, rows, ['EXPIRES']));
     }
   });
 }
@@ -229,7 +230,7 @@ async function listTokens(session: Session): Promise<void> {
     if (output.json) for (const token of tokens) await output.result(token, '');
     else {
       const rows = tokens.map(({ name, id, expires }) => [name, id, expires ?? '-']);
-      await output.result({}, table(['NAME', 'ID', 'EXPIRES'], rows));
+      await output.result({}, output.table(['NAME', 'ID', 'EXPIRES'], rows));
     }
   });
 }

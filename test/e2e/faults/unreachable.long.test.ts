@@ -68,7 +68,7 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
   const id = deaf.ports?.id ?? '';
   await isWarned(cluster, new RegExp(`${id}.* cannot be reached at ${relay.address}`));
   await says(deaf, /^503 not ready: the view leader has this server as down/);
-  const { stdout } = await cluster.client(['members']);
+  const { stdout } = await cluster.client(['members', '-o', 'wide']);
   expect(stdout.toString()).toMatch(new RegExp(`${id} .*unreachable`));
   await waitFor('the server to say so', 30_000, () =>
     /cannot connect to this server at/.test(logOf(deaf)),

@@ -88,7 +88,7 @@ export class Machines {
   }
 
   async serverIds(): Promise<string[]> {
-    const ids = await this.run(`kvs-client members | awk '$4 == "up" { print $2 }'`);
+    const ids = await this.run(`kvs-client members -o wide | awk '$4 == "up" { print $2 }'`);
     return ids.trim().split('\n');
   }
 

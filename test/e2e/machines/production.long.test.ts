@@ -32,7 +32,8 @@ describeInSandbox('minio')('production on machines', () => {
 
   test('survives the loss of the machine with the active view leader, and replaces it', async () => {
     await machines.untilWell();
-    const [name] = /db\d/.exec(await machines.run('kvs-client leader list | grep -w active'))!;
+    const active = await machines.run('kvs-client leader list -o wide | grep -w active');
+    const [name] = /db\d/.exec(active)!;
     await machines.lose(name);
     await machines.switch('erase', name);
     await machines.switch('on', name);

@@ -228,7 +228,7 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
   expect(await site.run('upgrade', 'finalize')).toContain('nothing changes');
 
   await roll(servers, NEXT);
-  expect(await site.run('members')).toMatch(new RegExp(`BUILD\n(.* ${NEXT}\n){3}`));
+  expect(await site.run('members', '-o', 'wide')).toMatch(new RegExp(`BUILD\n(.* ${NEXT}\n){3}`));
   expect(await site.run('status')).toContain(`${OWN} and ${NEXT}, protocol version 1; the builds`);
   expect(await cluster.client(['upgrade', 'finalize'])).toMatchObject({
     code: 1,

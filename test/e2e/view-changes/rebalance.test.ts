@@ -59,7 +59,7 @@ describe('kvs-client', () => {
     expect((await cluster.client(['server', 'ok-to-stop', id])).code).toBe(0);
     expect(await told('server', 'drain', id, '--dry-run')).toMatchObject({ moved: share });
     expect(await told('server', 'drain', id)).toMatchObject({ id, drained: true, replicas: 0 });
-    const members = await cluster.client(['members']);
+    const members = await cluster.client(['members', '-o', 'wide']);
     expect(members.stdout.toString()).toMatch(new RegExp(`${id} +\\S+ +drained +\\S+ +1 +0 +0`));
     expect(await cluster.servers[0]?.stop()).toBe(0);
     await load.stop();
