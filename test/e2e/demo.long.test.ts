@@ -1,9 +1,10 @@
-import { spawn } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 
 import { expect, test } from '@jest/globals';
 
@@ -12,6 +13,7 @@ import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest } from './support.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
+const DEMO = join(root, 'dist/tools/demo/main.js');
 const DAEMONS = 4;
 
 function directories(): string[] {
@@ -27,10 +29,16 @@ function isRunning(pid: number): boolean {
   }
 }
 
+test('the demo passes its own checks, fits 100 columns, and names servers by number', async () => {
+  const { stdout } = await promisify(execFile)(process.execPath, [DEMO], { cwd: root });
+  expect(stdout).toMatch(/^committed .* in 2 logs/m);
+  expect(stdout).not.toMatch(/.{101}|server-\d|[\da-f]{8}-[\da-f]{4}-/);
+}, 300_000);
+
 // With --keep the daemons do not receive the terminal's signals, so the demo must stop them.
 test.each(['SIGINT', 'SIGHUP'] as const)('%s ends the demo and leaves nothing', async (signal) => {
   const before = directories();
-  const demo = spawn(process.execPath, [join(root, 'dist/tools/demo/main.js'), '--keep']);
+  const demo = spawn(process.execPath, [DEMO, '--keep']);
   const ended = once(demo, 'exit');
   let said = '';
   demo.stdout.on('data', (chunk) => (said += String(chunk)));

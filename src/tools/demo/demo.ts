@@ -5,35 +5,40 @@ import process from 'node:process';
 import type { KvsClient } from '../../client/index.js';
 import { MemberState, type View } from '../../core/view/view.js';
 import { internals } from '../../client/internal.js';
-import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
+import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { changeLine } from '../../cli/view-change.js';
 import { checkExport, checkGets, checkSome, expectedRecords, type Records } from './data.js';
-import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
-import { count, plural, table } from '../../cli/output.js';
+import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluster.js';
+import { Exit } from '../../cli/exit-code.js';
+import { count } from '../../cli/output.js';
 import { Progress } from '../../cli/progress.js';
 
 const PREFIX = 'navaid/';
+/** Number of servers at the start, and of the copies of each record. */
 const SERVERS = 3;
 const WAIT_MS = 60_000;
 const READS_WHILE_MOVING = 64;
 /** Most records that a join may copy, as a multiple of those that the new server needs. */
 const MOST_COPIED = 1.2;
+/** The transaction pays the first of these accounts whose primary is not that of `alice`. */
+const PAYEES = ['bob', 'carol', 'dave', 'erin', 'frank', 'grace', 'heidi', 'ivan', 'judy'];
 
 /** The effect of one view change. */
 interface Moved {
+  /** Number of new bucket copies. */
   readonly replicas: number;
   readonly records: number;
+  /** Fewest new bucket copies that any plan would need. */
   readonly least: number;
-  readonly seconds: number;
   /** Number of correct reads meanwhile. */
   readonly reads: number;
 }
 
 /** The steps of the demonstration. Each throws if its claim is not true. */
 export class Demo {
-  private readonly startMs = performance.now();
-  private readonly epochs: View[] = [];
-  private expected: Records = new Map();
+  private imported: Records = new Map();
+  /** Number of records in the cluster. */
+  private records = 0;
 
   constructor(
     private readonly cluster: LocalCluster,
@@ -42,121 +47,144 @@ export class Demo {
   ) {}
 
   async run(): Promise<void> {
-    const { cluster } = this;
-    title(`A view leader and ${SERVERS} servers, each a process with a data directory`);
-    await cluster.start(SERVERS);
-    await cluster.waitForStatus('the first view', WAIT_MS, (status) => settled(status, SERVERS));
-    say(
-      cluster.daemons.map(({ name, pid, listen }) => `${name}: pid ${pid}, ${listen}`).join('\n'),
-    );
-    const client = await this.connect(cluster.leaderAddress);
-    internals(client).watchView((view) => this.epochs.push(view));
+    await this.start();
+    const client = await this.connect(this.cluster.leaderAddress);
     try {
       await this.load();
-      const joined = await this.join(client);
-      const replaced = await this.crash(client);
-      await this.talk();
-      await this.summary(client, joined, replaced);
+      await this.join(client);
+      const primary = await this.primaryOf(client, 'alice');
+      const payee = await this.transfer(client, primary);
+      await this.crash(client, primary, payee);
     } finally {
       await client.close();
     }
   }
 
-  private async load(): Promise<void> {
-    title('Real data: radio navigation aids of the world');
-    const file = relative(process.cwd(), this.dataFile);
-    this.expected = await expectedRecords(this.dataFile, PREFIX);
-    await this.command(['import', file, '--prefix', PREFIX]);
-    await this.waitForCopies(SERVERS);
-    await this.command(['members']);
-    say(spread(await this.cluster.status()));
+  private async start(): Promise<void> {
+    const { cluster } = this;
+    title(`1. Start a view leader and ${SERVERS} servers`);
+    await cluster.start(0);
+    say(`view leader: pid ${cluster.leader.pid}, ${cluster.leader.listen}`);
+    for (let started = 0; started < SERVERS; started++) await this.addServer();
+    await cluster.waitForStatus('the first view', WAIT_MS, (status) => settled(status, SERVERS));
   }
 
-  private async join(client: KvsClient): Promise<Moved> {
-    title('A fourth server joins: buckets move to it while the cluster serves');
+  /** Servers start one at a time, so that their numbers in the view match their directories. */
+  private async addServer(): Promise<Daemon> {
+    const server = await this.cluster.addServer();
+    const { member } = memberOf(await this.cluster.status(), server);
+    assert.equal(member?.ordinal, this.cluster.servers.length);
+    say(`${this.nameOf(server)}: pid ${server.pid}, ${server.listen}`);
+    return server;
+  }
+
+  private async load(): Promise<void> {
+    title('2. Store a value, and the radio navigation aids of the world');
+    await this.command(['set', 'alice', '100']);
+    assert.equal(await this.command(['get', 'alice']), '100');
+    const file = relative(process.cwd(), this.dataFile);
+    this.imported = await expectedRecords(this.dataFile, PREFIX);
+    const text = await this.command(['import', file, '--prefix', PREFIX]);
+    assert.match(text, new RegExp(`^imported ${count(this.imported.size)} records`));
+    this.records = this.imported.size + 1;
+    await this.waitForCopies();
+  }
+
+  private async join(client: KvsClient): Promise<void> {
+    title('3. Add a server: it takes its share while the cluster serves');
     const before = await this.newestView(client);
-    const joiner = await this.cluster.addServer();
+    const joiner = await this.addServer();
     const moved = await this.follow(client, before, (status) => settled(status, SERVERS + 1));
-    const least = (SERVERS * before.rows.length) / (SERVERS + 1);
+    const copies = SERVERS * before.rows.length;
+    const least = copies / (SERVERS + 1);
     if (moved.replicas !== least || moved.least !== least) {
       throw new Error(`V4: the join had to move ${least} bucket copies`);
     }
-    const status = await this.waitForCopies(SERVERS + 1);
-    const { records: held } = status.members.find(({ member }) => member?.id === joiner.ports?.id)!;
+    const { records: held } = memberOf(await this.waitForCopies(), joiner);
     if (moved.records > MOST_COPIED * held) {
       throw new Error(`M1: the join copied ${moved.records} records, and needed ${held}`);
     }
-    await this.command(['members']);
-    say(spread(status));
-    return moved;
+    say(`${count(least)} of ${count(copies)} bucket copies moved, which is the least possible.`);
+    say(`${count(moved.reads)} reads meanwhile were all correct.`);
+    await this.members();
   }
 
-  private async crash(client: KvsClient): Promise<Moved> {
-    const [victim] = this.cluster.servers;
-    assert(victim !== undefined);
-    title(`kill -9 of ${victim.name}: a new epoch without it, then new copies elsewhere`);
-    const before = await this.newestView(client);
-    await victim.kill();
-    const down = await this.cluster.waitForStatus('the new epoch', WAIT_MS, (status) => {
-      return status.epoch > before.epoch && stateOf(status, victim) === MemberState.Down;
-    });
-    say(`epoch ${before.epoch} → ${down.epoch}: ${down.reason}`);
-    await this.command(['status']);
-    await this.readBack(client, 'with one server dead');
-    const moved = await this.follow(client, before, (status) => {
-      return settled(status, SERVERS) && stateOf(status, victim) === MemberState.Replaced;
-    });
-    await this.waitForCopies(SERVERS);
-    await this.command(['view']);
-    await this.readBack(client, 'after the dead server was replaced');
-    return moved;
-  }
-
-  /** Reads every record through the public interfaces and compares it byte by byte. */
-  private async readBack(client: KvsClient, when: string): Promise<void> {
-    await checkExport(this.cluster, PREFIX, this.expected);
-    await checkGets(client, this.expected);
+  /** Moves an amount from `alice` to an account on another server, and returns that account. */
+  private async transfer(client: KvsClient, from: Daemon): Promise<string> {
+    title('4. Write keys on two servers in one transaction');
+    const primaries = await Promise.all(PAYEES.map((key) => this.primaryOf(client, key)));
+    const at = primaries.findIndex((primary) => primary !== from);
+    const [payee, to] = [PAYEES[at], primaries[at]];
+    assert(payee !== undefined && to !== undefined, 'all accounts have the same primary');
     say(
-      `read back ${when}: ${count(this.expected.size)} records through kvs-client export and ` +
-        'again through the library, every byte as in the file',
+      `The primary of alice is ${this.nameOf(from)}, and that of ${payee} is ${this.nameOf(to)}.`,
+    );
+    const ifUnchanged = ['--if', `alice=${(await client.get('alice'))?.version}`];
+    const text = await this.command(['setr', 'alice', '70', payee, '30', ...ifUnchanged]);
+    assert.match(text, / in 2 logs/);
+    this.records++;
+    say('That version of alice is now outdated, so the next transaction writes neither key.');
+    await this.command(['setr', 'alice', '0', payee, '100', ...ifUnchanged], Exit.NotMet);
+    await this.balances(payee);
+    return payee;
+  }
+
+  private async crash(client: KvsClient, victim: Daemon, payee: string): Promise<void> {
+    const before = await this.newestView(client);
+    title(`5. Kill ${this.nameOf(victim)}: nothing is lost`);
+    say(`$ kill -9 ${victim.pid}`);
+    await victim.kill();
+    await this.balances(payee);
+    await this.readBack(client);
+    const moved = await this.follow(client, before, (status) => {
+      const { member } = memberOf(status, victim);
+      return settled(status, SERVERS) && member?.state === MemberState.Replaced;
+    });
+    const ordinal = this.cluster.servers.indexOf(victim) + 1;
+    const lost = before.rows.filter(({ target }) => target.includes(ordinal)).length;
+    if (moved.replicas !== lost) throw new Error(`V5: the repair had to make ${lost} copies`);
+    say(`The other servers rebuilt its ${count(lost)} bucket copies.`);
+    await this.members();
+    await this.readBack(client);
+  }
+
+  private async balances(payee: string): Promise<void> {
+    const text = await this.command(['getr', 'alice', payee]);
+    assert.match(text, new RegExp(`^alice 70 (\\d+)\\n${payee} 30 \\1\\n$`));
+  }
+
+  /** Prints the table of servers once its column RECORDS has all copies. */
+  private async members(): Promise<void> {
+    const copies = SERVERS * this.records;
+    let text = '';
+    await waitFor(`${copies} copies in the table of members`, WAIT_MS, async () => {
+      text = (await this.cluster.client(['members'])).stdout.toString().trimEnd();
+      const [head = [], ...rows] = text.split('\n').map((line) => line.trim().split(/ {2,}/));
+      const held = rows.map((row) => Number(row[head.indexOf('RECORDS')]) || 0);
+      return held.reduce((sum, records) => sum + records, 0) === copies;
+    });
+    say(`$ kvs-client members\n${text}`);
+    say(
+      `RECORDS adds up to ${count(copies)}: ${SERVERS} copies of ${count(this.records)} records.`,
     );
   }
 
-  private async talk(): Promise<void> {
-    title('As a user: get, set, setr');
-    await this.command(['set', 'greeting', 'hello']);
-    assert.equal(await this.command(['get', 'greeting']), 'hello');
-    const text = await this.command(['get', 'greeting', '-o', 'json']);
-    const { version } = JSON.parse(text) as { version: string };
-    const pairs = ['setr', 'alice', '90', 'bob', '110'];
-    await this.command([...pairs, '--del', 'greeting', '--if', `greeting=${version}`]);
-    assert.equal(await this.command(['get', 'alice']), '90');
-    assert.equal(await this.command(['get', 'bob']), '110');
-    await this.command(['get', 'greeting'], 3);
-    say('A condition that is not met: nothing is written.');
-    await this.command(['setr', 'alice', '0', 'bob', '0', '--if', `alice=${version}`], 4);
-    assert.equal(await this.command(['get', 'alice']), '90');
-    assert.equal(await this.command(['get', 'bob']), '110');
-    await this.command(['locate', 'alice']);
-    await this.command(['del', 'alice', 'bob']);
+  /** Reads every record through `kvs-client export` and through the library. */
+  private async readBack(client: KvsClient): Promise<void> {
+    await checkExport(this.cluster, PREFIX, this.imported);
+    await checkGets(client, this.imported);
+    say(`All ${count(this.imported.size)} imported records read back byte for byte.`);
   }
 
-  private async summary(client: KvsClient, joined: Moved, replaced: Moved): Promise<void> {
-    const status = await this.waitForCopies(SERVERS);
-    const copies = totalCopies(status);
-    const seconds = (performance.now() - this.startMs) / 1000;
-    const { epoch } = await this.newestView(client);
-    title('Summary');
-    say(history(this.epochs));
-    const rows = [
-      ['records', `${count(status.records)}, each read back and compared byte by byte`],
-      ['copies', `${count(copies)} on ${plural(upServers(status), 'server')}`],
-      ['epochs', `${epoch}`],
-      ['moved by the join', movedLine(joined)],
-      ['moved by the crash', movedLine(replaced)],
-      ['seconds', seconds.toFixed(1)],
-    ];
-    say(table(['', ''], rows).trimStart());
+  private async primaryOf(client: KvsClient, key: string): Promise<Daemon> {
+    const { primary } = await client.admin.locate(key);
+    const server = this.cluster.servers.find(({ listen }) => listen === primary);
+    assert(server !== undefined, `${key} has no primary`);
+    return server;
+  }
+
+  private nameOf(server: Daemon): string {
+    return `server ${this.cluster.servers.indexOf(server) + 1}`;
   }
 
   /** Shows the progress of a view change until it is over, and reads continuously. */
@@ -166,28 +194,25 @@ export class Demo {
     over: (status: GetStatusResponse) => boolean,
   ): Promise<Moved> {
     const progress = new Progress(process.stderr, '  ');
-    const keys = [...this.expected.keys()];
-    let [reads, moved, least, elapsedMs] = [0, 0, 0, 0];
+    const keys = [...this.imported.keys()];
+    let [reads, moved, least] = [0, 0, 0];
     await this.cluster.waitForStatus('the end of the view change', WAIT_MS, async (status) => {
       const change = status.viewChange;
       // Until this change begins, the status has the figures of the one before.
       if (change !== undefined && change.number > before.epoch) {
-        if (change.phase !== 'idle') progress.update(() => changeLine(change));
+        if (change.phase !== 'idle' && process.stderr.isTTY)
+          progress.update(() => changeLine(change));
         moved = Math.max(moved, change.recordsMoved);
         least = Math.max(least, change.replicasLeast);
-        elapsedMs = Math.max(elapsedMs, change.elapsedMs);
       }
       const start = (reads * 31) % Math.max(1, keys.length - READS_WHILE_MOVING);
-      await checkSome(client, keys.slice(start, start + READS_WHILE_MOVING), this.expected);
+      await checkSome(client, keys.slice(start, start + READS_WHILE_MOVING), this.imported);
       reads += READS_WHILE_MOVING;
       return over(status);
     });
     progress.end();
     const after = await this.newestView(client);
-    const replicas = newReplicas(before, after);
-    const result = { replicas, records: moved, least, seconds: elapsedMs / 1000, reads };
-    say(`moved: ${movedLine(result)}`);
-    return result;
+    return { replicas: newReplicas(before, after), records: moved, least, reads };
   }
 
   /** Returns the view leader's view. The client may receive it later than a status. */
@@ -199,26 +224,25 @@ export class Demo {
   }
 
   /** Waits until every record has the required number of copies, as the servers count them. */
-  private waitForCopies(servers: number): Promise<GetStatusResponse> {
-    const records = this.expected.size;
+  private waitForCopies(): Promise<GetStatusResponse> {
+    const { records } = this;
     return this.cluster.waitForStatus(`${records} records in all copies`, WAIT_MS, (status) => {
-      const copies = records * Math.min(servers, status.replicaCount);
-      return status.records === records && totalCopies(status) === copies;
+      const copies = upMembers(status).reduce((sum, member) => sum + member.records, 0);
+      return status.records === records && copies === SERVERS * records;
     });
   }
 
-  /** Runs `kvs-client`, prints the command, and returns its output as text. */
-  private async command(args: readonly string[], expectedCode = 0): Promise<string> {
-    say(`$ kvs-client ${args.map(quoted).join(' ')}`);
+  /** Runs `kvs-client`, prints the command with its result or error, and returns its output. */
+  private async command(
+    args: readonly string[],
+    expectedCode: number = Exit.Done,
+  ): Promise<string> {
+    say(`$ kvs-client ${args.join(' ')}`);
     const { code, stdout, stderr } = await this.cluster.client(args);
+    assert.equal(code, expectedCode, `kvs-client ${args[0]} exited with code ${code}: ${stderr}`);
     const text = stdout.toString('utf8');
-    for (const shown of [text, stderr]) if (shown !== '') say(shown.trimEnd());
-    if (expectedCode !== 0) say(`(exit code ${code})`);
-    assert.equal(
-      code,
-      expectedCode,
-      `kvs-client ${args[0]} ended with exit code ${code}, not ${expectedCode}`,
-    );
+    // An error ends with a hint, which would not fit the line.
+    say(code === Exit.Done ? text.trimEnd() : stderr.replace(/;[^;]*$/, ''));
     return text;
   }
 }
@@ -227,27 +251,21 @@ function settled(status: GetStatusResponse, servers: number): boolean {
   const idle = status.viewChange === undefined || status.viewChange.phase === 'idle';
   return (
     idle &&
-    upServers(status) === servers &&
+    upMembers(status).length === servers &&
     status.members.every(({ member, buckets }) => {
       return buckets > 0 === (member?.state === MemberState.Up);
     })
   );
 }
 
-function upMembers(status: GetStatusResponse): GetStatusResponse['members'] {
+function upMembers(status: GetStatusResponse): MemberStatus[] {
   return status.members.filter(({ member }) => member?.state === MemberState.Up);
 }
 
-function upServers(status: GetStatusResponse): number {
-  return upMembers(status).length;
-}
-
-function totalCopies(status: GetStatusResponse): number {
-  return upMembers(status).reduce((sum, { records }) => sum + records, 0);
-}
-
-function stateOf(status: GetStatusResponse, daemon: Daemon): number | undefined {
-  return status.members.find(({ member }) => member?.id === daemon.ports?.id)?.member?.state;
+function memberOf({ members }: GetStatusResponse, server: Daemon): MemberStatus {
+  const found = members.find(({ member }) => member?.id === server.lastPorts?.id);
+  assert(found !== undefined, `the view does not have ${server.name}`);
+  return found;
 }
 
 /** Counts the copies that are new in the second view. A slow server is no replica, but has one. */
@@ -256,51 +274,6 @@ function newReplicas(before: View, after: View): number {
     const old = before.rows[bucket]?.target ?? [];
     return sum + target.filter((ordinal) => !old.includes(ordinal)).length;
   }, 0);
-}
-
-function spread(status: GetStatusResponse): string {
-  const held = upMembers(status).map(({ records }) => records);
-  const mean = totalCopies(status) / held.length;
-  const most = Math.max(...held);
-  return (
-    `${count(status.records)} records, ${count(totalCopies(status))} copies; the fullest server ` +
-    `holds ${((100 * most) / mean - 100).toFixed(1)} % more than the mean`
-  );
-}
-
-function movedLine({ replicas, records, least, seconds, reads }: Moved): string {
-  return (
-    `${count(replicas)} bucket copies (least possible ${count(least)}), ` +
-    `${plural(records, 'record')} in ${seconds.toFixed(1)} s; ` +
-    `${count(reads)} reads meanwhile, all correct`
-  );
-}
-
-/** Prints one line per epoch. Epochs that only moved buckets share one. */
-function history(views: readonly View[]): string {
-  const lines: string[] = [];
-  let moves: number[] = [];
-  const endMoves = (): void => {
-    const [first] = moves;
-    const span = moves.length > 1 ? `${first}–${moves.at(-1)}` : `${first}`;
-    if (first !== undefined) lines.push(`epoch ${span}: buckets moved`);
-    moves = [];
-  };
-  for (const [at, { epoch, reason, change }] of views.entries()) {
-    const before = views[at - 1]?.change;
-    const isSame = change.number === before?.number && change.phase === before.phase;
-    if (isSame && change.replicasMoved > before.replicasMoved) moves.push(epoch);
-    else {
-      endMoves();
-      lines.push(`epoch ${epoch}: ${reason}`);
-    }
-  }
-  endMoves();
-  return lines.join('\n');
-}
-
-function quoted(argument: string): string {
-  return /^[\w./=:-]+$/.test(argument) ? argument : `'${argument}'`;
 }
 
 function title(text: string): void {
