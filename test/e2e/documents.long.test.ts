@@ -40,6 +40,17 @@ test.each([
   });
 });
 
+test('the commands of kvs-client in the README print what their comments say', async () => {
+  const cluster = await startCluster(3);
+  const env = { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_TIMEOUT: '60s' };
+  const lines = shellLinesIn('README.md').filter((line) => line.startsWith('bin/kvs-client.js '));
+  expect(lines.map((line) => line.split(' ')[1])).toEqual(['set', 'get', 'setr', 'get']);
+  for (const line of lines) {
+    const { stdout } = await run('bash', ['-c', line], { cwd: root, env });
+    expect(stdout).toBe(/# prints (.*)/.exec(line)?.[1] ?? stdout);
+  }
+});
+
 test('the examples in docs/nodejs.md print what their comments say', async () => {
   const cluster = await startCluster(3);
   const program = examplesIn('docs/nodejs.md').join('\n');
