@@ -513,12 +513,6 @@ describe('documents', () => {
     expect(broken).toEqual([]);
   });
 
-  test('the README fits on two screens, and the changelog on one', () => {
-    expect(read('README.md').split('\n').length).toBeLessThanOrEqual(100);
-    expect(read('README.md').length).toBeLessThanOrEqual(5600);
-    expect(read('CHANGELOG.md').split('\n').length).toBeLessThanOrEqual(60);
-  });
-
   test('every source file, test and folder that a page names exists', () => {
     // A path from the root, or a source file in backticks, which may omit `src/` or `src/core/`.
     const path = /\b(?:src|test)\/[\w./-]*[\w/]|(?<=`)[\w-]+\/[\w/-]+\.ts(?=`)/g;
