@@ -6,7 +6,6 @@ import { join, resolve } from 'node:path';
 import { build } from 'esbuild';
 
 import { checkBundled, IN_LIBRARIES } from './bundled.mjs';
-import { declarationsOf } from './declarations.mjs';
 
 const FORMATS = [
   { format: 'esm', code: '.js', types: '.d.ts' },
@@ -55,7 +54,7 @@ function pluginFor(library) {
  * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
  * which a module with the given extension imports it. `footer`: code for its end.
  */
-export async function writeEntry({ source, root, path, library, footer = '' }) {
+export async function writeEntry({ source, declarations, root, path, library, footer = '' }) {
   const conditions = {};
   for (const { format, code, types } of FORMATS) {
     const client = library && { entry: library.entry, from: library.nameFor(code) };
@@ -84,16 +83,11 @@ export async function writeEntry({ source, root, path, library, footer = '' }) {
         throw new Error(`${source} imports ${name}, which its package does not depend on`);
       }
     }
-    const declared = client && { ...client, entry: declarationsBeside(client.entry) };
-    writeFileSync(join(root, path + types), declarationsOf(declarationsBeside(source), declared));
+    writeFileSync(join(root, path + types), declarations);
     conditions[format === 'esm' ? 'import' : 'require'] = {
       types: `./${path}${types}`,
       default: `./${path}${code}`,
     };
   }
   return conditions;
-}
-
-function declarationsBeside(module) {
-  return module.replace(/\.js$/, '.d.ts');
 }

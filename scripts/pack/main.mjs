@@ -9,11 +9,16 @@ import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
 import { IN_CONSOLE, IN_LIBRARIES, termsOf } from './bundled.mjs';
+import { declarationsOf } from './declarations.mjs';
 import { writeEntry } from './entries.mjs';
 
 const ROOT = resolve(import.meta.dirname, '../..');
 const read = (path) => readFileSync(join(ROOT, path), 'utf8');
 const CLIENT = join(ROOT, 'dist/client/index.js');
+const ADAPTERS = readdirSync(join(ROOT, 'src/client/adapters'))
+  .filter((file) => file.endsWith('.ts'))
+  .map((file) => `dist/client/adapters/${basename(file, '.ts')}`);
+const [EMBEDDED, TESTING] = ['dist/embedded/index', 'dist/embedded/testing'];
 const { version, license, engines, bin, dependencies } = JSON.parse(read('package.json'));
 
 /** Copies the files that both packages have, and completes the manifest in `packages/NAME`. */
@@ -46,19 +51,18 @@ function finish(name, root, entries, bundled, more) {
   writeFileSync(join(root, 'NOTICE'), [read('NOTICE'), contains, termsOf(bundled)].join('\n'));
 }
 
-async function writeClient(root) {
-  const entries = { '.': await writeEntry({ source: CLIENT, root, path: 'dist/index' }) };
-  const adapters = join(ROOT, 'src/client/adapters');
-  for (const file of readdirSync(adapters)) {
-    if (!file.endsWith('.ts')) continue;
-    const name = basename(file, '.ts');
-    entries[`./${name}`] = await writeEntry({
-      source: join(ROOT, `dist/client/adapters/${name}.js`),
+async function writeClient(root, declared) {
+  const entry = (from, library) =>
+    writeEntry({
+      source: join(ROOT, `${from}.js`),
+      declarations: declared.get(from),
       root,
-      path: `dist/${name}`,
-      library: { entry: CLIENT, nameFor: (extension) => `./index${extension}` },
+      path: `dist/${basename(from)}`,
+      library,
     });
-  }
+  const entries = { '.': await entry('dist/client/index') };
+  const library = { entry: CLIENT, nameFor: (extension) => `./index${extension}` };
+  for (const adapter of ADAPTERS) entries[`./${basename(adapter)}`] = await entry(adapter, library);
   finish('client', root, entries, IN_LIBRARIES, { sideEffects: false });
 }
 
@@ -89,7 +93,7 @@ function traceOfPrograms(root) {
   return `if (globalThis.kvsNeverSet) { const programs = '../../${name}'; import(programs); }`;
 }
 
-async function writeServer(root) {
+async function writeServer(root, declared) {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
   // npm leaves out symbolic links. Without a filter, Node.js 24 ignores `dereference` in folders.
   const options = { recursive: true, dereference: true, filter: () => true };
@@ -98,10 +102,17 @@ async function writeServer(root) {
   }
   // The entries keep their place in dist, from which they find the programs.
   const entry = (path, footer) =>
-    writeEntry({ source: join(ROOT, `${path}.js`), root, path, library, footer });
+    writeEntry({
+      source: join(ROOT, `${path}.js`),
+      declarations: declared.get(path),
+      root,
+      path,
+      library,
+      footer,
+    });
   const entries = {
-    '.': await entry('dist/embedded/index', traceOfPrograms(root)),
-    './testing': await entry('dist/embedded/testing'),
+    '.': await entry(EMBEDDED, traceOfPrograms(root)),
+    './testing': await entry(TESTING),
   };
   const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
   finish('server', root, entries, bundled, {
@@ -115,8 +126,9 @@ async function writeServer(root) {
 const destination = resolve(process.argv[2] ?? '.');
 const staged = mkdtempSync(join(tmpdir(), 'kvs-pack-'));
 try {
-  await writeClient(join(staged, 'client'));
-  await writeServer(join(staged, 'server'));
+  const declared = declarationsOf([...ADAPTERS, EMBEDDED, TESTING], join(staged, 'declarations'));
+  await writeClient(join(staged, 'client'), declared);
+  await writeServer(join(staged, 'server'), declared);
   const options = ['--silent', '--ignore-scripts', '--pack-destination', destination];
   const names = execFileSync('npm', ['pack', ...options, './client', './server'], {
     cwd: staged,
