@@ -3,6 +3,7 @@
 SHELL := /bin/bash
 BIN := node_modules/.bin
 INSTALLED := node_modules/.install-stamp
+TYPEDOC := scripts/docs/node_modules/.install-stamp
 JEST = NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWarning' \
   $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=$(or $(WORKERS),2)
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
@@ -84,18 +85,18 @@ bench-peers: build ## Measure kvs beside etcd and Redis, and write docs/benchmar
 	node dist/tools/bench/main.js peers --save $(ARGS)
 
 .PHONY: check
-check: $(INSTALLED) ## Format, lint, types, generated code up to date, no breaking change in proto
+check: $(INSTALLED) $(TYPEDOC) ## Format, lint, types, generated code up to date, no breaking change in proto
 	$(BIN)/prettier --check --log-level warn .
 	$(BIN)/oxlint --deny-warnings
 	$(BIN)/tsc -b
 	$(BIN)/buf lint
 	set -e; for image in test/fixtures/*/proto.binpb.gz; do $(BIN)/buf breaking --against $$image; done
 	node scripts/generate.mjs --check
-	node scripts/api.mjs --check
+	node scripts/docs/api.mjs --check
 
 .PHONY: fix
-fix: $(INSTALLED) ## Format, repair what lint can repair, and write docs/api.md
-	$(BIN)/oxlint --fix; left=$$?; $(BIN)/prettier --write --log-level warn . && node scripts/api.mjs && exit $$left
+fix: $(INSTALLED) $(TYPEDOC) ## Format, repair what lint can repair, and write docs/api.md
+	$(BIN)/oxlint --fix; left=$$?; $(BIN)/prettier --write --log-level warn . && node scripts/docs/api.mjs && exit $$left
 
 .PHONY: proto
 proto: $(INSTALLED) ## Generate src/wire/gen from proto
@@ -111,6 +112,10 @@ clean: ## Remove what build and test made
 
 $(INSTALLED): package-lock.json | node-version
 	npm ci --no-audit --no-fund
+	@touch $@
+
+$(TYPEDOC): scripts/docs/package-lock.json | node-version
+	cd scripts/docs && npm ci --no-audit --no-fund
 	@touch $@
 
 .PHONY: node-version

@@ -460,7 +460,8 @@ function projectFiles(): string[] {
     });
     return listed.split('\0').filter((path) => path !== '' && existsSync(join(root, path)));
   } catch {
-    return ['bin', 'docs', 'proto', 'scripts', 'src', 'test'].flatMap(filesBelow);
+    const all = ['bin', 'docs', 'proto', 'scripts', 'src', 'test'].flatMap(filesBelow);
+    return all.filter((path) => !path.includes('/node_modules/'));
   }
 }
 
@@ -499,7 +500,7 @@ describe('documents', () => {
           .replace(/[^\w -]/g, '')
           .replaceAll(' ', '-'),
       );
-    // scripts/api.mjs derives the links within its page from the headings.
+    // TypeDoc writes the links within its page, and their anchors.
     const pages = projectFiles().filter((path) => path.endsWith('.md') && path !== 'docs/api.md');
     const broken = pages.flatMap((page) =>
       Array.from(read(page).matchAll(/\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]+))?\)/g))
@@ -539,8 +540,10 @@ describe('the project stands alone', () => {
   });
 
   test('the lock file and the settings of npm name no registry', () => {
-    expect(read('package-lock.json')).not.toMatch(/"resolved": "http/);
-    expect(read('.npmrc')).not.toMatch(/registry\s*=\s*http/);
+    for (const folder of ['.', 'scripts/docs']) {
+      expect(read(`${folder}/package-lock.json`)).not.toMatch(/"resolved": "http/);
+      expect(read(`${folder}/.npmrc`)).not.toMatch(/registry\s*=\s*http/);
+    }
   });
 
   test('every version in package.json is exact', () => {
