@@ -28,6 +28,10 @@ build: $(INSTALLED) ## Compile src to dist
 pack: build ## Write the tarballs of the packages @kvsdb/client and @kvsdb/server
 	node scripts/pack/main.mjs
 
+.PHONY: docs
+docs: $(INSTALLED) $(TYPEDOC) ## Build the documentation as a site with search, in site/; fails on a broken link
+	node scripts/docs/site.mjs $(ARGS)
+
 .PHONY: release
 release: node-version ## Build and test the packages of the last commit, with checksums and licences, in release/; publishes nothing
 	node scripts/release/main.mjs
@@ -108,7 +112,7 @@ fixtures: build ## Before a release: write its data directories, backup and prot
 
 .PHONY: clean
 clean: ## Remove what build and test made
-	rm -rf kvsdb-*.tgz release dist coverage .cache .kvs-run
+	rm -rf kvsdb-*.tgz release site dist coverage .cache .kvs-run
 
 $(INSTALLED): package-lock.json | node-version
 	npm ci --no-audit --no-fund

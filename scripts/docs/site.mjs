@@ -1,0 +1,110 @@
+// Builds the site from the pages and the docstrings. Fails if a link is broken.
+//
+//   node scripts/docs/site.mjs [DIRECTORY [CONTENTS]]    default: site, docs/README.md
+//
+// The page CONTENTS is the home page. Its headings and links give the order of the navigation.
+import { cpSync, readdirSync, readFileSync } from 'node:fs';
+import { basename, dirname, join, relative, resolve } from 'node:path';
+import process from 'node:process';
+
+import { Comment, CommentTag, DocumentReflection, MinimalSourceFile } from 'typedoc';
+
+import { convert, exitOnWarning, ROOT, SECTIONS } from './reference.mjs';
+
+const out = resolve(process.argv[2] ?? join(ROOT, 'site'));
+const CONTENTS = resolve(process.argv[3] ?? join(ROOT, 'docs/README.md'));
+/** The site has a page for each export instead of this one. */
+const API = join(ROOT, 'docs/api.md');
+
+const chapters = readFileSync(CONTENTS, 'utf8').split('\n## ').slice(1);
+const firstLineOf = (text) => text.split('\n', 1)[0];
+
+function addPages({ converter, logger, project }) {
+  const { files } = project;
+  const api = project.getChildByName(['API reference']);
+  api.comment = new Comment(
+    [],
+    [new CommentTag('@category', [{ kind: 'text', text: 'Reference' }])],
+  );
+  files.registerReflectionPath(API, api);
+
+  const parse = (path, text = readFileSync(path, 'utf8')) => {
+    // TypeDoc checks an anchor only if the link also names its page.
+    const linked = text.replaceAll('](#', `](${basename(path)}#`);
+    const { content } = converter.parseRawComment(new MinimalSourceFile(linked, path), files);
+    for (const link of content.filter(({ kind }) => kind === 'relative-link')) {
+      if (link.target === undefined) {
+        logger.error(`${relative(ROOT, path)} links to ${link.text}, which does not exist`);
+      } else if (link.targetAnchor && files.resolvePath(link.target) === API) {
+        const one = api.children.find(({ name }) => name.toLowerCase() === link.targetAnchor);
+        if (one === undefined) continue;
+        files.registerReflectionPath(join(API, one.name), one);
+        link.target = files.registerAbsolute(join(API, one.name)).target;
+        delete link.targetAnchor;
+      }
+      // In the anchor of a heading TypeDoc joins hyphens, which GitHub keeps.
+      link.targetAnchor &&= link.targetAnchor.replace(/--+/, '-');
+    }
+    return content;
+  };
+  const pages = new Map([
+    [CONTENTS, project],
+    [API, api],
+  ]);
+  const add = (path, parent, frontmatter) => {
+    if (pages.has(path) || !path.endsWith('.md')) return;
+    const title = firstLineOf(readFileSync(path, 'utf8')).replace(/^# |`/g, '');
+    const page = new DocumentReflection(title, parent, parse(path), frontmatter);
+    // A search prefers short pages, so the decisions would come before the tasks.
+    if (parent !== project) page.relevanceBoost = 0.3;
+    pages.set(path, page);
+    project.registerReflection(page, undefined, path);
+    parent.addChild(page);
+  };
+
+  for (const chapter of chapters) {
+    for (const { kind, target } of parse(CONTENTS, chapter)) {
+      if (kind === 'relative-link' && target)
+        add(files.resolvePath(target), project, { category: firstLineOf(chapter) });
+    }
+  }
+  // Other pages go below the README of their folder, as decisions do, or into the last chapter.
+  for (const name of readdirSync(dirname(CONTENTS), { recursive: true }).toSorted()) {
+    const path = join(dirname(CONTENTS), name);
+    const parent = pages.get(join(dirname(path), 'README.md')) ?? project;
+    add(path, parent, parent === project ? { category: firstLineOf(chapters.at(-1)) } : {});
+  }
+  project.readme = parse(CONTENTS);
+}
+
+/** Turns code in headings into text, because TypeDoc would leave it out of their anchors. */
+function plainHeadings({ tokens }) {
+  for (const inline of tokens.filter((_, at) => tokens[at - 1]?.type === 'heading_open')) {
+    for (const child of inline.children) if (child.type === 'code_inline') child.type = 'text';
+  }
+}
+
+const options = {
+  out,
+  name: 'kvs',
+  readme: CONTENTS,
+  alwaysCreateEntryPointModule: true,
+  categoryOrder: [...chapters.map(firstLineOf), ...Object.keys(SECTIONS)],
+  navigation: { includeCategories: true, includeFolders: false },
+  headings: { readme: false, document: false },
+  searchInComments: true,
+  searchInDocuments: true,
+  highlightLanguages: ['bash', 'console', 'go', 'js', 'json', 'python', 'ts', 'yaml'],
+  ignoredHighlightLanguages: ['mermaid'],
+  markdownItLoader: (parser) => parser.core.ruler.push('plain-headings', plainHeadings),
+  // TypeDoc would refuse links to folders. `addPages` checks the paths instead.
+  validation: { invalidPath: false },
+};
+const { app, project } = await convert(options, addPages);
+await app.generateOutputs(project);
+// TypeDoc copies the linked files, but no folders.
+for (const [name, path] of project.files.getNameToAbsoluteMap()) {
+  cpSync(path, join(out, 'media', name), { recursive: true, dereference: true });
+}
+exitOnWarning(app);
+process.stdout.write(`${join(out, 'index.html')}\n`);

@@ -1,0 +1,74 @@
+// The site that `make docs` builds.
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { tmpdir } from 'node:os';
+import { join, relative } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { inflateSync } from 'node:zlib';
+
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
+
+jest.setTimeout(600_000);
+
+const ROOT = fileURLToPath(new URL('..', import.meta.url));
+const directory = mkdtempSync(join(tmpdir(), 'kvs-site-'));
+afterAll(() => rmSync(directory, { recursive: true, force: true }));
+
+function makeDocs(...args: string[]): { status: number | null; output: string } {
+  // An installation would remove the packages under the other tests.
+  const options = ['-o', 'node_modules/.install-stamp', 'docs', `ARGS=${args.join(' ')}`];
+  const { status, stdout, stderr } = spawnSync('make', options, { cwd: ROOT, encoding: 'utf8' });
+  return { status, output: stdout + stderr };
+}
+
+describe('the site', () => {
+  const site = join(directory, 'site');
+  beforeAll(() => {
+    const { status, output } = makeDocs(site);
+    if (status !== 0) throw new Error(output);
+  });
+
+  /** Returns the data of one of TypeDoc's scripts, which assign it as compressed JSON. */
+  function dataOf(name: string) {
+    const [, packed] = readFileSync(join(site, 'assets', name), 'utf8').split('"');
+    return JSON.parse(inflateSync(Buffer.from(packed!, 'base64')).toString());
+  }
+
+  test('is ordered as tutorial, tasks, reference and internals', () => {
+    const chapters: { text: string; children: { text: string }[] }[] = dataOf('navigation.js');
+    const titles = chapters.map(({ text }) => text);
+    expect(titles).toEqual(['Tutorial', 'Tasks', 'Reference', 'Internals']);
+    const reference = chapters[2]!.children.map(({ text }) => text);
+    expect(reference).toEqual(expect.arrayContaining(['Glossary', 'API reference']));
+  });
+
+  test.each([
+    ['high availability', 'Deploying on several machines'],
+    ['disaster recovery', 'Backups'],
+    ['mTLS', 'Security'],
+  ])('a search for "%s" finds the glossary and "%s"', (words, page) => {
+    const { rows, index } = dataOf('search.js');
+    const lunr = createRequire(import.meta.url)('../scripts/docs/node_modules/lunr/lunr.js');
+    // The search box sends this query, and shows ten results.
+    const query = words.replace(/\S+/g, '*$&*');
+    const found: { ref: string }[] = lunr.Index.load(index).search(query).slice(0, 10);
+    const names = found.map(({ ref }) => rows[ref].name);
+    expect(names).toEqual(expect.arrayContaining(['Glossary', page]));
+  });
+});
+
+test('a link to a missing page or heading fails the build', () => {
+  const pages = mkdtempSync(join(directory, 'pages-'));
+  const links = [
+    'no-page.md',
+    'README.md#no-heading',
+    '#not-here',
+    `${relative(pages, ROOT)}/docs/api.md#no-export`,
+  ];
+  writeFileSync(join(pages, 'README.md'), '# Contents\n\n## Reference\n\n[Page](page.md)\n');
+  writeFileSync(join(pages, 'page.md'), `# Page\n\n${links.map((to) => `[link](${to})`)}\n`);
+  const { status, output } = makeDocs(join(directory, 'broken'), join(pages, 'README.md'));
+  expect(status).not.toBe(0);
+  for (const link of links) expect(output).toContain(link);
+});
