@@ -70,11 +70,12 @@ describe.each(KINDS)('a %s namespace', (kind) => {
     const brief = client.namespace('brief');
     await brief.set('a', 'not yet over', { ttlMs: 600_000 });
     await brief.set('b', 'much later', { ttlMs: 600_000 });
-    expect(await brief.get('a')).not.toBeNull();
-    expect(await brief.count()).toBe(2);
+    // Outside of a session, another replica of a causal namespace may answer, and lag behind.
+    await waitFor('both values', 30_000, async () => (await brief.count()) === 2);
+    await waitFor('the first value', 30_000, async () => (await brief.get('a')) !== null);
     await brief.set('a', 'soon over');
     await waitFor('the value to expire', 30_000, async () => (await brief.get('a')) === null);
-    expect(await brief.count()).toBe(1);
+    await waitFor('one value', 30_000, async () => (await brief.count()) === 1);
     expect(await brief.get('b')).not.toBeNull();
     // It is gone, not hidden: also where nobody asks for it.
     await brief.set('c', 'asked by nobody');
