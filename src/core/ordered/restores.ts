@@ -49,6 +49,9 @@ const DAMAGED_PARTS =
   'every copy of what was restored so far is damaged; run the command again, with ' +
   '--existing keep for `kvs-client restore`, and it starts the namespace over';
 
+/** The checkpoint of a lease that has ended in the backup. 0 stands for none. */
+const LONG_AGO = 1;
+
 /** The rest of a part must wait for the end of a sweep. */
 const SWEEPING = Symbol('sweeping');
 
@@ -212,8 +215,10 @@ export class Restores {
     const leases = part.leases.filter(({ lease }) => !rows.isLost(space, leaseRow(lease)));
     const written = leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      const endMs =
+      const checkpoint =
         leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
+      // A checkpoint is rounded up, and the first read waits only for overdue leases (TTL).
+      const endMs = leftMs === 0 ? LONG_AGO : checkpoint;
       return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
     });
     let state = rows.stateOf(space, false);

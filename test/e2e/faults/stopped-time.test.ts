@@ -7,6 +7,7 @@ import { expect, jest, test } from '@jest/globals';
 import type { KvsClient } from '../../../src/client/index.js';
 import { open } from '../../../src/embedded/index.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { kvsClient } from '../../cli/support.js';
 import { run } from '../backup/support.js';
 import {
   afterTest,
@@ -143,4 +144,21 @@ test('a stop counts after the values have moved to other logs and servers', asyn
   for (const server of cluster.servers) server.spawn();
   expect(await hoursLeft(kvs, ['a', 'c'])).toEqual(inEach([null, 8, 1]));
   expect(await kvs.namespace('ordered', { kind: 'ordered' }).inspectLease(id)).not.toBeNull();
+});
+
+test('the first read after a restore finds no ordered key that has expired in the file', async () => {
+  const file = join(temporaryDirectory(), 'backup');
+  const client = await open({ dataDir: join(temporaryDirectory(), 'state') });
+  afterTest(() => client.close());
+  await client.admin.namespaces.create('saved', { kind: 'ordered' });
+  await client.namespace('saved').set('code', 'v', { ttlMs: 2000 });
+  await client.backup(file);
+  await untilOver(2000);
+  const found = [];
+  for (let round = 0; round < 30; round += 1) {
+    const args = ['restore', file, '--namespace', 'saved', '--as', `copy${round}`];
+    expect(await kvsClient(args, { client })).toMatchObject({ code: 0 });
+    found.push(await client.namespace(`copy${round}`).ttl('code'));
+  }
+  expect(found.filter((leftMs) => leftMs !== null)).toEqual([]);
 });
