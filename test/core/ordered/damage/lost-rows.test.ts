@@ -211,7 +211,15 @@ const STATES = [Row.state, spareRow(Row.state)];
 
 test('without its state and the spare, a namespace repeats no revision of a restore', () => {
   const restore = { type: 'restore', ...RAISE, backup: 1, oldest: 1e12 } as const;
-  const cluster = afterLoss([restore, ...THREE_BLOCKS], STATES);
+  const cluster = ordered({ ...SMALL_BLOCKS, ms: 1e12 });
+  // A server refuses a revision that is ahead of its clock.
+  cluster.suspend(Date.UTC(2027, 0));
+  cluster.pass(1000);
+  for (const request of [restore, ...THREE_BLOCKS]) {
+    cluster.run(1, asked(request));
+    cluster.settle();
+  }
+  loseRows(cluster, STATES);
   expect(ask(cluster, transaction([put('d', '')]))?.ordered?.revision).toBeGreaterThan(1e12 + 7);
   expect(keysOf(ask(cluster, read()))).toEqual(['a', 'b', 'c', 'd', 'small']);
   expect(ask(cluster, read(ALL, 1e12 + 6))?.code).toBe(Code.Compacted);
