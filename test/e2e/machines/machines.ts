@@ -126,6 +126,14 @@ for (let key = ${this.acknowledged + 1}; ; key += 1) {
     await this.run('systemctl stop writer');
   }
 
+  /** Waits until the writer has ended with an error, as it must while the whole cluster is down. */
+  async writerFails(): Promise<void> {
+    await this.untilSuccess('systemctl is-failed writer');
+    const log = await this.on('admin', 'systemctl reset-failed writer; cat written');
+    expect(log).toMatch(/code: '(OUTCOME_UNKNOWN|UNAVAILABLE)'/);
+    this.acknowledged = Number(/^[\d\n]+/.exec(log)![0].trim().split('\n').at(-1));
+  }
+
   async writesContinue(): Promise<void> {
     const newest = async (): Promise<number> => {
       const log = await this.on('admin', 'tail -n 30 written');

@@ -107,8 +107,10 @@ describeInSandbox('minio')('production on machines', () => {
 
   test('returns by itself after all machines have lost power', async () => {
     await machines.switch('off', ...NAMES);
+    await machines.writerFails();
     await machines.switch('on', ...NAMES);
     await machines.untilWell();
+    await machines.startWriter();
     await machines.expectAllWrites();
   });
 
