@@ -116,7 +116,13 @@ const OUTAGES: [string, Series, string[]][] = [
     [],
   ],
   [
-    'a stranger calls a busy cluster',
+    'a stranger calls for three minutes',
+    [...OTHER, ...seriesOf('job="kvs-other"', { kvs_calls_refused_total: '0+600x3 1800x57' })],
+    [],
+  ],
+  [
+    // A daemon cannot tell a client whose token was revoked from a stranger.
+    'a caller without valid credentials keeps calling a busy cluster',
     [
       ...OTHER,
       ...seriesOf('job="kvs-other"', {
@@ -124,7 +130,7 @@ const OUTAGES: [string, Series, string[]][] = [
         kvs_requests_total: '0+600x60',
       }),
     ],
-    [],
+    ['alertname="KvsClientsRefused",job="kvs-other"'],
   ],
 ];
 
