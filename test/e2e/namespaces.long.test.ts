@@ -71,11 +71,15 @@ describe.each(KINDS)('a %s namespace', (kind) => {
     await brief.set('a', 'not yet over', { ttlMs: 600_000 });
     await brief.set('b', 'much later', { ttlMs: 600_000 });
     // Outside of a session, another replica of a causal namespace may answer, and lag behind.
-    await waitFor('both values', 30_000, async () => (await brief.count()) === 2);
-    await waitFor('the first value', 30_000, async () => (await brief.get('a')) !== null);
+    const holds = async (what: string, check: () => Promise<boolean>): Promise<void> => {
+      if (kind === 'causal') await waitFor(what, 30_000, check);
+      else expect([what, await check()]).toEqual([what, true]);
+    };
+    await holds('the first value', async () => (await brief.get('a')) !== null);
+    await holds('both values', async () => (await brief.count()) === 2);
     await brief.set('a', 'soon over');
     await waitFor('the value to expire', 30_000, async () => (await brief.get('a')) === null);
-    await waitFor('one value', 30_000, async () => (await brief.count()) === 1);
+    await holds('one value', async () => (await brief.count()) === 1);
     expect(await brief.get('b')).not.toBeNull();
     // It is gone, not hidden: also where nobody asks for it.
     await brief.set('c', 'asked by nobody');
