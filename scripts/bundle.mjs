@@ -12,18 +12,23 @@ import { checkBundled, IN_CONSOLE, IN_LIBRARIES, termsOf } from './pack/bundled.
 const dist = fileURLToPath(new URL('../dist/', import.meta.url));
 const outdir = `${dist}programs`;
 
-/** The programs use two small modules of grpc-js, and its index would load 60 more. */
+/**
+ * Only the channel needs all of grpc-js. Other files use two small modules of it, so that most
+ * commands of kvs-client do not load 60 more.
+ */
 const GRPC = `export { Status as status } from '@grpc/grpc-js/build/src/constants.js';
 export { Metadata } from '@grpc/grpc-js/build/src/metadata.js';`;
 const packages = {
   name: 'packages',
   setup(bundler) {
-    bundler.onResolve({ filter: /^@grpc\/grpc-js$/ }, ({ path }) => ({ path, namespace: 'parts' }));
+    bundler.onResolve({ filter: /^@grpc\/grpc-js$/ }, ({ path, importer }) =>
+      importer.includes('/transport/grpc/grpc-js-') ? null : { path, namespace: 'parts' },
+    );
     bundler.onLoad({ filter: /./, namespace: 'parts' }, () => ({ contents: GRPC }));
     bundler.onResolve({ filter: /^[^./]/ }, ({ path }) =>
       IN_LIBRARIES.some((name) => path.startsWith(name)) ? null : { path, external: true },
     );
-    // Only tools and tests use the generated clients of grpc-js.
+    // The channel takes the generated definitions of methods, not the generated classes.
     bundler.onLoad({ filter: /wire\/gen\/.*\.js$/ }, async ({ path }) => ({
       contents: (await readFile(path, 'utf8')).replace(
         /^import .* from "@grpc\/grpc-js";$|^export const \w+ = makeGenericClientConstructor\(.*/gm,

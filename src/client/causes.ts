@@ -58,7 +58,7 @@ const ROWS: readonly Row[] = [
     'name it with --leader, without --server',
   ],
   [
-    /unimplemented|is not served here|status code 4\d\d|not SETTINGS/i,
+    /unimplemented|is not served here|status code 4\d\d|not SETTINGS|Protocol error/i,
     (address) => `${address} is not a kvs process`,
     'correct the address: it needs the port of --listen, not that of --http',
   ],

@@ -8,6 +8,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { parseAddresses } from '../transport/address.js';
 import type { Resolve } from '../transport/discovery/candidates.js';
 import { LeaderFinder } from '../transport/discovery/leader-finder.js';
+import { LibraryChannel } from '../transport/grpc/library-channel.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { Contacts } from './cluster/contacts.js';
 import { FirstView } from './cluster/first-view.js';
@@ -71,6 +72,7 @@ export class ViewSource extends ViewCache {
     const finder = new LeaderFinder({
       addresses: [...leaders, ...this.gateways],
       credentials,
+      Channel: LibraryChannel,
       pingMs: PING_MS,
       clusterId: () => this.clusterId,
       followsHints: leaders.length > 0,

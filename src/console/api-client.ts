@@ -8,8 +8,8 @@ import { NO_VIEW, type View } from '../core/view/view.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { formatAddress, isWildcard, parseAddress } from '../transport/address.js';
 import { CallError } from '../transport/grpc/call-error.js';
-import type { Callable } from '../transport/grpc/channel-call.js';
-import { Channel } from '../transport/grpc/channel.js';
+import type { Callable, Channel } from '../transport/grpc/channel.js';
+import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import { type Credentials, credentialsOf, PLAIN } from '../transport/security/credentials.js';
 import { viewFromWire } from '../wire/convert-view.js';
 import type { GetActivityRequest, GetActivityResponse } from '../wire/gen/kvs/v1/activity.js';
@@ -91,7 +91,7 @@ export class ApiClient {
   ): Promise<Answer | CallError> {
     const { channels, credentials } = this;
     for (const [name, { isUsable }] of channels) if (!isUsable) channels.delete(name);
-    if (!channels.has(address)) channels.set(address, new Channel(address, { credentials }));
+    if (!channels.has(address)) channels.set(address, new GrpcJsChannel(address, { credentials }));
     const options = { clusterId: this.views.clusterId, timeoutMs };
     return new Promise((resolve) => {
       channels.get(address)!.unary(method, request, options, resolve);
@@ -112,7 +112,7 @@ function trusting(ownHost: string, ownPort: number, credentials: Credentials): C
     get version() {
       return credentials.version;
     },
-    connect: (host, port, name) =>
-      credentials.connect(host, port, host === ownHost && port === ownPort ? '' : name),
+    connect: (host, port, name, over) =>
+      credentials.connect(host, port, host === ownHost && port === ownPort ? '' : name, over),
   };
 }

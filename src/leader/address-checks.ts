@@ -1,17 +1,12 @@
-import { Buffer } from 'node:buffer';
-
 import type { Ordinal } from '../core/common/ids.js';
 import type { Registrant } from '../core/view-leader/registration.js';
 import type { Member, View } from '../core/view/view.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
-import { ClientCall } from '../transport/grpc/client-call.js';
-import type { Ended } from '../transport/grpc/method.js';
-import { PEER_PATIENCE } from '../transport/limits.js';
+import { CallError } from '../transport/grpc/call-error.js';
+import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { type IdentifyResponse, PeerServiceService } from '../wire/gen/kvs/v1/peer.js';
 
-/** An empty request. */
-const NOTHING = Buffer.alloc(0);
 /** Time for the server to answer, ms. */
 const ANSWER_MS = 1000;
 /** Share of the caller's timeout that is used, so that the caller still receives the reason. */
@@ -112,26 +107,10 @@ async function identify(
   timeoutMs: number,
   credentials: Credentials,
 ): Promise<IdentifyResponse | string> {
-  const { path, responseDeserialize } = PeerServiceService.identify;
-  const call = new ClientCall(address, path, PEER_PATIENCE, credentials);
-  return new Promise((resolve) => {
-    const end = (found: IdentifyResponse | string): void => {
-      clearTimeout(timer);
-      call.cancel();
-      resolve(found);
-    };
-    const timer = setTimeout(() => end('no answer in time'), timeoutMs);
-    call.once('open', () => {
-      call.write(NOTHING);
-      call.end();
-    });
-    call.once('data', (message: Buffer) => {
-      try {
-        end(responseDeserialize(message));
-      } catch (error) {
-        end(String(error));
-      }
-    });
-    call.once('closed', ({ details }: Ended) => end(details));
+  const channel = new GrpcJsChannel(address, { credentials });
+  const found = await new Promise<IdentifyResponse | CallError>((resolve) => {
+    channel.unary(PeerServiceService.identify, {}, { timeoutMs }, resolve);
   });
+  channel.close();
+  return found instanceof CallError ? found.details : found;
 }

@@ -1,6 +1,7 @@
 import type { Probe, ProbeResult } from '../core/election/succession.js';
 import { CallError, STATUS } from '../transport/grpc/call-error.js';
-import { Channel } from '../transport/grpc/channel.js';
+import type { Channel } from '../transport/grpc/channel.js';
+import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import {
   LeaderServiceService,
@@ -30,7 +31,7 @@ export class StandbyProber {
     this.targetId = to.id;
     let channel: Channel;
     try {
-      channel = this.channel ?? new Channel(to.address, { credentials });
+      channel = this.channel ?? new GrpcJsChannel(to.address, { credentials });
     } catch {
       // The address comes from the store, and may be malformed.
       return;

@@ -10,8 +10,8 @@ import { LoggedProblem } from '../runtime/logged-problem.js';
 import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
 import { unavailableError } from '../transport/grpc-errors.js';
 import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
-import type { Cancellable, ChannelCall } from '../transport/grpc/channel-call.js';
-import type { Channel } from '../transport/grpc/channel.js';
+import type { Call, Cancellable, Channel } from '../transport/grpc/channel.js';
+import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';
@@ -78,7 +78,7 @@ export class LeaderLink {
   private monitor: Monitor | null = null;
   /** The cluster of the heartbeat stream. Without one any view leader is tried: see `--recover`. */
   private clusterId = '';
-  private stream: ChannelCall<HeartbeatRequest, HeartbeatResponse> | null = null;
+  private stream: Call<HeartbeatRequest> | null = null;
   /** Open calls of clients that this server has forwarded. A takeover cancels them (H1). */
   readonly relayed = new Set<Cancellable>();
   private closed = false;
@@ -111,6 +111,7 @@ export class LeaderLink {
     this.finder = new LeaderFinder({
       addresses,
       credentials,
+      Channel: GrpcJsChannel,
       pingMs: PING_MS,
       clusterId: () => this.clusterId,
       followsHints: true,

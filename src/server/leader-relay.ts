@@ -10,8 +10,7 @@ import { Code, CODES } from '../core/common/codes.js';
 import { type Resource, Shares } from '../core/common/shares.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
 import { CallError, LEADER_FIELD } from '../transport/grpc/call-error.js';
-import type { Callable, Cancellable } from '../transport/grpc/channel-call.js';
-import { Channel } from '../transport/grpc/channel.js';
+import { type Callable, type Cancellable, Channel } from '../transport/grpc/channel.js';
 import {
   serviceError,
   preconditionError,

@@ -1,24 +1,18 @@
-import { Buffer } from 'node:buffer';
-import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from 'node:http2';
-import { connect as connectPlain, isIP, type Socket } from 'node:net';
-import { unescape } from 'node:querystring';
+import { isIP } from 'node:net';
 import { connect as connectSecure, type SecureContextOptions } from 'node:tls';
 
-import { status } from '@grpc/grpc-js';
-
-import { parseAddress } from '../transport/address.js';
 import type { KvsError } from '../runtime/kvs-error.js';
+import { CallError, STATUS } from '../transport/grpc/call-error.js';
+import type { Callable } from '../transport/grpc/channel.js';
+import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
+import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { connectionError, type Problem, storeError, unavailable } from './remote.js';
 
 const CONNECT_MS = 3000;
 /** Least time between two attempts to open a connection that no call needs yet. */
 const WARM_AGAIN_MS = 1000;
-const KEEPALIVE_MS = 10_000;
-/** Time for the calls that are still open on a connection on which another call has failed. */
-const RETIRED_MS = 10_000;
-const MOST_ANSWER_BYTES = 64 * 2 ** 20;
-/** A gRPC message begins with a flag for compression and its length. */
-const PREFIX_BYTES = 5;
+/** etcd closes a connection on which pings are frequent. */
+const CHANNEL = { pingMs: Infinity, answerBytes: 64 * 2 ** 20 } as const;
 const TLS_HINT = 'check --etcd-cacert, --etcd-cert and --etcd-key against the settings of etcd';
 const LOGIN_HINT = 'check --etcd-user and its password';
 
@@ -31,10 +25,7 @@ const REFUSALS: readonly (readonly [RegExp, Problem, string])[] = [
   [/too large|larger than max/, 'TOO_LARGE', 'raise --max-request-bytes of etcd'],
 ];
 
-export interface EtcdMethod<Request, Response> {
-  readonly path: string;
-  readonly requestSerialize: (request: Request) => Buffer;
-  readonly responseDeserialize: (bytes: Buffer) => Response;
+export interface EtcdMethod<Request, Response> extends Callable<Request, Response> {
   /** For a stream of responses: the call ends with the first one for which this is true. */
   readonly isWanted?: (response: Response) => boolean;
 }
@@ -42,21 +33,20 @@ export interface EtcdMethod<Request, Response> {
 /** An answer with a gRPC status other than OK. */
 export class Refusal {
   constructor(
-    readonly code: status,
+    /** One of `STATUS`. */
+    readonly code: number,
     readonly error: KvsError,
   ) {}
 }
 
-/**
- * gRPC calls with one answer to one member of etcd. They use `node:http2`, because a channel of
- * grpc-js keeps its first certificates and reports a failed handshake only as text.
- */
+/** gRPC calls with one answer to one member of etcd. */
 export class EtcdMember {
   /** Number of connections so far. After a new one, the member may have other settings. */
   connections = 0;
-  private session: Promise<ClientHttp2Session> | null = null;
-  /** Includes those that take no new calls. Only its socket ends a session with a silent peer. */
-  private readonly sockets = new Map<ClientHttp2Session, Socket>();
+  /** The channel for new calls, and its promise while the certificates are read. */
+  private channel: GrpcJsChannel | Promise<GrpcJsChannel> | null = null;
+  /** Includes those that take no new calls. */
+  private readonly open = new Set<GrpcJsChannel>();
   private connectedAtMs = -Infinity;
   private isClosed = false;
 
@@ -79,22 +69,18 @@ export class EtcdMember {
     token: string,
     signal: AbortSignal,
   ): Promise<Response | Refusal> {
-    const connection = this.connected();
+    let channel: GrpcJsChannel | null = null;
     try {
-      const session = await connection;
+      channel = await this.connected();
       signal.throwIfAborted();
-      const headers = { ':path': method.path, ...(token !== '' && { token }) };
-      const { isWanted, responseDeserialize: decode } = method;
-      const isLast = isWanted && ((message: Buffer) => isWanted(decode(message)));
-      const message = method.requestSerialize(request);
-      const [fields, body] = await send(session, { headers, message, isLast }, signal);
-      const code = Number(fields['grpc-status']);
-      if (code === status.OK) return decode(body.subarray(PREFIX_BYTES));
-      return this.refusal(code, unescape(String(fields['grpc-message'])));
+      const answer = await send(channel, { method, request, token }, signal);
+      if (!(answer instanceof CallError)) return answer;
+      const isOfConnection = answer.status === STATUS.UNAVAILABLE && !channel.isReady;
+      if (!isOfConnection && !signal.aborted) return this.refusal(answer);
+      throw channel.socketError ?? answer;
     } catch (error) {
       // The connection may have been cut silently. Calls that are still open on it may finish.
-      if (this.session === connection) this.session = null;
-      connection.then((session) => this.retire(session)).catch(() => null);
+      if (channel !== null) this.retire(channel);
       if (signal.aborted) throw unavailable(this.store, `no answer from ${this.address} in time`);
       throw connectionError(this.store, this.address, error, TLS_HINT);
     }
@@ -102,123 +88,94 @@ export class EtcdMember {
 
   close(): void {
     this.isClosed = true;
-    for (const socket of this.sockets.values()) socket.destroy();
+    for (const channel of this.open) channel.close();
   }
 
-  private refusal(code: status, details: string): Refusal {
+  private refusal({ status, details }: CallError): Refusal {
     const what = `${this.address} answers "${details}"`;
     const known = REFUSALS.find(([text]) => text.test(details));
-    if (known === undefined) return new Refusal(code, unavailable(this.store, what));
-    return new Refusal(code, storeError(this.store, known[1], what, known[2]));
+    if (known === undefined) return new Refusal(status, unavailable(this.store, what));
+    return new Refusal(status, storeError(this.store, known[1], what, known[2]));
   }
 
-  private retire(session: ClientHttp2Session): void {
-    session.close();
-    setTimeout(() => this.sockets.get(session)?.destroy(), RETIRED_MS).unref();
+  private retire(channel: GrpcJsChannel): void {
+    if (this.channel === channel) this.channel = null;
+    channel.retire(() => this.open.delete(channel));
   }
 
-  private connected(): Promise<ClientHttp2Session> {
-    if (this.session !== null) return this.session;
+  private async connected(): Promise<GrpcJsChannel> {
+    if (this.channel instanceof GrpcJsChannel && !this.channel.isUsable) this.retire(this.channel);
+    this.channel ??= this.connect().then(
+      (channel) => (this.channel = channel),
+      (error: unknown) => {
+        this.channel = null;
+        throw error;
+      },
+    );
+    return this.channel;
+  }
+
+  private async connect(): Promise<GrpcJsChannel> {
     this.connectedAtMs = performance.now();
-    const forget = (): void => {
-      if (this.session === connection) this.session = null;
-    };
-    const connection = this.connect(forget);
-    connection.catch(forget);
-    this.session = connection;
-    return connection;
-  }
-
-  /** Resolves when the member has sent its settings, and so has accepted our certificate. */
-  private async connect(onEnd: () => void): Promise<ClientHttp2Session> {
     const tls = await this.tls();
     if (this.isClosed) throw new Error('the store is closed');
-    const [host, port] = parseAddress(this.address, null);
-    const named = isIP(host) === 0 && { servername: host };
-    const socket: Socket =
-      tls === null
-        ? connectPlain({ host, port })
-        : connectSecure({ host, port, ALPNProtocols: ['h2'], ...named, ...tls });
-    socket.setKeepAlive(true, KEEPALIVE_MS);
-    const origin = `${tls === null ? 'http' : 'https'}://${this.address}`;
-    const session = connect(origin, { createConnection: () => socket });
-    this.sockets.set(session, socket);
-    const late = setTimeout(() => socket.destroy(new Error('no connection in time')), CONNECT_MS);
-    return new Promise((resolve, reject) => {
-      const end = (error: Error): void => {
-        clearTimeout(late);
-        this.sockets.delete(session);
-        socket.destroy();
-        onEnd();
-        reject(error);
-      };
-      socket.on('error', end).on('close', () => end(new Error('the connection was closed')));
-      session.on('error', end).on('goaway', onEnd);
-      session.once('remoteSettings', () => {
-        clearTimeout(late);
-        this.connections += 1;
-        resolve(session);
-      });
+    const channel = new GrpcJsChannel(this.address, {
+      ...CHANNEL,
+      credentials: credentialsOf(tls),
     });
+    this.open.add(channel);
+    const late = setTimeout(() => channel.close('no connection in time'), CONNECT_MS);
+    // Before the first call, so that no answer arrives on a connection that is not counted.
+    await new Promise<void>((resolve) => channel.whenSettled(resolve));
+    clearTimeout(late);
+    if (channel.isReady) this.connections += 1;
+    return channel;
   }
 }
 
-interface Sent {
-  readonly headers: Record<string, string>;
-  readonly message: Buffer;
-  /** Set for a stream of responses. */
-  readonly isLast: ((message: Buffer) => boolean) | undefined;
+/** Never `PLAIN` itself, for which a channel would suggest the TLS options of kvs. */
+function credentialsOf(tls: SecureContextOptions | null): Credentials {
+  return {
+    ...PLAIN,
+    connect: (host, port, _, socket) => {
+      if (tls === null) return socket!;
+      const named = isIP(host) === 0 && { servername: host };
+      return connectSecure({ host, port, socket, ALPNProtocols: ['h2'], ...named, ...tls });
+    },
+  };
 }
 
-/** Resolves to the headers and trailers of the answer, and to its last message. */
-function send(
-  session: ClientHttp2Session,
-  { headers, message, isLast }: Sent,
+/** Resolves to the one answer of a call, or to the wanted one of a stream. */
+function send<Request, Response>(
+  channel: GrpcJsChannel,
+  sent: { method: EtcdMethod<Request, Response>; request: Request; token: string },
   signal: AbortSignal,
-): Promise<[IncomingHttpHeaders, Buffer]> {
-  return new Promise((resolve, reject) => {
-    // With `hasleader`, a member that knows of no leader refuses instead of waiting for one.
-    const grpc = { 'content-type': 'application/grpc', te: 'trailers', hasleader: 'true' };
-    const stream = session.request({ ':method': 'POST', ...grpc, ...headers }, { signal });
-    const onAbort = (): void => reject(new Error('aborted'));
-    signal.addEventListener('abort', onAbort);
-    const fields: IncomingHttpHeaders = {};
-    let parts: Buffer[] = [];
-    let sizeBytes = 0;
-    const finish = (): void => {
-      signal.removeEventListener('abort', onAbort);
-      if ('grpc-status' in fields) resolve([fields, Buffer.concat(parts)]);
-      else reject(new Error('the call ended without an answer'));
+): Promise<Response | CallError> {
+  const { method, request, token } = sent;
+  // With `hasleader`, a member that knows of no leader refuses instead of waiting for one.
+  const fields: [string, string][] = [['hasleader', 'true']];
+  if (token !== '') fields.push(['token', token]);
+  return new Promise((resolve) => {
+    let last: Response | undefined;
+    const cancel = (): void => {
+      // At once, so that the caller's next call does not use this connection.
+      resolve(new CallError(STATUS.CANCELLED, 'aborted'));
+      call.cancel();
     };
-    const findLast = (): void => {
-      while (sizeBytes >= PREFIX_BYTES) {
-        const end = PREFIX_BYTES + Buffer.concat(parts, PREFIX_BYTES).readUInt32BE(1);
-        if (sizeBytes < end) return;
-        const all = Buffer.concat(parts);
-        [parts, sizeBytes] = [[all.subarray(end)], sizeBytes - end];
-        if (!isLast!(all.subarray(PREFIX_BYTES, end))) continue;
-        resolve([{ 'grpc-status': String(status.OK) }, all.subarray(0, end)]);
-        stream.close(constants.NGHTTP2_CANCEL);
-        return;
+    const onMessage = (response: Response): void => {
+      if (method.isWanted === undefined) last = response;
+      else if (method.isWanted(response)) {
+        resolve(response);
+        call.cancel();
       }
     };
-    stream.on('response', (more) => Object.assign(fields, more));
-    stream.on('trailers', (more) => Object.assign(fields, more));
-    stream.on('data', (part: Buffer) => {
-      parts.push(part);
-      sizeBytes += part.length;
-      if (sizeBytes > MOST_ANSWER_BYTES) stream.destroy(new Error('the answer is too large'));
-      else if (isLast !== undefined) {
-        try {
-          findLast();
-        } catch (error) {
-          stream.destroy(error as Error);
-        }
-      }
-    });
-    stream.on('error', reject).on('end', finish).on('close', finish);
-    const prefix = Buffer.alloc(PREFIX_BYTES);
-    prefix.writeUInt32BE(message.length, 1);
-    stream.end(Buffer.concat([prefix, message]));
+    const onEnd = (error: CallError | null): void => {
+      signal.removeEventListener('abort', cancel);
+      resolve(error ?? last ?? new CallError(STATUS.INTERNAL, 'the call ended without an answer'));
+    };
+    const call = channel.stream(method, { fields }, { onMessage, onEnd });
+    signal.addEventListener('abort', cancel);
+    call.write(request);
+    call.end();
   });
 }

@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises';
 
 import { KvsError } from '../runtime/kvs-error.js';
+import { isRefusedConnection } from '../transport/grpc/call-error.js';
 
 /**
  * A read without an answer is also sent on the next route after twice the time of the last answer,
@@ -75,7 +76,9 @@ export function connectionError(
   const { code = '', message, reason } = error as NodeJS.ErrnoException & { reason?: string };
   if (!TLS_CODE.test(code)) {
     // A refused handshake can also arrive as a reset, before its alert.
-    const hint = code === 'ECONNREFUSED' ? REACH_HINT : `${REACH_HINT}; if so, ${tlsHint}`;
+    const hint = isRefusedConnection(message || code)
+      ? REACH_HINT
+      : `${REACH_HINT}; if so, ${tlsHint}`;
     return storeError(store, 'UNAVAILABLE', `${address}: ${message || code}`, hint);
   }
   const what = `TLS with ${address} failed: ${reason ?? message}`;

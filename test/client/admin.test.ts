@@ -6,7 +6,7 @@ import { afterEach, describe, expect, test } from '@jest/globals';
 import { type Admin, connect } from '../../src/client/index.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
 import { Relay } from '../../src/tools/harness/relay.js';
-import { Channel } from '../../src/transport/grpc/channel.js';
+import { LibraryChannel } from '../../src/transport/grpc/library-channel.js';
 import { preconditionError, unavailableError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
 import { LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
@@ -41,7 +41,7 @@ async function resettingLeader(): Promise<string> {
 }
 
 function relayTo(leader: string): Promise<string> {
-  const client = new Channel(leader);
+  const client = new LibraryChannel(leader);
   undo.push(() => client.close());
   return listening(() =>
     leaderRelay(

@@ -1,18 +1,20 @@
 import { Readable } from 'node:stream';
 
 import {
+  create,
   createFileRegistry,
   type DescMethod,
   type DescService,
   fromBinary,
-  type Message,
   toBinary,
 } from '@bufbuild/protobuf';
-import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt';
+import { FileDescriptorProtoSchema, FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt';
+import { loadFileDescriptorSetFromBuffer, type ServiceDefinition } from '@grpc/proto-loader';
 
-import { clock, keepAlive } from '../../runtime/clock.js';
+import { keepingAlive } from '../../runtime/clock.js';
+import { LeaderFinder } from '../../transport/discovery/leader-finder.js';
 import { CallError } from '../../transport/grpc/call-error.js';
-import { Channel } from '../../transport/grpc/channel.js';
+import { GrpcJsChannel } from '../../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../../transport/security/credentials.js';
 import {
   type ServerReflectionRequest,
@@ -24,16 +26,20 @@ import { failureOfCall } from './call-failure.js';
 type Question = NonNullable<ServerReflectionRequest['messageRequest']>;
 type Answer = NonNullable<ServerReflectionResponse['messageResponse']>;
 
+/** proto-loader then returns the JSON mapping of protobuf, with the names of the `.proto` files. */
+const AS_JSON = { keepCase: true, longs: String, enums: String, bytes: String, defaults: true };
+
 /** A process whose services are read from it by gRPC server reflection, not from generated code. */
 export class ReflectedProcess {
-  private readonly keepAlive = keepAlive();
+  /** The descriptors that the process has sent, by service. */
+  private readonly descriptors = new Map<string, Buffer>();
 
   constructor(
     readonly address: string,
     credentials: Credentials,
     private readonly timeoutMs: number,
     /** An open connection to use, because a new one may lead to another process. */
-    private readonly channel = new Channel(address, { credentials }),
+    private readonly channel = new GrpcJsChannel(address, { credentials }),
   ) {}
 
   /** Returns the full names of the services. */
@@ -53,24 +59,23 @@ export class ReflectedProcess {
     });
     const [first] = files;
     if (first === undefined) return null;
+    const set = create(FileDescriptorSetSchema, { file: files });
+    this.descriptors.set(name, Buffer.from(toBinary(FileDescriptorSetSchema, set)));
     const registry = createFileRegistry(first, (path) => files.find((file) => file.name === path));
     return registry.getService(name) ?? null;
   }
 
   /**
-   * Calls any method. All four kinds of methods look alike on the wire, so this one form serves
-   * them. Only a unary call has a deadline.
+   * Calls a method of a service that `service` has returned. Requests and answers are JSON objects.
+   * Only a unary call has a deadline.
    */
   async *call(
-    { parent, name, input, output, methodKind }: DescMethod,
-    requests: AsyncIterable<Message> | Iterable<Message>,
+    { parent: { typeName }, name, methodKind }: DescMethod,
+    requests: AsyncIterable<object> | Iterable<object>,
     interrupted: AbortSignal,
-  ): AsyncGenerator<Message> {
-    const method = {
-      path: `/${parent.typeName}/${name}`,
-      requestSerialize: (message: Message) => Buffer.from(toBinary(input, message)),
-      responseDeserialize: (bytes: Buffer): Message => fromBinary(output, bytes),
-    };
+  ): AsyncGenerator<object> {
+    const definitions = loadFileDescriptorSetFromBuffer(this.descriptors.get(typeName)!, AS_JSON);
+    const method = (definitions[typeName] as ServiceDefinition)[name]!;
     const answers = new Readable({ objectMode: true, read: () => call.setPaused(false) });
     let failure: Error | null = null;
     const call = this.channel.stream(
@@ -88,7 +93,7 @@ export class ReflectedProcess {
     interrupted.addEventListener('abort', cancel);
     const send = async (): Promise<void> => {
       for await (const request of requests) {
-        await new Promise((resolve) => call.write(request, resolve));
+        await new Promise<void>((resolve) => call.write(request, resolve));
       }
       call.end();
     };
@@ -97,7 +102,7 @@ export class ReflectedProcess {
       cancel();
     });
     try {
-      for await (const message of answers) yield message as Message;
+      for await (const message of answers) yield message as object;
       if (failure !== null) throw failure;
     } finally {
       interrupted.removeEventListener('abort', cancel);
@@ -106,7 +111,6 @@ export class ReflectedProcess {
   }
 
   close(): void {
-    clock.clear(this.keepAlive);
     this.channel.close();
   }
 
@@ -121,5 +125,41 @@ export class ReflectedProcess {
         else resolve(outcome.messageResponse ?? null);
       });
     });
+  }
+}
+
+/** The connection to the active view leader, and its address as the user gave it. */
+export interface ActiveLeader {
+  readonly address: string;
+  readonly channel: GrpcJsChannel;
+}
+
+/** Finds the active one of several view leaders. Close it after the last call. */
+export class LeaderSearch {
+  private readonly finder: LeaderFinder;
+
+  constructor(addresses: readonly string[], credentials: Credentials) {
+    this.finder = new LeaderFinder({
+      addresses,
+      credentials,
+      Channel: GrpcJsChannel,
+      pingMs: 1000,
+      clusterId: () => '',
+      followsHints: true,
+      checkMs: 1000,
+    });
+  }
+
+  /** Returns null if there are no standbys, or if none is active within `timeoutMs`. */
+  async find(timeoutMs: number): Promise<ActiveLeader | null> {
+    const { finder } = this;
+    await keepingAlive(finder.find('any', timeoutMs / 2));
+    const address = finder.isShared ? await keepingAlive(finder.find('active', timeoutMs)) : null;
+    if (address === null) return null;
+    return { address: finder.nameOf(address), channel: finder.channelTo(address) as GrpcJsChannel };
+  }
+
+  close(): void {
+    this.finder.close();
   }
 }

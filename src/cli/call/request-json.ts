@@ -4,8 +4,8 @@ import {
   fromJson,
   fromJsonString,
   type JsonValue,
-  type Message,
   ScalarType,
+  toJson,
 } from '@bufbuild/protobuf';
 
 import { CommandError } from '../exit-code.js';
@@ -35,8 +35,11 @@ export function fieldRows(
   });
 }
 
-/** Parses a request in the JSON mapping of protobuf. Throws a usage error that names the field. */
-export function requestFrom(type: DescMessage, text: string): Message {
+/**
+ * Checks a request in the JSON mapping of protobuf, and returns it in the form of proto-loader,
+ * which would drop or convert wrong values silently. Throws a usage error that names the field.
+ */
+export function requestFrom(type: DescMessage, text: string): object {
   if (text.includes(UNDECODED)) {
     throw CommandError.usage('the request is not UTF-8', 'write bytes as base64 text');
   }
@@ -58,7 +61,7 @@ export function requestFrom(type: DescMessage, text: string): Message {
     throw CommandError.usage(`${rounded} is too large for a JSON number`, 'write it as text');
   }
   try {
-    return fromJsonString(type, text);
+    return toJson(type, fromJsonString(type, text), { useProtoFieldName: true }) as object;
   } catch (error) {
     const [what, hint] = problemIn(type, json, '') ?? [
       `the request is not a ${type.name}: ${String(error).replace(/^.* from JSON: /, '')}`,

@@ -1,11 +1,11 @@
 import { createInterface } from 'node:readline';
 
-import type { DescMessage, DescMethod, DescService, Message } from '@bufbuild/protobuf';
+import type { DescMessage, DescMethod, DescService } from '@bufbuild/protobuf';
 import { type Command, Option } from 'commander';
 
 import type { ReflectedProcess } from '../call/reflected-process.js';
 import { MemberState } from '../../core/view/view.js';
-import type { Channel } from '../../transport/grpc/channel.js';
+import type { GrpcJsChannel } from '../../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../../transport/security/credentials.js';
 import type { Session } from '../session.js';
 import { CommandError } from '../exit-code.js';
@@ -15,7 +15,7 @@ const FIND_MS = 3000;
 
 interface Place {
   readonly address: string;
-  readonly channel?: Channel;
+  readonly channel?: GrpcJsChannel;
 }
 
 const HELP = `
@@ -154,11 +154,11 @@ class Processes {
       return;
     }
     const named = parseAddresses(leader, 7400);
-    const { ViewSource } = await import('../../client/view-source.js');
-    const views = new ViewSource(leader, '', Math.min(FIND_MS, timeoutMs), credentials);
-    this.opened.push(views);
+    const { LeaderSearch } = await import('../call/reflected-process.js');
+    const search = new LeaderSearch(named, credentials);
+    this.opened.push(search);
     // The calls to the named addresses report why none answers.
-    const active = await views.commands.activeLeader().catch(() => null);
+    const active = await search.find(Math.min(FIND_MS, timeoutMs));
     yield* active === null ? named.map((address) => ({ address })) : [active];
     const { members } = await surroundings.status(target);
     for (const { member } of members) {
@@ -217,14 +217,12 @@ async function send(
   method: DescMethod,
   json: string | undefined,
 ): Promise<void> {
-  const { toJson } = await import('@bufbuild/protobuf');
   const { output, surroundings } = session;
   const { interrupted } = surroundings;
   const requests = await requestsFor(session, method, json);
-  const options = { alwaysEmitImplicit: true, useProtoFieldName: true };
   try {
     for await (const answer of process.call(method, requests, interrupted)) {
-      const fields = toJson(method.output, answer, options) as Record<string, unknown>;
+      const fields = JSON.parse(JSON.stringify(answer, omitUnset)) as Record<string, unknown>;
       await output.result(fields, JSON.stringify(fields, null, hasStream(method) ? 0 : 2));
     }
   } catch (error) {
@@ -233,6 +231,11 @@ async function send(
     // The process would wait for further requests.
     if (isStreamed(method)) surroundings.stdin.destroy();
   }
+}
+
+/** proto-loader returns null for a message that is not set. */
+function omitUnset(_: string, value: unknown): unknown {
+  return value ?? undefined;
 }
 
 /** True if the method answers with a stream. */
@@ -250,7 +253,7 @@ async function requestsFor(
   session: Session,
   method: DescMethod,
   json: string | undefined,
-): Promise<AsyncIterable<Message> | Iterable<Message>> {
+): Promise<AsyncIterable<object> | Iterable<object>> {
   const { requestFrom } = await import('../call/request-json.js');
   const { input } = method;
   if (!isStreamed(method) || (json !== undefined && json !== '-')) {
@@ -263,8 +266,8 @@ async function requestsFor(
 async function* requestsIn(
   { surroundings }: Session,
   input: DescMessage,
-  parse: (type: DescMessage, text: string) => Message,
-): AsyncGenerator<Message> {
+  parse: (type: DescMessage, text: string) => object,
+): AsyncGenerator<object> {
   const lines = createInterface({ input: surroundings.stdin });
   for await (const line of lines) if (line.trim() !== '') yield parse(input, line);
 }

@@ -5,8 +5,7 @@ import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Monitor, Wanted } from '../../transport/discovery/leader-finder.js';
 import { CallError, STATUS } from '../../transport/grpc/call-error.js';
-import type { Callable } from '../../transport/grpc/channel-call.js';
-import type { Channel } from '../../transport/grpc/channel.js';
+import type { Callable } from '../../transport/grpc/channel.js';
 import {
   type GetStatusResponse,
   LeaderServiceService,
@@ -69,17 +68,6 @@ export class LeaderCommands {
   listLeaders(): Promise<ListLeadersResponse> {
     const request = { id: '', address: '', zone: '', machine: '' };
     return this.ask('listLeaders', request, { hint: SEE_LOG, isRead: true, wanted: 'any' });
-  }
-
-  /** Returns the connection to the active view leader; null if there are no standbys. */
-  async activeLeader(): Promise<{ address: string; channel: Channel } | null> {
-    const { finder } = this.contacts;
-    await this.listLeaders();
-    const address = finder.isShared
-      ? await keepingAlive(finder.find('active', this.contacts.timeoutMs))
-      : null;
-    if (address === null) return null;
-    return { address: finder.nameOf(address), channel: finder.channelTo(address) };
   }
 
   /** Sends a command to the active view leader, and waits for one during a takeover. */

@@ -5,7 +5,7 @@ import { retryUntil } from '../../runtime/backoff.js';
 import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { CallError, STANDBY } from '../../transport/grpc/call-error.js';
-import type { Callable } from '../../transport/grpc/channel-call.js';
+import type { Callable } from '../../transport/grpc/channel.js';
 import { WireError } from '../../wire/binary.js';
 import { viewFromWire } from '../../wire/convert-view.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';

@@ -7,8 +7,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { count, size } from '../../cli/output.js';
 import { CallError } from '../../transport/grpc/call-error.js';
-import type { Callable } from '../../transport/grpc/channel-call.js';
-import { Channel } from '../../transport/grpc/channel.js';
+import type { Callable } from '../../transport/grpc/channel.js';
+import { LibraryChannel } from '../../transport/grpc/library-channel.js';
 import { KVService, PutRequest, RangeRequest } from '../../wire/gen/etcd/rpc.js';
 import { type Daemon, waitFor } from '../harness/local-cluster.js';
 import { cpuMs, quantile, threeDigits } from './figures.js';
@@ -188,7 +188,7 @@ class LargeStore {
 
 /** Repeats no call. It connects again after a restart of the server. */
 class Client {
-  private channel: Channel | null = null;
+  private channel: LibraryChannel | null = null;
 
   constructor(private readonly server: Daemon) {}
 
@@ -196,7 +196,7 @@ class Client {
     method: Callable<Request, Response>,
     request: Request,
   ): Promise<Response> {
-    if (this.channel?.isUsable !== true) this.channel = new Channel(this.server.listen);
+    if (this.channel?.isUsable !== true) this.channel = new LibraryChannel(this.server.listen);
     const { channel } = this;
     return new Promise((resolve, reject) => {
       channel.unary(method, request, { timeoutMs: DEADLINE_MS }, (outcome) => {

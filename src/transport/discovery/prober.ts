@@ -1,8 +1,7 @@
 import { clock } from '../../runtime/clock.js';
 import { LeaderServiceService, type ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { CallError, STANDBY } from '../grpc/call-error.js';
-import type { Cancellable } from '../grpc/channel-call.js';
-import { Channel } from '../grpc/channel.js';
+import type { Cancellable, Channel, ChannelOptions } from '../grpc/channel.js';
 import type { Credentials } from '../security/credentials.js';
 import { Candidates, type Resolve } from './candidates.js';
 
@@ -20,6 +19,8 @@ export interface ProberOptions {
   /** `HOST:PORT` of view leaders or servers. A name may have several records. */
   readonly addresses: readonly string[];
   readonly credentials: Credentials;
+  /** The kind of channel to open. */
+  readonly Channel: new (address: string, options: ChannelOptions) => Channel;
   /** See `ChannelOptions`. */
   readonly pingMs: number;
   /** Returns the cluster that probes name (I1); '': any. */
@@ -85,11 +86,11 @@ export class Prober {
 
   /** Also replaces a connection with former certificates, because the peer may refuse them. */
   connectionTo(peer: Peer): Channel {
-    const { credentials, pingMs } = this.options;
+    const { Channel: Opened, credentials, pingMs } = this.options;
     const present = peer.connection;
     if (present?.isUsable === true && present.version === credentials.version) return present;
     this.disconnect(peer);
-    peer.connection = new Channel(peer.address, { credentials, name: peer.name, pingMs });
+    peer.connection = new Opened(peer.address, { credentials, name: peer.name, pingMs });
     if (this.isClosed) peer.connection.close();
     else this.connections.add(peer.connection);
     return peer.connection;

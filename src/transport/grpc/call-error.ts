@@ -104,6 +104,18 @@ export function reasonOf(details: string): string {
   return TLS_REASONS.find(([pattern]) => pattern.test(details))?.[1] ?? details;
 }
 
+/** Returns the error of the system that grpc-js has wrapped in a text of its own. */
+export function reasonOfGrpcJs(details: string): string {
+  return (
+    /Last error: (?:\w*Error: )?(.*?)(?:\. Resolution note.*)?$/s.exec(details)?.[1] ?? details
+  );
+}
+
+/** True if the text says that no process listens at the address. Use it only to choose a hint. */
+export function isRefusedConnection(details: string): boolean {
+  return details.includes('ECONNREFUSED');
+}
+
 /** Errors of connections of which one end, or neither, trusts the other. */
 const TLS_REASONS: readonly (readonly [RegExp, string])[] = [
   [

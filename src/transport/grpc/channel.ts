@@ -1,23 +1,58 @@
-import { clock, type Timer } from '../../runtime/clock.js';
-import { parseAddress } from '../address.js';
-import { ClientConnection } from '../http2/client-connection.js';
-import { type Credentials, PLAIN } from '../security/credentials.js';
-import { CallError, STATUS } from './call-error.js';
-import {
-  type Callable,
-  type CallCallbacks,
-  type CallOptions,
-  type Cancellable,
-  ChannelCall,
-} from './channel-call.js';
-import { requestBlock } from './request-fields.js';
+import type { Buffer } from 'node:buffer';
 
-/** As many as a server allows on one connection. Further calls wait. */
-const MOST_STREAMS = 1000;
+import { clock } from '../../runtime/clock.js';
+import type { HeaderField } from '../http2/hpack.js';
+import type { Credentials } from '../security/credentials.js';
+import { CallError, STATUS } from './call-error.js';
+
 /** Time for the answer to a ping. Computing a large view can keep a view leader busy, ms. */
-const ANSWER_MS = 5000;
-const NO_TLS =
+export const ANSWER_MS = 5000;
+export const NO_TLS =
   'it closed the connection at once, so it may require TLS (see kvss:// and --certs-dir)';
+
+/** A method as the generated code describes it, as far as a caller needs that. */
+export interface Callable<Request, Response> {
+  readonly path: string;
+  readonly requestSerialize: (request: Request) => Buffer;
+  readonly responseDeserialize: (bytes: Buffer) => Response;
+}
+
+export interface CallOptions {
+  /** Default: the call has no deadline. */
+  readonly timeoutMs?: number;
+  /**
+   * The timeout begins again if a part of the answer has arrived, for up to this time in all. Only
+   * a `LibraryChannel` sees such parts.
+   */
+  readonly flowingMs?: number;
+  /** The cluster that the server must belong to (I1). Default: any. */
+  readonly clusterId?: string;
+  readonly fields?: readonly HeaderField[];
+}
+
+/**
+ * They are called in a later step of the event loop, because a connection would swallow their
+ * exceptions.
+ */
+export interface CallCallbacks<Response> {
+  onMessage(message: Response): void;
+  /** Called once, at last. Null: the server has ended the call with OK. */
+  onEnd(error: CallError | null): void;
+}
+
+/** A call that its caller can end. */
+export interface Cancellable {
+  /** Ends the call with the status CANCELLED. */
+  cancel(why?: string): void;
+}
+
+/** An open call of any kind of method. */
+export interface Call<Request> extends Cancellable {
+  /** Sends a message. `written` is called when the system has taken it, unless the call is over. */
+  write(request: Request, written?: () => void): void;
+  /** Ends the requests. */
+  end(): void;
+}
 
 export interface ChannelOptions {
   readonly credentials?: Credentials;
@@ -27,66 +62,24 @@ export interface ChannelOptions {
   readonly pingMs?: number;
 }
 
-/** What a channel does with a call. */
-interface OpenCall {
-  onGone(why: string): void;
-}
-
 /**
  * One connection for any number of gRPC calls. It connects at once and never again: when it is not
- * usable any more, its owner creates another one. Neither it nor its calls keep the process alive.
+ * usable any more, its owner creates another one, with the certificates of that time. The programs
+ * use `GrpcJsChannel`, and the library uses `LibraryChannel` (docs/decisions/0019).
  */
-export class Channel {
-  /** `Credentials.version` of the connection. */
-  readonly version: number;
+export abstract class Channel {
   /** True when the server has answered, until the connection ends. */
   isReady = false;
   /** Why the channel takes no more calls; '' while it does. */
-  private problem = '';
-  private readonly connection: ClientConnection;
-  private readonly credentials: Credentials;
-  private readonly pingMs: number;
-  private readonly begun = new Set<OpenCall>();
-  /** Calls that were not sent yet, each with the function that sends it. */
-  private readonly waiting = new Map<OpenCall, () => void>();
+  protected problem = '';
   private readonly onSettled: (() => void)[] = [];
   private onUnused: (() => void) | null = null;
-  private watchdog: Timer | null = null;
-  private pingedMs = -Infinity;
 
-  /** Throws if the address is not `HOST:PORT`. */
   constructor(
     readonly address: string,
-    { credentials = PLAIN, name = address, pingMs = 1000 }: ChannelOptions = {},
-  ) {
-    this.credentials = credentials;
-    this.pingMs = pingMs;
-    this.version = credentials.version;
-    const socket = credentials.connect(...parseAddress(address, null), parseAddress(name, null)[0]);
-    let isAccepted = false;
-    socket.once('connect', () => (isAccepted = true));
-    this.connection = new ClientConnection(socket, false, {
-      onBegun: () => {
-        this.isReady = true;
-        this.settle();
-        this.sendWaiting();
-      },
-      onGoAway: () => {
-        this.refuseCalls('the server takes no more requests');
-        this.closeIfUnused();
-      },
-      onClosed: (why) => {
-        // A port with TLS answers with an alert, which is shorter than a frame, or with nothing.
-        const isCut = isAccepted && !this.isReady && socket.bytesRead < 9 && credentials === PLAIN;
-        this.isReady = false;
-        this.refuseCalls(isCut ? NO_TLS : why);
-        for (const call of this.begun) call.onGone(why);
-        this.stopWatchdog();
-        this.settle();
-      },
-    });
-    this.startWatchdog();
-  }
+    /** `Credentials.version` of the connection. */
+    readonly version: number,
+  ) {}
 
   /** False if new calls would fail at once. */
   get isUsable(): boolean {
@@ -100,30 +93,11 @@ export class Channel {
   }
 
   /** Begins a call whose requests the caller writes. */
-  stream<Request, Response>(
+  abstract stream<Request, Response>(
     method: Callable<Request, Response>,
     options: CallOptions,
     callbacks: CallCallbacks<Response>,
-  ): ChannelCall<Request, Response> {
-    const { address, connection, credentials } = this;
-    const call = new ChannelCall(method, options, callbacks, () => {
-      this.waiting.delete(call);
-      if (this.begun.delete(call)) this.sendSoon();
-      this.closeIfUnused();
-    });
-    if (!this.isUsable) {
-      call.onGone(this.problem);
-      return call;
-    }
-    const target = { address, path: method.path, clusterId: options.clusterId ?? '' };
-    this.waiting.set(call, () => {
-      call.begin((fields) => connection.begin(requestBlock(target, credentials, fields), call));
-    });
-    // Later, so that a request that cannot be encoded is never begun.
-    this.sendSoon();
-    this.startWatchdog();
-    return call;
-  }
+  ): Call<Request>;
 
   /** Sends one request. `done` receives the answer, or why there is none. */
   unary<Request, Response>(
@@ -154,38 +128,16 @@ export class Channel {
   }
 
   /** Ends all calls, and also an attempt to connect. */
-  close(why = 'the connection was closed'): void {
-    this.refuseCalls(why);
-    this.connection.close(why);
-  }
+  abstract close(why?: string): void;
 
-  private sendSoon(): void {
-    if (this.isReady && this.waiting.size > 0) clock.setImmediate(() => this.sendWaiting());
-  }
+  /** True if no call is open. */
+  protected abstract get isUnused(): boolean;
 
-  private sendWaiting(): void {
-    for (const [call, send] of this.waiting) {
-      if (this.begun.size >= MOST_STREAMS) return;
-      this.waiting.delete(call);
-      this.begun.add(call);
-      send();
-    }
-  }
-
-  private refuseCalls(why: string): void {
-    this.problem ||= why;
-    for (const call of this.waiting.keys()) call.onGone(this.problem);
-  }
-
-  private settle(): void {
+  protected settle(): void {
     for (const done of this.onSettled.splice(0)) clock.setImmediate(done);
   }
 
-  private get isUnused(): boolean {
-    return this.begun.size + this.waiting.size === 0;
-  }
-
-  private closeIfUnused(): void {
+  protected closeIfUnused(): void {
     if (!this.isUnused || (this.onUnused === null && this.isUsable)) return;
     // After the callbacks of the last call, which may begin the next one or `keep` the channel.
     clock.setImmediate(() => {
@@ -194,35 +146,6 @@ export class Channel {
       this.close();
       onUnused?.();
     });
-  }
-
-  private startWatchdog(): void {
-    this.watchdog ??= clock.setInterval(() => this.look(), this.pingMs / 4).unref();
-  }
-
-  private stopWatchdog(): void {
-    clock.clear(this.watchdog);
-    this.watchdog = null;
-  }
-
-  /** Sends pings, because the system does not close a connection that was cut silently. */
-  private look(): void {
-    const now = clock.now();
-    const { connection, pingedMs } = this;
-    if (!this.isReady) {
-      // A pending connection keeps the process alive, and repeats its packets ever more rarely.
-      if (this.isUnused && now - connection.heardMs >= ANSWER_MS) this.close('no answer in time');
-    } else if (connection.heardMs < pingedMs) {
-      if (now - pingedMs < ANSWER_MS) return;
-      // The answer may have arrived already if only the event loop is late.
-      clock.setImmediate(() => {
-        if (connection.heardMs < pingedMs) this.close('no answer to a ping');
-      });
-    } else if (this.isUnused) this.stopWatchdog();
-    else if (now - connection.heardMs >= this.pingMs) {
-      this.pingedMs = now;
-      connection.ping();
-    }
   }
 }
 

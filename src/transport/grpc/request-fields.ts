@@ -9,22 +9,27 @@ import { CallError, CLUSTER_FIELD, CODE_FIELD, LEADER_FIELD, STATUS } from './ca
 /** Encodes the head of a request. `clusterId`: the cluster that it is meant for; '': any. */
 export function requestBlock(
   { address, path, clusterId }: { address: string; path: string; clusterId: string },
-  { authorization, name }: Credentials,
+  credentials: Credentials,
   more: readonly HeaderField[] = [],
 ): Buffer {
-  const fields: HeaderField[] = [
+  return encodeFields([
     [':method', 'POST'],
-    [':scheme', name === '' ? 'http' : 'https'],
+    [':scheme', credentials.name === '' ? 'http' : 'https'],
     [':path', path],
     [':authority', address],
     ['te', 'trailers'],
     ['content-type', 'application/grpc'],
-    buildField(),
+    ...callerFields(clusterId, credentials),
     ...more,
-  ];
+  ]);
+}
+
+/** Returns the metadata with the caller's build, its token, and the cluster that it means. */
+export function callerFields(clusterId: string, { authorization }: Credentials): HeaderField[] {
+  const fields = [buildField()];
   if (authorization !== '') fields.push(['authorization', authorization]);
   if (clusterId !== '') fields.push([CLUSTER_FIELD, clusterId]);
-  return encodeFields(fields);
+  return fields;
 }
 
 /**

@@ -21,9 +21,10 @@ export interface Credentials {
   readonly version: number;
   /**
    * `name`: the host that the certificate of the server must have. Default: `host`. With '' any
-   * certificate of the CA is accepted, which is safe only for a port of this process.
+   * certificate of the CA is accepted, which is safe only for a port of this process. `over`: an
+   * established connection to that port, which is used instead of a new one.
    */
-  connect(host: string, port: number, name?: string): Socket;
+  connect(host: string, port: number, name?: string, over?: Socket): Socket;
 }
 
 /** Options of a client that decide how it connects. */
@@ -73,7 +74,7 @@ export const PLAIN: Credentials = {
   name: '',
   authorization: '',
   version: 0,
-  connect: connectPlain,
+  connect: (host, port, _, over) => over ?? connectPlain(host, port),
 };
 
 /** What a process trusts and shows: see `CertificateFiles`. */
@@ -107,11 +108,12 @@ export class TlsCredentials implements Credentials {
     return this.certificates.version;
   }
 
-  connect(host: string, port: number, name = host): Socket {
+  connect(host: string, port: number, name = host, over?: Socket): Socket {
     const socket = connectTls({
       ...this.certificates.content,
       host,
       port,
+      socket: over,
       minVersion: 'TLSv1.3',
       ALPNProtocols: ['h2'],
       // The certificate must have the name, or the address if there is none.

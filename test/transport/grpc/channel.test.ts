@@ -1,8 +1,8 @@
-// Outgoing calls on our own HTTP/2 layer, with grpc-js as an independent server.
+// Outgoing calls on both kinds of channel, with a server of grpc-js.
 import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
 import { createServer as createHttp2Server } from 'node:http2';
-import { type AddressInfo, type Server as NetServer } from 'node:net';
+import { type AddressInfo, type Server as NetServer, Socket } from 'node:net';
 
 import {
   type sendUnaryData,
@@ -12,15 +12,16 @@ import {
   type ServerUnaryCall,
   status,
 } from '@grpc/grpc-js';
-import { expect, jest, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { causeOf } from '../../../src/client/causes.js';
 import { clock } from '../../../src/runtime/clock.js';
 import { Relay } from '../../../src/tools/harness/relay.js';
 import { standbyError } from '../../../src/transport/grpc-errors.js';
 import { CallError, STATUS } from '../../../src/transport/grpc/call-error.js';
-import type { CallOptions } from '../../../src/transport/grpc/channel-call.js';
-import { Channel } from '../../../src/transport/grpc/channel.js';
+import type { CallOptions, Channel } from '../../../src/transport/grpc/channel.js';
+import { GrpcJsChannel } from '../../../src/transport/grpc/grpc-js-channel.js';
+import { LibraryChannel } from '../../../src/transport/grpc/library-channel.js';
 import { undo, until } from '../support.js';
 
 const raw = (bytes: Buffer): Buffer => bytes;
@@ -55,12 +56,6 @@ async function addressOf(server: NetServer): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-function channelTo(address: string, pingMs = 1000): Channel {
-  const channel = new Channel(address, { pingMs });
-  undo.push(() => channel.close());
-  return channel;
-}
-
 function ask(channel: Channel, text = '', options: CallOptions = {}): Promise<string | CallError> {
   return new Promise((resolve) => {
     channel.unary(ONE, Buffer.from(text), options, (outcome) => {
@@ -73,91 +68,134 @@ test('the statuses are those of grpc-js', () => {
   expect(status).toMatchObject(STATUS);
 });
 
-test('more calls than a connection may have streams, and large ones, get their own answers', async () => {
-  const channel = channelTo(await serve(ECHO));
-  const texts = ['x'.repeat(3_000_000), ...Array.from({ length: 1100 }, (_, at) => String(at))];
-  const answers = await Promise.all(texts.map((text) => ask(channel, text)));
-  expect(answers.every((answer, at) => answer === texts[at])).toBe(true);
-});
+describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
+  function channelTo(address: string, pingMs = 1000): Channel {
+    const channel = new Kind(address, { pingMs });
+    undo.push(() => channel.close());
+    return channel;
+  }
 
-test('a request carries its cluster and its deadline, and a refusal its code', async () => {
-  let seen: unknown[] = [];
-  const address = await serve({
-    one: (call, done) => {
-      seen = [call.metadata.get('kvs-cluster'), call.getDeadline() !== Infinity];
-      done(standbyError('other:1'));
-    },
+  test('more calls than a connection may have streams, and large ones, get their own answers', async () => {
+    const channel = channelTo(await serve(ECHO));
+    const texts = ['x'.repeat(3_000_000), ...Array.from({ length: 1100 }, (_, at) => String(at))];
+    const answers = await Promise.all(texts.map((text) => ask(channel, text)));
+    expect(answers.every((answer, at) => answer === texts[at])).toBe(true);
   });
-  const refusal = await ask(channelTo(address), '', { clusterId: 'c', timeoutMs: 50_000 });
-  expect(refusal).toMatchObject({ code: 'STANDBY', active: 'other:1', mayHaveEffect: false });
-  expect(seen).toEqual([['c'], true]);
-});
 
-test('a call that was never sent has had no effect, and one without an answer may have', async () => {
-  const channel = channelTo('127.0.0.1:1');
-  const unsent = { code: 'UNAVAILABLE', mayHaveEffect: false };
-  expect([await ask(channel), await ask(channel)]).toMatchObject([unsent, unsent]);
-  expect(channel.isUsable).toBe(false);
-  const silent = channelTo(await serve({ one: () => undefined }));
-  await until(() => silent.isReady);
-  const late = await ask(silent, '', { timeoutMs: 0 });
-  expect(late).toMatchObject({ code: 'DEADLINE_EXCEEDED', mayHaveEffect: false });
-  const server = new Server();
-  const dying = channelTo(await serve({ one: () => server.forceShutdown() }, server));
-  expect(await ask(dying)).toMatchObject({ mayHaveEffect: true });
-});
+  test('a request carries its cluster and its deadline, and a refusal its code', async () => {
+    let seen: unknown[] = [];
+    const address = await serve({
+      one: (call, done) => {
+        seen = [call.metadata.get('kvs-cluster'), call.getDeadline() !== Infinity];
+        done(standbyError('other:1'));
+      },
+    });
+    const refusal = await ask(channelTo(address), '', { clusterId: 'c', timeoutMs: 50_000 });
+    expect(refusal).toMatchObject({ code: 'STANDBY', active: 'other:1', mayHaveEffect: false });
+    expect(seen).toEqual([['c'], true]);
+  });
 
-test('after GOAWAY open calls get their answers, and the channel takes no further one', async () => {
-  const server = new Server();
-  let answer = (): void => undefined;
-  const one: Handlers['one'] = ({ request }, done) => {
-    answer = () => done(null, request);
-    server.tryShutdown(() => undefined);
-  };
-  const channel = channelTo(await serve({ one }, server));
-  const open = ask(channel, 'first');
-  await until(() => !channel.isUsable);
-  expect(await ask(channel)).toMatchObject({ mayHaveEffect: false });
-  answer();
-  expect(await open).toBe('first');
-  await until(() => !channel.isReady);
-});
+  test('a call that was never sent has had no effect, and one without an answer may have', async () => {
+    const channel = channelTo('127.0.0.1:1');
+    const unsent = { code: 'UNAVAILABLE', mayHaveEffect: false };
+    expect([await ask(channel), await ask(channel)]).toMatchObject([unsent, unsent]);
+    expect(channel.isUsable).toBe(false);
+    const silent = channelTo(await serve({ one: () => undefined }));
+    await until(() => silent.isReady);
+    const late = await ask(silent, '', { timeoutMs: 0 });
+    expect(late).toMatchObject({ code: 'DEADLINE_EXCEEDED', mayHaveEffect: false });
+    const server = new Server();
+    const dying = channelTo(await serve({ one: () => server.forceShutdown() }, server));
+    expect(await ask(dying)).toMatchObject({ mayHaveEffect: true });
+  });
 
-test('a stream carries more than its window both ways, and its server learns of a cancellation', async () => {
-  let isCancelled = false;
-  const many: Handlers['many'] = (call) => {
-    call.on('data', (message: Buffer) => call.write(message));
-    call.on('cancelled', () => (isCancelled = true));
-  };
-  let bytes = 0;
-  let end: CallError | null = null;
-  const call = channelTo(await serve({ many })).stream(
-    MANY,
-    {},
-    { onMessage: ({ length }) => void (bytes += length), onEnd: (error) => void (end = error) },
-  );
-  for (let count = 0; count < 6; count += 1) call.write(Buffer.alloc(1_000_000));
-  await until(() => bytes === 6_000_000);
-  call.cancel();
-  await until(() => isCancelled && end?.code === 'CANCELLED');
-});
+  test('after GOAWAY open calls get their answers, and the channel takes no further one', async () => {
+    const server = new Server();
+    let answer = (): void => undefined;
+    const one: Handlers['one'] = ({ request }, done) => {
+      answer = () => done(null, request);
+      server.tryShutdown(() => undefined);
+    };
+    const channel = channelTo(await serve({ one }, server));
+    const open = ask(channel, 'first');
+    await until(() => !channel.isUsable);
+    expect(await ask(channel)).toMatchObject({ mayHaveEffect: false });
+    answer();
+    expect(await open).toBe('first');
+    await until(() => !channel.isReady);
+  });
 
-test('a connection that is cut silently ends its calls', async () => {
-  const relay = await Relay.to(await serve(ECHO));
-  undo.push(() => relay.close());
-  const channel = channelTo(relay.address, 4);
-  expect(await ask(channel, 'a')).toBe('a');
-  relay.stall();
-  let nowMs = clock.now();
-  const now = jest.spyOn(clock, 'now').mockImplementation(() => (nowMs += 100));
-  undo.push(() => now.mockRestore());
-  expect(await ask(channel)).toMatchObject({ details: 'no answer to a ping' });
-});
+  test('a stream carries more than its window both ways, and its server learns of a cancellation', async () => {
+    let isCancelled = false;
+    const many: Handlers['many'] = (call) => {
+      call.on('data', (message: Buffer) => call.write(message));
+      call.on('cancelled', () => (isCancelled = true));
+    };
+    let bytes = 0;
+    let end: CallError | null = null;
+    const call = channelTo(await serve({ many })).stream(
+      MANY,
+      {},
+      { onMessage: ({ length }) => void (bytes += length), onEnd: (error) => void (end = error) },
+    );
+    for (let count = 0; count < 6; count += 1) call.write(Buffer.alloc(1_000_000));
+    await until(() => bytes === 6_000_000);
+    call.cancel();
+    await until(() => isCancelled && end?.code === 'CANCELLED');
+  });
 
-test.each([
-  ['HTTP/1', () => createHttpServer((_, response) => response.end())],
-  ['HTTP/2', () => createHttp2Server((_, response) => response.writeHead(404).end('no'))],
-])('a web server with %s is named as no kvs process', async (_, create) => {
-  const { reason } = (await ask(channelTo(await addressOf(create())))) as CallError;
-  expect(causeOf(reason, 'it').what).toBe('it is not a kvs process');
+  test('a connection that is cut silently ends its calls', async () => {
+    const relay = await Relay.to(await serve(ECHO));
+    undo.push(() => relay.close());
+    const channel = channelTo(relay.address, 4);
+    expect(await ask(channel, 'a')).toBe('a');
+    relay.stall();
+    let nowMs = clock.now();
+    const now = jest.spyOn(clock, 'now').mockImplementation(() => (nowMs += 100));
+    undo.push(() => now.mockRestore());
+    expect(await ask(channel)).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: true });
+  });
+
+  test.each([
+    ['HTTP/1', () => createHttpServer((_, response) => response.end())],
+    ['HTTP/2', () => createHttp2Server((_, response) => response.writeHead(404).end('no'))],
+  ])('a web server with %s is named as no kvs process', async (_, create) => {
+    const { reason } = (await ask(channelTo(await addressOf(create())))) as CallError;
+    expect(causeOf(reason, 'it').what).toBe('it is not a kvs process');
+  });
+
+  test('a name is looked up, and the failure of a lookup is explained', async () => {
+    const address = await serve(ECHO);
+    expect(await ask(channelTo(address.replace('127.0.0.1', 'localhost')), 'a')).toBe('a');
+    const { reason } = (await ask(channelTo('nowhere.invalid:1'))) as CallError;
+    expect(causeOf(reason, 'it').what).toBe('the name in it was not found');
+  });
+
+  test('a channel does not connect again', async () => {
+    const relay = await Relay.to(await serve(ECHO));
+    undo.push(() => relay.close());
+    const channel = channelTo(relay.address);
+    expect(await ask(channel, 'a')).toBe('a');
+    relay.cut();
+    await until(() => !channel.isUsable);
+    expect(await ask(channel)).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: false });
+    expect(relay.accepted).toBe(1);
+  });
+
+  test('closing a channel destroys its socket, also while that is connecting', async () => {
+    const address = await serve(ECHO);
+    // The socket gets no further than an attempt whose packets are lost.
+    const connect = jest.spyOn(Socket.prototype, 'connect').mockImplementation(function (
+      this: Socket,
+    ) {
+      return Object.assign(this, { connecting: true });
+    });
+    undo.push(() => connect.mockRestore());
+    const channel = channelTo(address);
+    const open = ask(channel);
+    await until(() => connect.mock.contexts.length > 0);
+    channel.close();
+    expect(await open).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: false });
+    await until(() => (connect.mock.contexts[0] as Socket).destroyed);
+  });
 });

@@ -14,7 +14,9 @@ import { Client, type ServiceError, status } from '@grpc/grpc-js';
 
 import type { PemOptions } from '../../../src/transport/security/given-certificates.js';
 import type { CallError } from '../../../src/transport/grpc/call-error.js';
-import { Channel } from '../../../src/transport/grpc/channel.js';
+import type { Channel } from '../../../src/transport/grpc/channel.js';
+import { GrpcJsChannel } from '../../../src/transport/grpc/grpc-js-channel.js';
+import { LibraryChannel } from '../../../src/transport/grpc/library-channel.js';
 import {
   createCa,
   createClient,
@@ -445,7 +447,7 @@ withOpenssl(
     const { credentials } = guardIn(own);
     const socket = credentials.connect(...parseAddress(address, null)).on('error', () => undefined);
     undo.push(() => socket.destroy());
-    const channel = new Channel(address, { credentials });
+    const channel = new GrpcJsChannel(address, { credentials });
     undo.push(() => channel.close());
     let isWatching = false;
     const ended = new Promise((onEnd) => {
@@ -538,12 +540,15 @@ describe('certificates that the application passes', () => {
     ['the roots of the system', () => ({ tls: {} }), 'another CA'],
     ['no TLS', () => ({}), 'may require TLS'],
   ])('a call with %s', async (_, identity, expected) => {
-    const channel = new Channel(await listener(), { credentials: credentialsOf(identity()) });
-    undo.push(() => channel.close());
-    const { code, reason } = (await new Promise<object>((resolve) => {
-      channel.unary(LeaderServiceService.getView, {}, {}, resolve);
-    })) as CallError;
-    expect(`${code} ${reason}`).toContain(expected);
+    const address = await listener();
+    for (const Kind of [LibraryChannel, GrpcJsChannel]) {
+      const channel: Channel = new Kind(address, { credentials: credentialsOf(identity()) });
+      undo.push(() => channel.close());
+      const { code, reason } = (await new Promise<object>((resolve) => {
+        channel.unary(LeaderServiceService.getView, {}, {}, resolve);
+      })) as CallError;
+      expect(`${code} ${reason}`).toContain(expected);
+    }
   });
 
   test.each<[string, () => PemOptions]>([

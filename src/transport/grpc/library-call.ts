@@ -7,6 +7,7 @@ import type { HeaderField, HeaderFields } from '../http2/hpack.js';
 import type { OnWritten, Stream } from '../http2/stream.js';
 import { MESSAGE_BYTES } from '../limits.js';
 import { CallError, STATUS } from './call-error.js';
+import type { Call, Callable, CallCallbacks, CallOptions } from './channel.js';
 import { frameFor } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
 import { endIn } from './request-fields.js';
@@ -15,41 +16,8 @@ const EMPTY = Buffer.alloc(0);
 /** Largest number in the field `grpc-timeout`. */
 const LONGEST_MS = 99_999_999;
 
-/** A method as the generated code describes it, as far as a caller needs that. */
-export interface Callable<Request, Response> {
-  readonly path: string;
-  readonly requestSerialize: (request: Request) => Buffer;
-  readonly responseDeserialize: (bytes: Buffer) => Response;
-}
-
-export interface CallOptions {
-  /** Default: the call has no deadline. */
-  readonly timeoutMs?: number;
-  /** The timeout begins again if a part of the answer has arrived, for up to this time in all. */
-  readonly flowingMs?: number;
-  /** The cluster that the server must belong to (I1). Default: any. */
-  readonly clusterId?: string;
-  readonly fields?: readonly HeaderField[];
-}
-
-/**
- * They are called in a later step of the event loop, because a connection would swallow their
- * exceptions.
- */
-export interface CallCallbacks<Response> {
-  onMessage(message: Response): void;
-  /** Called once, at last. Null: the server has ended the call with OK. */
-  onEnd(error: CallError | null): void;
-}
-
-/** A call that its caller can end. */
-export interface Cancellable {
-  /** Ends the call with the status CANCELLED. */
-  cancel(why?: string): void;
-}
-
-/** One call of a `Channel`, of any kind of method. */
-export class ChannelCall<Request, Response> implements ClientOwner, Cancellable {
+/** One call of a `LibraryChannel`, of any kind of method. */
+export class LibraryCall<Request, Response> implements ClientOwner, Call<Request> {
   private stream: Stream | null = null;
   private reader: MessageReader | null = null;
   /** What was written before the stream began. */
@@ -101,7 +69,6 @@ export class ChannelCall<Request, Response> implements ClientOwner, Cancellable 
     for (const step of this.early.splice(0)) step(stream);
   }
 
-  /** Sends a message. `written` is called when the system has taken it, unless the call is over. */
   write(request: Request, written?: OnWritten): void {
     let bytes: Buffer;
     try {
@@ -116,14 +83,8 @@ export class ChannelCall<Request, Response> implements ClientOwner, Cancellable 
     } else this.withStream((stream) => stream.write(frameFor(bytes, 0), written));
   }
 
-  /** Ends the requests. */
   end(): void {
     this.withStream((stream) => stream.end(EMPTY));
-  }
-
-  /** While paused, the server can send no more than one window of the stream. */
-  setPaused(isPaused: boolean): void {
-    this.withStream((stream) => (isPaused ? stream.pause(false) : stream.resume()));
   }
 
   cancel(why = 'the call was cancelled'): void {
