@@ -4,10 +4,14 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { inflateSync } from 'node:zlib';
 
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
+import { chromium } from 'playwright-core';
+
+import { programPath } from '../src/tools/harness/spawned.js';
+import { describeWith } from './e2e/view-stores/shared.js';
 
 jest.setTimeout(600_000);
 
@@ -55,6 +59,29 @@ describe('the site', () => {
     const found: { ref: string }[] = lunr.Index.load(index).search(query).slice(0, 10);
     const names = found.map(({ ref }) => rows[ref].name);
     expect(names).toEqual(expect.arrayContaining(['Glossary', page]));
+  });
+
+  describeWith('chromium')('in a browser without a network', () => {
+    test('draws the diagrams of the architecture', async () => {
+      const source = readFileSync(join(ROOT, 'docs/internals/architecture.md'), 'utf8');
+      const count = source.match(/^```mermaid$/gm)!.length;
+      const executablePath = programPath('chromium') ?? 'chromium';
+      const browser = await chromium.launch({ executablePath });
+      try {
+        const page = await browser.newPage({ offline: true });
+        page.setDefaultTimeout(120_000);
+        const errors: Error[] = [];
+        page.on('pageerror', (error) => errors.push(error));
+        await page.goto(pathToFileURL(join(site, 'documents/Architecture.html')).href);
+        // Mermaid draws a syntax error as a picture, too.
+        const drawn = page.locator('.mermaid svg[aria-roledescription]');
+        await drawn.nth(count - 1).waitFor();
+        expect(await drawn.getByText('Syntax error').count()).toBe(0);
+        expect(errors).toEqual([]);
+      } finally {
+        await browser.close();
+      }
+    });
   });
 });
 

@@ -4,10 +4,10 @@
 //
 // The page CONTENTS is the home page. Its headings and links give the order of the navigation.
 import { cpSync, readdirSync, readFileSync } from 'node:fs';
-import { basename, dirname, join, relative, resolve } from 'node:path';
+import { basename, dirname, join, posix, relative, resolve } from 'node:path';
 import process from 'node:process';
 
-import { Comment, CommentTag, DocumentReflection, MinimalSourceFile } from 'typedoc';
+import { Comment, CommentTag, DocumentReflection, MinimalSourceFile, PageEvent } from 'typedoc';
 
 import { convert, exitOnWarning, ROOT, SECTIONS } from './reference.mjs';
 
@@ -84,6 +84,29 @@ function plainHeadings({ tokens }) {
   }
 }
 
+const DIAGRAM = '<pre class="mermaid">';
+/** The browser draws the diagrams with these scripts, which are copied into the site. */
+const DIAGRAM_SCRIPTS = ['node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js', 'diagrams.js'];
+
+function extendMarkdown({ core, renderer: { rules }, utils }) {
+  core.ruler.push('plain-headings', plainHeadings);
+  const { fence } = rules;
+  rules.fence = (tokens, at, ...rest) =>
+    tokens[at].info === 'mermaid'
+      ? `${DIAGRAM}${utils.escapeHtml(tokens[at].content)}</pre>`
+      : fence(tokens, at, ...rest);
+}
+
+/** Only pages with a diagram load Mermaid, because it has 2.5 MB. */
+function addDiagramScripts(page) {
+  if (!page.contents.includes(DIAGRAM)) return;
+  const assets = posix.relative(posix.dirname(page.url), 'assets');
+  const tags = DIAGRAM_SCRIPTS.map(
+    (path) => `<script defer src="${assets}/${basename(path)}"></script>`,
+  );
+  page.contents = page.contents.replace('</head>', `${tags.join('')}</head>`);
+}
+
 const options = {
   out,
   name: 'kvs',
@@ -95,13 +118,16 @@ const options = {
   searchInComments: true,
   searchInDocuments: true,
   highlightLanguages: ['bash', 'console', 'go', 'js', 'json', 'python', 'ts', 'yaml'],
-  ignoredHighlightLanguages: ['mermaid'],
-  markdownItLoader: (parser) => parser.core.ruler.push('plain-headings', plainHeadings),
+  markdownItLoader: extendMarkdown,
   // TypeDoc would refuse links to folders. `addPages` checks the paths instead.
   validation: { invalidPath: false },
 };
 const { app, project } = await convert(options, addPages);
+app.renderer.on(PageEvent.END, addDiagramScripts);
 await app.generateOutputs(project);
+for (const path of DIAGRAM_SCRIPTS) {
+  cpSync(join(import.meta.dirname, path), join(out, 'assets', basename(path)));
+}
 // TypeDoc copies the linked files, but no folders.
 for (const [name, path] of project.files.getNameToAbsoluteMap()) {
   cpSync(path, join(out, 'media', name), { recursive: true, dereference: true });
