@@ -1,11 +1,11 @@
-// Writes the table in docs/limits.md from `src/wire/ranges.ts`. Needs a build.
+// Writes the table in docs/internals/ranges.md from `src/wire/ranges.ts`. Needs a build.
 import { readFileSync, writeFileSync } from 'node:fs';
 
 import { described, fieldName } from '../dist/wire/check.js';
 import { FIELDS } from '../dist/wire/gen/fields.js';
 import { RANGES } from '../dist/wire/ranges.js';
 
-const page = new URL('../docs/limits.md', import.meta.url);
+const page = new URL('../docs/internals/ranges.md', import.meta.url);
 const rows = Object.entries(RANGES).flatMap(([message, ranges]) =>
   Object.entries(ranges).map(([field, range]) => {
     const [, type] = FIELDS[message][field];

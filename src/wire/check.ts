@@ -39,7 +39,7 @@ export function fieldName(message: string, field: string): string {
   return `${message}.${field.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)}`;
 }
 
-/** Describes a range for refusals and for `docs/limits.md`. */
+/** Describes a range for refusals and for `docs/internals/ranges.md`. */
 export function described(range: FieldRange, type: string): string {
   switch (range.kind) {
     case 'whole':

@@ -23,8 +23,8 @@ import {
 
 /**
  * The range of every field of every request. `check.ts` enforces them before a message is decoded,
- * and `docs/limits.md` lists them. A field without a range does not compile, except that an
- * `int64` may have any value.
+ * and `docs/internals/ranges.md` lists them. A field without a range does not compile, except
+ * that an `int64` may have any value.
  *
  * A range states what a message may contain in any state of the cluster. The core checks if a
  * bucket or a server currently exists.

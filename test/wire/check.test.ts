@@ -145,8 +145,8 @@ test('a few bytes cannot stand for millions of elements', () => {
   expect(started).toBeInstanceOf(WireError);
 });
 
-test('docs/limits.md lists the ranges of every request', () => {
-  const page = readFileSync(new URL('../../docs/limits.md', import.meta.url), 'utf8');
+test('docs/internals/ranges.md lists the ranges of every request', () => {
+  const page = readFileSync(new URL('../../docs/internals/ranges.md', import.meta.url), 'utf8');
   const rows = fields.map(({ name, type, range }) => `| \`${name}\` | ${described(range, type)} |`);
   const listed = page.split('\n').filter((line) => line.startsWith('| `'));
   expect(listed).toEqual(rows);
