@@ -12,8 +12,11 @@ import { ERRORS, type EtcdError, etcdErrorOf } from './errors.js';
 import type { EtcdServer } from './etcd-server.js';
 import type { ServedStore } from './served-store.js';
 
-/** Time for each operation, as in etcd. The client may then try another member. */
-export const OPERATION = { timeoutMs: 7000 } as const;
+/**
+ * Time for each operation. It is below the 7 s of etcd, so that a client with that deadline still
+ * has time to try another member.
+ */
+export const OPERATION = { timeoutMs: 6500 } as const;
 /** Added to the deadline, so that the client reports its own timeout, as it does with etcd. */
 const LATE_MS = 200;
 /** The codes under which the metrics count refusals, by gRPC status. */

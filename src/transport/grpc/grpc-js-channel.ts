@@ -20,6 +20,8 @@ import { dialing } from './grpc-js-dialer.js';
 import { callerFields } from './request-fields.js';
 
 const CLOSED = 'the connection was closed';
+/** grpc-js does not say why it has given a connection up. */
+const LOST = 'it has closed the connection, or has not answered a ping';
 /** Lets the system find a connection that was cut silently, if the channel sends no pings, ms. */
 const TCP_KEEPALIVE_MS = 10_000;
 /** Size of the head of an HTTP/2 frame. */
@@ -180,7 +182,7 @@ export class GrpcJsChannel extends Channel {
       this.isReady = state === connectivityState.READY;
       this.wasReady ||= this.isReady || state === connectivityState.IDLE;
       if (this.isReady) this.settle();
-      if (this.wasReady && !this.isReady) this.refuseCalls(CLOSED);
+      if (this.wasReady && !this.isReady) this.refuseCalls(LOST);
       else if (state === connectivityState.TRANSIENT_FAILURE) this.explainFailure();
       else this.watchState(state);
     });
