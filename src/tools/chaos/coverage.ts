@@ -26,6 +26,7 @@ export const FAULTS = {
   watch: ['kill of a server', 'kill of watchers', 'join'],
   lock: ['kill of a holder', 'stop of a holder'],
   etcd: ['kill', 'pause', 'join'],
+  mixed: ['kill', 'pause', 'backup', 'drain', 'join', 'pause of the view leader'],
   // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
   fuzz: [],
   cut: ['cut link'],

@@ -4,7 +4,7 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { connect, type KvsClient } from '../../client/index.js';
+import { connect, type KvsClient, type Namespace } from '../../client/index.js';
 import { MemberState } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluster.js';
@@ -232,15 +232,17 @@ async function disturb(server: Daemon, kills: boolean): Promise<void> {
 }
 
 /** Records in no order of keys, whose values are parts of one buffer that does not compress. */
-class Records {
+export class Records {
   writes = 0;
+  /** Median latency of the writes in the last `during`. */
+  medianMs = 0;
   private readonly noise: Buffer;
   /** Where the last value of each record begins. Writes of one key keep their order (D8). */
   private readonly offsets: Uint32Array;
 
   constructor(
-    private readonly client: KvsClient,
-    private readonly options: GrowthOptions,
+    private readonly client: Namespace,
+    private readonly options: Omit<GrowthOptions, 'steps'>,
   ) {
     this.noise = randomBytes(NOISE_BYTES + options.valueBytes);
     this.offsets = new Uint32Array(options.records);
@@ -290,7 +292,9 @@ class Records {
     if (failures.length > 0) {
       throw new Error(`${failures.length} of ${sent} writes failed`, { cause: failures[0] });
     }
-    const p99 = Float64Array.from(latencies).toSorted()[Math.floor(0.99 * sent)]!;
+    const sorted = Float64Array.from(latencies).toSorted();
+    this.medianMs = sorted[sent >> 1]!;
+    const p99 = sorted[Math.floor(0.99 * sent)]!;
     return `${seconds().toFixed(0)} s, ${rate.toFixed(0)} writes/s with p99 ${p99.toFixed(0)} ms`;
   }
 

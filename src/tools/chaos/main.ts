@@ -17,6 +17,7 @@ import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
 import { Islands } from './islands.js';
+import { mixedLoad, type MixedOptions } from './mixed/run.js';
 import { killMovers, MOVE_OPTIONS } from './moves.js';
 import { oldDisks } from './old-disks.js';
 import { lockQueue, type LockScenarioOptions } from './ordered/lock.js';
@@ -191,6 +192,15 @@ program
       (create) => etcdHistory(create({ serverOptions: SERVER_OPTIONS }), options, say),
       sayKept,
     ),
+  );
+program
+  .command('mixed')
+  .description('an hour of mixed load with TLS, and a fault, move or backup every minute')
+  .option('--rounds <n>', 'how many faults, moves and backups', Number, 60)
+  .option('--seconds <n>', 'least duration of a round', Number, 60)
+  .option('--records <n>', 'records of 1 kB that are stored and overwritten', Number, 50_000)
+  .action((options: MixedOptions) =>
+    run((cluster) => mixedLoad(cluster, options, say), [], undefined, true),
   );
 program
   .command('fuzz')

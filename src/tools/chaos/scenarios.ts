@@ -127,32 +127,39 @@ export async function underFaults(
     const healing = performance.now();
     await cluster.settled(cluster.servers.filter(({ alive }) => alive).length);
     await workGoesOn(cluster, () => workload.answered);
-    await workload.stop();
-    const rest = await workload.readAll();
-    const healedMs = performance.now() - healing;
-    const { history, accounts, lists } = workload;
-    const { violations, undecided } = checkHistory(history, []);
-    violations.push(...checkLastWrites(history), ...checkAtomicity(history, rest));
-    violations.push(...checkLists(history, Array.from(lists)));
-    violations.push(...checkTotal(accounts, rest, accounts.length * BALANCE));
-    const count = (outcome: string): number =>
-      history.calls.filter((call) => call.outcome === outcome).length;
-    say(
-      `${history.calls.length} operations: ${count('ok')} done, ${count('refused')} refused, ` +
-        `${count('nothing')} not done, ${count('unknown')} unknown; ${undecided.length} keys ` +
-        `undecided; healed and read back in ${(healedMs / 1000).toFixed(1)} s; ` +
-        `${violations.length} promises broken`,
-    );
-    for (const { promise, what, keys } of violations) {
-      say(`broken ${promise}: ${what}`);
-      for (const call of history.of(keys[0] ?? '')) say(`  ${call.describe()}`);
-    }
-    if (violations.length > 0) throw new Error(`${violations.length} promises were broken`);
-    if (undecided.length > history.keys().length / 10)
-      throw new Error('the checker gave up on too many keys');
+    say(`healed in ${((performance.now() - healing) / 1000).toFixed(1)} s`);
+    await checkWorkload(workload, say);
   } finally {
     workload.close();
   }
+}
+
+/** Stops the clients, reads everything, and checks all results. Throws if a promise is broken. */
+export async function checkWorkload(
+  workload: Workload,
+  say: (line: string) => void,
+): Promise<void> {
+  await workload.stop();
+  const rest = await workload.readAll();
+  const { history, accounts, lists } = workload;
+  const { violations, undecided } = checkHistory(history, []);
+  violations.push(...checkLastWrites(history), ...checkAtomicity(history, rest));
+  violations.push(...checkLists(history, Array.from(lists)));
+  violations.push(...checkTotal(accounts, rest, accounts.length * BALANCE));
+  const count = (outcome: string): number =>
+    history.calls.filter((call) => call.outcome === outcome).length;
+  say(
+    `${history.calls.length} operations: ${count('ok')} done, ${count('refused')} refused, ` +
+      `${count('nothing')} not done, ${count('unknown')} unknown; ${undecided.length} keys ` +
+      `undecided; ${violations.length} promises broken`,
+  );
+  for (const { promise, what, keys } of violations) {
+    say(`broken ${promise}: ${what}`);
+    for (const call of history.of(keys[0] ?? '')) say(`  ${call.describe()}`);
+  }
+  if (violations.length > 0) throw new Error(`${violations.length} promises were broken`);
+  if (undecided.length > history.keys().length / 10)
+    throw new Error('the checker gave up on too many keys');
 }
 
 /** Waits until 200 more operations are answered. Throws if that takes more than 30 s. */

@@ -14,6 +14,7 @@ import {
 } from '../../core/common/operation.js';
 import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
 import { Code, CODES } from '../../core/common/codes.js';
+import { PLAIN } from '../../transport/security/credentials.js';
 import { countAnswer } from '../checkers/operation-kinds.js';
 import { coverage } from './coverage.js';
 
@@ -75,7 +76,7 @@ function getrOf(keys: readonly Key[]): Wish {
  */
 export class Workload {
   readonly history = new History();
-  readonly accounts = Array.from({ length: ACCOUNTS }, (_, index) => `account${index}`);
+  readonly accounts: readonly Key[];
   /** All lists that were ever used. */
   readonly lists = new Set<Key>();
   private readonly views: ViewSource;
@@ -83,6 +84,8 @@ export class Workload {
   private readonly numberings: Numbering[];
   private readonly id: ClientId[];
   private readonly startMs = performance.now();
+  /** Start of all keys. */
+  private readonly prefix: string;
   private made = 0;
   private stopping = false;
   private running: Promise<unknown> = Promise.resolve();
@@ -90,9 +93,12 @@ export class Workload {
   constructor(
     leader: string,
     private readonly clients: number,
+    { prefix = '', credentials = PLAIN } = {},
   ) {
-    this.views = new ViewSource(leader, '', TIMEOUT_MS);
-    this.router = new Router(this.views, []);
+    this.prefix = prefix;
+    this.accounts = Array.from({ length: ACCOUNTS }, (_, index) => `${prefix}account${index}`);
+    this.views = new ViewSource(leader, '', TIMEOUT_MS, credentials);
+    this.router = new Router(this.views, [], credentials);
     this.numberings = Array.from({ length: clients + 1 }, () => new Numbering());
     this.id = this.numberings.map(() => randomBytes(16).toString('latin1'));
   }
@@ -148,7 +154,7 @@ export class Workload {
       if (draw < 0.2) await this.transfer(client);
       else if (draw < 0.35) await this.append(client, life);
       else {
-        const key = `key${life}-${Math.floor(Math.random() * KEYS)}`;
+        const key = `${this.prefix}key${life}-${Math.floor(Math.random() * KEYS)}`;
         const call = await this.perform(client, this.single(key, versions.get(key) ?? 0));
         if (call.outcome === 'ok' && call.result) versions.set(key, call.result.version);
       }
@@ -188,7 +194,7 @@ export class Workload {
 
   /** Reads lists at one instant and appends to some, on condition that they did not change. */
   private async append(client: number, life: number): Promise<void> {
-    const keys = Array.from({ length: LISTS }, (_, at) => `list${life}-${at}`);
+    const keys = Array.from({ length: LISTS }, (_, at) => `${this.prefix}list${life}-${at}`);
     for (const key of keys) this.lists.add(key);
     const read = await this.perform(client, getrOf(keys));
     if (read.outcome !== 'ok') return;

@@ -1,0 +1,85 @@
+import { setTimeout as pause } from 'node:timers/promises';
+
+import type { KvsClient } from '../../../client/index.js';
+import { waitFor } from '../../harness/local-cluster.js';
+import { coverage } from '../coverage.js';
+
+const THINK_MS = 50;
+const KEYS = 100;
+/** Short, so that the history reaches its final size early in a run. */
+const HISTORY_MS = 120_000;
+const TTL_MS = 30_000;
+const CATCH_UP_MS = 30_000;
+
+/**
+ * Callers that use the same handles for a whole run: a watch, a lock, a counter, expiring values
+ * and a causal session. Each checks its answers, and none of their calls may fail.
+ */
+export class Tenants {
+  private isStopping = false;
+  private written = 0;
+  private watched = 0;
+
+  constructor(private readonly client: KvsClient) {}
+
+  /** Resolves after `stop`. Rejects as soon as a call fails or a promise is broken. */
+  async run(): Promise<void> {
+    const { client } = this;
+    const { namespaces } = client.admin;
+    await namespaces.create('ordered', { kind: 'ordered', history: { ms: HISTORY_MS } });
+    await namespaces.create('causal', { kind: 'causal' });
+    const ordered = client.namespace('ordered', { kind: 'ordered' }).text();
+    const session = client.namespace('causal', { kind: 'causal' }).text().session();
+    const watch = await ordered.watch({ prefix: 'watched/' });
+    const follow = async (): Promise<void> => {
+      for await (const { changes } of watch) {
+        for (const { value } of changes) {
+          expect('W1', value, String((this.watched += 1)));
+          coverage.count('watched change');
+        }
+      }
+    };
+    const write = async (): Promise<void> => {
+      await this.repeat('ordered set', async (turn) => {
+        await ordered.set(`watched/${turn % KEYS}`, String(turn));
+        this.written = turn;
+      });
+      await waitFor('the watch', CATCH_UP_MS, () => this.watched === this.written);
+      await watch.close();
+    };
+    await Promise.all([
+      follow(),
+      write(),
+      this.repeat('add under a lock', async (turn) => {
+        const sum = await client.withLock('lock', (under) => client.add('counter', 1, { under }));
+        expect('D4', sum.value, turn);
+      }),
+      this.repeat('set with a time to live', async (turn) => {
+        await client.set(`expiring/${turn}`, 'value', { ttlMs: TTL_MS });
+      }),
+      this.repeat('causal set and get', async (turn) => {
+        await session.set(`${turn % KEYS}`, String(turn));
+        expect('D5', (await session.get(`${turn % KEYS}`))?.value, String(turn));
+      }),
+    ]);
+  }
+
+  stop(): void {
+    this.isStopping = true;
+  }
+
+  private async repeat(name: string, step: (turn: number) => Promise<void>): Promise<void> {
+    coverage.expect(name);
+    for (let turn = 1; !this.isStopping; turn += 1) {
+      await step(turn).catch((cause: unknown) => {
+        throw new Error(`${name} has failed in its turn ${turn}`, { cause });
+      });
+      coverage.count(name);
+      await pause(THINK_MS);
+    }
+  }
+}
+
+function expect(promise: string, found: unknown, wanted: string | number): void {
+  if (found !== wanted) throw new Error(`${promise}: found ${String(found)} instead of ${wanted}`);
+}
