@@ -84,7 +84,7 @@ export class HistoryTrimmer {
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
   }
 
-  /** Keeps the history after a revision despite compactions, but not beyond its limits. */
+  /** Keeps the history after a revision despite compactions and age, up to its size limit. */
   hold({ prefix }: Space, revision: Revision): void {
     const hold = this.holds.get(prefix);
     if (hold !== undefined) hold.lowest = Math.min(hold.lowest, revision);
@@ -179,8 +179,8 @@ export class HistoryTrimmer {
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
-      const isNeeded = last > Math.min(next.compacted, held);
-      if (isNeeded && !isOld && !this.isTooLarge(space, next)) break;
+      const isNeeded = last > held || (last > next.compacted && !isOld);
+      if (isNeeded && !this.isTooLarge(space, next)) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);

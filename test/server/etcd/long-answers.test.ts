@@ -44,14 +44,17 @@ interface Method<Response> {
 
 /** The handlers in front of a namespace. Values are told apart by their first two bytes. */
 class Store {
-  readonly cluster = ordered();
   readonly memory: Memory;
   readonly requests: OrderedRequest[] = [];
   peakBytes = 0;
   /** Number of the next requests that fail as they do in a failover. */
   failures = 0;
 
-  constructor(valueBytes: number, memoryBytes = 16 * MiB) {
+  constructor(
+    valueBytes: number,
+    memoryBytes = 16 * MiB,
+    readonly cluster = ordered(),
+  ) {
     this.memory = new Memory(memoryBytes);
     for (let at = 0; at < KEYS; at += 1) {
       const value = Buffer.alloc(valueBytes, '.');
@@ -207,6 +210,21 @@ test('an answer outlasts writes, a compaction and a failover, and the history th
   await expect(store.call(KV.range, { ...request, revision: 30 })).rejects.toMatchObject({
     code: 'COMPACTED',
   });
+  store.cluster.pass(2 * HOLD_MS + 3000);
+  expect(stateOf(store.cluster).trimmed).toBe(revision);
+});
+
+test('an answer outlasts the time that the history keeps, and the history then goes', async () => {
+  const store = new Store(300_000, 8 * MiB, ordered({ ms: 1000, bytes: 1e12 }));
+  const request = rpc.RangeRequest.create(ALL);
+  const wanted = brief(await new Store(2).call(KV.range, request));
+  let revision = 0;
+  const disturb = (at: number): void => {
+    if (at !== 0) return;
+    ({ revision } = store.ask(transaction([put('k49', 'new')])).ordered!);
+    store.cluster.pass(4000);
+  };
+  expect(brief(await store.call(KV.range, request, disturb))).toEqual(wanted);
   store.cluster.pass(2 * HOLD_MS + 3000);
   expect(stateOf(store.cluster).trimmed).toBe(revision);
 });
