@@ -36,6 +36,8 @@ const RETURNS_TOO_MANY =
   'delete the range without its previous values, and read them at the revision before';
 /** A key counts as listed once for each of this number of bytes. */
 const LISTED_BYTES = 512;
+/** A server can drop larger results of a write while it lacks memory, and read them again. */
+const KEPT_BYTES = 256 * 1024;
 const NO_COUNTS: ReadonlyMap<number, number> = new Map();
 
 /** How a transaction deletes ranges with many keys. */
@@ -125,7 +127,11 @@ export class Evaluation {
     // The record of a transaction is logged as a write of one of its keys.
     if (key !== null && changed.size === 0)
       changed.set(key, deletionOf(key, this.base.revision + 1));
-    if (hasShort) this.placeRests();
+    const isLarge =
+      LIMITS.getrBytes - this.room.bytes > KEPT_BYTES &&
+      this.transaction.isPaged === true &&
+      this.writers.length > 0;
+    if (hasShort || isLarge) this.placeRests(isLarge);
     this.unreadable = unreadable;
     if (unreadable > 0) this.refuse(Code.Compacted, `revision ${unreadable} cannot be read`);
     return this;
@@ -339,12 +345,13 @@ export class Evaluation {
     return page.resultWith(count);
   }
 
-  /** Names, for each short result, a revision to read its range at: see `restAt`. */
-  private placeRests(): void {
+  /** Names, for each short result or for all with keys, a revision to read it at: see `restAt`. */
+  private placeRests(isForAll: boolean): void {
     const { steps, results, writers, base } = this;
     const rangeAt = (at: number): KeyRange => rangeOfStep(steps[at] as KeyStep);
     for (const [at, step] of steps.entries()) {
-      if (!isShort(step, results[at]!)) continue;
+      const result = results[at]!;
+      if (!isShort(step, result) && !(isForAll && result.versions.length > 0)) continue;
       const range = rangeAt(at);
       const others = writers.filter((writer) => meet(range, rangeAt(writer)));
       let restAt: Revision = step.type === 'read' ? (step.options?.revision ?? 0) : 0;
@@ -352,7 +359,7 @@ export class Evaluation {
       if (restAt === 0 && others.every((writer) => writer < at)) {
         restAt = base.revision + Math.sign(this.changed.size);
       }
-      results[at] = { ...results[at]!, restAt: restAt || base.revision };
+      results[at] = { ...result, restAt: restAt || base.revision };
     }
   }
 
@@ -363,7 +370,7 @@ export class Evaluation {
 }
 
 /** True if the room of the answer, and not the limit of the step, has ended the result. */
-function isShort(step: Step, { hasMore = false, versions }: StepResult): boolean {
+export function isShort(step: Step, { hasMore = false, versions }: StepResult): boolean {
   const limit = step.type === 'read' ? (step.options?.limit ?? 0) : 0;
   return hasMore && (limit === 0 || versions.length < limit);
 }

@@ -20,6 +20,7 @@ import {
   stepsIn,
   stepsThatRan,
 } from '../../core/common/ordered.js';
+import { isShort } from '../../core/ordered/evaluation.js';
 import { commonStart, mayRead } from '../../core/view/access.js';
 import { keyIn } from '../../core/view/namespace.js';
 import { serviceError } from '../../transport/grpc-errors.js';
@@ -40,7 +41,7 @@ import { ERRORS, type EtcdError, etcdErrorOf, ownError } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
 import type { Encoded } from './handlers.js';
 import { TAGS } from './key-values.js';
-import { ANSWER_BYTES, type List, LongAnswer } from './long-answer.js';
+import { type List, LongAnswer } from './long-answer.js';
 import { type LongRead, readPatiently, versionAt } from './range-pages.js';
 import { areFew, listOf, optionsOf } from './ranges.js';
 
@@ -227,6 +228,8 @@ class Lists {
   private readonly lists = new Map<object, { readonly list: List; readonly read: LongRead }>();
   /** Lists that must be read again with the writes of the first `at` steps. */
   private readonly merged: { readonly read: LongRead; readonly at: number }[] = [];
+  /** False if the whole results are dropped, too, and read again when there is memory. */
+  private readonly hasRoom: boolean;
 
   constructor(
     private readonly call: EtcdCall,
@@ -238,30 +241,25 @@ class Lists {
       type === 'put' || (type === 'delete' && results[at]!.count > 0) ? [at] : [],
     );
     this.answer = new LongAnswer(call, (error) => this.errorOf(error));
-    // These cannot be read again, so waiting would free nothing.
-    const bytes = sizeOf(results.flatMap((one) => (one.restAt === undefined ? one.versions : [])));
-    if (
-      this.writers.length > 0 &&
-      bytes > ANSWER_BYTES.whole &&
-      !call.memory.hasRoom(bytes, true)
-    ) {
-      throw this.errorOf(ERRORS.tooManyRequests);
-    }
+    this.hasRoom = call.memory.hasRoom(sizeOf(results.flatMap((one) => one.versions)), true);
   }
 
   /** Adds the keys of the result with this index to its response. */
-  add(response: object, at: number, { versions, hasMore = false, restAt }: StepResult): void {
+  add(response: object, at: number, result: StepResult): void {
+    const { versions, hasMore = false, restAt } = result;
     const { call, answer, steps } = this;
     const step = steps[at] as Extract<Step, { type: keyof typeof LIST_TAGS }>;
     const given = (step.type === 'read' && step.options) || PLAIN_READ;
     const range = rangeOfStep(step);
     const options = { ...given, revision: restAt ?? 0 };
     const read = { call, range, options, tag: LIST_TAGS[step.type], more: false };
-    const isOfNow = restAt !== undefined && given.revision === 0;
+    const isDropped = restAt !== undefined && !this.hasRoom;
+    const isOfNow = (isDropped || isShort(step, result)) && given.revision === 0;
     const writers = isOfNow ? this.writers.filter((one) => writesIn(steps[one]!, range)) : [];
     const isMerged = writers.some((one) => one < at) && writers.some((one) => one >= at);
     if (isMerged) this.merged.push({ read, at });
-    const list = listOf(answer, read, isMerged ? [] : versions, hasMore);
+    const isReadAgain = isDropped || isMerged;
+    const list = listOf(answer, read, isReadAgain ? [] : versions, isReadAgain || hasMore);
     this.lists.set(response, { list, read });
   }
 

@@ -49,6 +49,8 @@ class Store {
   peakBytes = 0;
   /** Number of the next requests that fail as they do in a failover. */
   failures = 0;
+  /** Called after each request of a handler. */
+  onAnswer = (_call: EtcdCall): unknown => 0;
 
   constructor(
     valueBytes: number,
@@ -86,7 +88,9 @@ class Store {
       this.requests.push(request);
       this.peakBytes = Math.max(this.peakBytes, this.memory.used);
       if (this.failures-- > 0) throw KvsError.ofResult(refused(Code.Unavailable, 'no primary'));
-      return this.ask(request);
+      const result = this.ask(request);
+      this.onAnswer(call);
+      return result;
     };
     undo.push(() => call.end(ERRORS.cancelled));
     const served = { findLeader: () => Promise.resolve(true) };
@@ -227,6 +231,26 @@ test('an answer outlasts the time that the history keeps, and the history then g
   expect(brief(await store.call(KV.range, request, disturb))).toEqual(wanted);
   store.cluster.pass(2 * HOLD_MS + 3000);
   expect(stateOf(store.cluster).trimmed).toBe(revision);
+});
+
+test('a transaction that has written waits for memory, also through a compaction', async () => {
+  const [long, short] = [new Store(60_000), new Store(2)];
+  const few = read({ rangeEnd: Buffer.from('k16') });
+  const success = [few, write('k12'), read({ limit: 5 }), remove('k13', 'k20'), few];
+  const request = rpc.TxnRequest.create({ success });
+  const wanted = await short.call(KV.txn, request);
+  const otherBytes = 2 * long.memory.bytes;
+  long.onAnswer = ({ memory }) => {
+    long.onAnswer = () => 0;
+    // Other calls of the connection have used up the memory.
+    memory.add(otherBytes);
+    long.ask({ type: 'compact', revision: wanted.header!.revision });
+    long.cluster.pass(3000);
+    void nextTurn().then(() => memory.add(-otherBytes));
+  };
+  expect(brief(await long.call(KV.txn, request))).toEqual(brief(wanted));
+  expect(long.peakBytes).toBeLessThanOrEqual(otherBytes);
+  expect(long.memory.used).toBe(0);
 });
 
 test('a sorted range is ranked once, and not for each page of values', async () => {
