@@ -87,6 +87,32 @@ export class LongAnswer {
     return list;
   }
 
+  /**
+   * Reads the only list into memory, because it may change between two passes. It waits for that
+   * memory and holds none meanwhile. A list for which the port is too small is left to `finish`.
+   */
+  async keepWhole(list: List, all: ListPages): Promise<void> {
+    const { page } = ANSWER_BYTES;
+    await this.readAhead(list);
+    while (list.rest !== null) {
+      const bytes = bytesOf(list.kept) + (await list.rest.measure(0));
+      if (bytes + FREE_PAGES * page > this.call.memory.mostSpare) return;
+      this.count(-this.keptBytes);
+      list.kept.length = 0;
+      list.rest = all;
+      // The list is measured again if it has grown by more than a page.
+      await this.awaitRoom(bytes + page);
+      let leftBytes = bytes + page;
+      while (list.rest !== null && leftBytes > 0) {
+        const next: ListPage = await list.rest.read();
+        list.kept.push(next.bytes);
+        list.rest = next.rest;
+        leftBytes -= next.bytes.length;
+      }
+      this.count(-leftBytes);
+    }
+  }
+
   /** Reads or measures the lists, and then resolves to the message of `piecesOf`. */
   async finish(piecesOf: () => readonly Piece[]): Promise<PartedMessage | Buffer> {
     try {
@@ -155,7 +181,7 @@ export class LongAnswer {
     while (list.kept.length > 0) yield list.kept.shift()!;
     let ahead: Promise<ListPage> | null = null;
     while (list.rest !== null) {
-      if (ahead === null) await this.awaitRoom();
+      if (ahead === null) await this.awaitRoom(ANSWER_BYTES.page);
       const { bytes, rest }: ListPage = await (ahead ?? this.read(list.rest));
       list.rest = rest;
       ahead = rest !== null && this.takeSpare(ANSWER_BYTES.page) ? this.read(rest) : null;
@@ -172,15 +198,15 @@ export class LongAnswer {
     return page;
   }
 
-  private async awaitRoom(): Promise<void> {
+  private async awaitRoom(bytes: number): Promise<void> {
     const { memory, signal } = this.call;
-    const { page } = ANSWER_BYTES;
-    if (this.takeSpare(page)) return;
+    const freeBytes = bytes + (FREE_PAGES - 1) * ANSWER_BYTES.page;
+    if (this.takeSpare(bytes)) return;
     await untilTaken(memory, signal, () => {
-      if (this.takeSpare(page)) return true;
-      if (!memory.take(FREE_PAGES * page)) return false;
-      memory.add(-FREE_PAGES * page);
-      this.count(page);
+      if (this.takeSpare(bytes)) return true;
+      if (!memory.take(freeBytes)) return false;
+      memory.add(-freeBytes);
+      this.count(bytes);
       return true;
     });
     signal.throwIfAborted();
@@ -205,7 +231,7 @@ export interface CursorPage<Cursor> {
   readonly next: Cursor | undefined;
 }
 
-/** Pages of a list that has no revision. Its answer fails if its size changes meanwhile. */
+/** Pages of a list that has no revision. If it is read twice, a change of its size fails it. */
 export class CursorPages<Cursor> implements ListPages {
   constructor(
     private readonly readAfter: (after: Cursor) => Promise<CursorPage<Cursor>>,
@@ -220,7 +246,7 @@ export class CursorPages<Cursor> implements ListPages {
   answer(call: EtcdCall, head: Buffer, first: CursorPage<Cursor>): Promise<PartedMessage | Buffer> {
     const answer = new LongAnswer(call);
     const list = answer.add(this.pageOf(first), this);
-    return answer.finish(() => [head, list]);
+    return answer.keepWhole(list, this).then(() => answer.finish(() => [head, list]));
   }
 
   private pageOf({ bytes, next }: CursorPage<Cursor>): ListPage {

@@ -173,6 +173,11 @@ export class MemoryShare {
     return true;
   }
 
+  /** Bytes that `takeSpare` grants while the port is idle. */
+  get mostSpare(): number {
+    return Math.min(this.memory.bytes, this.account.mostBytes) / 2;
+  }
+
   /** Takes `bytes` for work that can wait, if half of the memory is left to other requests. */
   takeSpare(bytes: number): boolean {
     const { account, memory } = this;

@@ -13,7 +13,7 @@ import { ENCODERS } from '../../../src/server/etcd/encoders.js';
 import { ERRORS } from '../../../src/server/etcd/errors.js';
 import { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
 import type { EtcdServer } from '../../../src/server/etcd/etcd-server.js';
-import { ANSWER_BYTES, LongAnswer } from '../../../src/server/etcd/long-answer.js';
+import { ANSWER_BYTES, CursorPages, LongAnswer } from '../../../src/server/etcd/long-answer.js';
 import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
 import { PartedMessage } from '../../../src/transport/grpc/parted-message.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
@@ -274,6 +274,50 @@ test('a lease and a sorted range list more keys than one page has', async () => 
     const { kvs } = await store.call(KV.range, rpc.RangeRequest.create(range));
     expect(kvs.map(({ key }) => String(key))).toEqual(keys);
   }
+});
+
+test.each([-1, 1])('lists of leases and of their keys may change by %d meanwhile', async (by) => {
+  const store = new Store(2, 64 * MiB);
+  const ids = Array.from({ length: 1100 }, (_, at) => 1000 + at);
+  for (const lease of ids) store.ask({ type: 'grant', lease, ttlMs: 60_000 });
+  for (let at = 0; at < ids.length; at += 250) {
+    store.ask(transaction(ids.slice(at, at + 250).map((id) => put(`h${id}`, '', 1000))));
+  }
+  // No memory is spare.
+  store.memory.used = 32 * MiB;
+  store.onAnswer = () => {
+    const id = by < 0 ? ids.pop()! : ids[ids.push(ids.at(-1)! + 1) - 1]!;
+    store.ask(by < 0 ? { type: 'revoke', lease: id } : { type: 'grant', lease: id, ttlMs: 60_000 });
+    store.ask(transaction([put(`h${id}`, '', by < 0 ? 0 : 1000)]));
+  };
+  const { leases } = await store.call(LEASE.leaseLeases, {});
+  // The last change came after the last page.
+  const listed = () => (by < 0 ? [...ids, ids.at(-1)! + 1] : ids.slice(0, -1));
+  expect(leases.map(({ ID }) => Number(ID))).toEqual(listed());
+  const { keys } = await store.call(LEASE.leaseTimeToLive, { ID: '1000', keys: true });
+  expect(keys.map(String)).toEqual(listed().map((id) => `h${id}`));
+  expect(store.memory.used).toBe(32 * MiB);
+});
+
+test.each([
+  { what: 'grows beyond its reservation', pages: [4, 12], peakMiB: 16 },
+  { what: 'is too large for the port', pages: [30, 30], peakMiB: 4 },
+])('a list without a revision that $what is sent whole', async ({ pages, peakMiB }) => {
+  const store = new Store(2, 64 * MiB);
+  store.memory.used = 32 * MiB;
+  const readAfter = (at: number) => {
+    store.peakBytes = Math.max(store.peakBytes, store.memory.used);
+    const isLast = at + 1 === pages[0];
+    if (isLast && pages.length > 1) pages = pages.slice(1);
+    return Promise.resolve({ bytes: Buffer.alloc(MiB, at), next: isLast ? undefined : at + 1 });
+  };
+  const list = new CursorPages(readAfter, 0);
+  const answer = await list.answer(store.newCall(), Buffer.alloc(0), await readAfter(0));
+  const { bytes, parts } = answer as PartedMessage;
+  const sent: number[] = [];
+  for await (const part of parts) if (part.length > 0) sent.push(part[0]!);
+  expect([bytes / MiB, sent]).toEqual([pages[0], Array.from({ length: pages[0]! }, (_, at) => at)]);
+  expect(store.peakBytes).toBe((32 + peakMiB) * MiB);
 });
 
 test('an answer beyond 2 GiB is refused as by etcd', async () => {
