@@ -130,8 +130,6 @@ export interface Limits {
   readonly watchers?: number;
   /** Keeps links or disks slow for the whole run: see `withSlowness`. */
   readonly slow?: boolean;
-  /** Runs without lost disks and without replica counts of namespaces, for older recorded seeds. */
-  readonly early?: boolean;
 }
 
 /**
@@ -180,22 +178,20 @@ class Run {
     private readonly limits: Limits,
   ) {
     this.random = new Prng(seed);
-    const any = drawSettings(this.random.fork('settings'), limits.early);
+    const any = drawSettings(this.random.fork('settings'));
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
-    const isPlain = sabotage === HONEST && limits.early !== true;
+    const isPlain = sabotage === HONEST;
     const honest = isPlain ? withSlowAfter(paced, this.random.fork('slow after')) : paced;
     const drawn = sabotage.settings?.(honest) ?? honest;
     const { chaosMs = drawn.chaosMs, clients = drawn.clients } = limits;
     this.settings = { ...drawn, chaosMs, clients };
     this.world = new World(this.settings, this.random.fork('world'), sabotage);
     const { settings, world } = this;
-    // Seeds that were recorded before clients could add have no sums.
-    const isRecorded = limits.early === true || sabotage.early === true;
-    const hasSums = !isRecorded && this.random.fork('sums').chance(0.5);
+    const hasSums = this.random.fork('sums').chance(0.5);
     const loads = this.random.fork('loads');
-    if (!isRecorded && loads.chance(0.3)) changeLoads(world, loads);
+    if (loads.chance(0.3)) changeLoads(world, loads);
     const users = this.random.fork('users');
-    const hasUsers = sabotage === HONEST ? !isRecorded && users.chance(WITH_USERS) : sabotage.users;
+    const hasUsers = sabotage === HONEST ? users.chance(WITH_USERS) : sabotage.users;
     if (hasUsers === true) world.users = new SimulatedUsers(world, users);
     const names = {
       keys: named('key', settings.keys),
@@ -291,14 +287,13 @@ class Run {
     this.beginRangeOwner();
     this.beginBackups();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
-    const early = this.limits.early === true;
-    return new Faults(world, random.fork('faults'), settings, only, early, this.sabotage.faults);
+    return new Faults(world, random.fork('faults'), settings, only, this.sabotage.faults);
   }
 
   private beginPipelines(): void {
-    const { world, history, play, sabotage, limits } = this;
+    const { world, history, play, sabotage } = this;
     const random = this.random.fork('pipelines');
-    const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_PIPELINES);
+    const isDrawn = sabotage === HONEST && random.chance(WITH_PIPELINES);
     if (!isDrawn && sabotage.pipelines !== true) return;
     pipeline(world, history, random, play);
   }
@@ -308,7 +303,7 @@ class Run {
     const { causal: clients = 0 } = limits;
     if (clients === 0) return;
     // Refused with shards, because all servers of a shard hold its data.
-    const isCounted = settings.view.policy !== 'shards' && limits.early !== true;
+    const isCounted = settings.view.policy !== 'shards';
     const replicas = isCounted ? random.fork('replicas').whole(0, 3) : 0;
     const create = (): void => {
       const { namespaces } = world.view;
@@ -392,17 +387,17 @@ class Run {
   }
 
   private beginRangeOwner(): void {
-    const { world, play, limits, sabotage } = this;
+    const { world, play, sabotage } = this;
     const random = this.random.fork('range owner');
-    const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_RANGE_OWNER);
+    const isDrawn = sabotage === HONEST && random.chance(WITH_RANGE_OWNER);
     if (isDrawn || sabotage.rangeOwner)
       this.owners.push(new RangeOwner(world, random, play.over).begin());
   }
 
   private beginBackups(): void {
-    const { world, history, play, limits, sabotage } = this;
+    const { world, history, play, sabotage } = this;
     const random = this.random.fork('backups');
-    const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_BACKUPS);
+    const isDrawn = sabotage === HONEST && random.chance(WITH_BACKUPS);
     if (isDrawn || sabotage.backups)
       this.backups = new BackupClient(world, history, random, play.over);
   }
@@ -514,10 +509,10 @@ class Run {
 
   /** Checks that a server without room accepts no more data, and that deletes still work. */
   private async withFullDisk(): Promise<void> {
-    const { world, play, violations, limits, settings } = this;
+    const { world, play, violations, settings } = this;
     const random = this.random.fork('full disk');
     // A server with stalls leaves the in-sync set, and cannot be copied back without room.
-    if (limits.early === true || settings.disk.stall > 0) return;
+    if (settings.disk.stall > 0) return;
     if (!random.chance(0.2) || !this.allUp()) return;
     const host = random.pick(world.hosts);
     host.fill(true);

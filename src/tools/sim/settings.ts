@@ -125,10 +125,9 @@ export function answeredWithinMs({ slowness }: Settings): number {
 /** Share of the runs with few replicas. They found most of the bugs that lose data. */
 const FEW_REPLICAS = 0.25;
 
-/** `early`: see `Limits`. */
-export function drawSettings(random: Prng, early = false): Settings {
-  const drawn = drawAll(random, early);
-  return !early && random.fork('few replicas').chance(FEW_REPLICAS) ? fewReplicas(drawn) : drawn;
+export function drawSettings(random: Prng): Settings {
+  const drawn = drawAll(random);
+  return random.fork('few replicas').chance(FEW_REPLICAS) ? fewReplicas(drawn) : drawn;
 }
 
 /** Half of the runs are on one machine. */
@@ -145,19 +144,19 @@ export function locationOf({ locations }: Settings, node: number): FailureDomain
   return locations[Math.abs(node) % locations.length]!;
 }
 
-function drawAll(random: Prng, early: boolean): Settings {
+function drawAll(random: Prng): Settings {
   const servers = random.whole(1, 5);
   const leaseMs = random.pick([60, 160, 400]);
   const downAfterMs = leaseMs * random.whole(1, 4) + 100;
   const replicaCount = random.whole(1, 3);
   const policy = random.pick(servers < 2 ? ['ring'] : ['ring', 'ring', 'modulo', 'shards']);
   // A shard of one server is allowed.
-  const shardSize = !early && random.fork('shard size').chance(0.3) ? 1 : 2;
+  const shardSize = random.fork('shard size').chance(0.3) ? 1 : 2;
   return {
     servers,
     joinsLater: random.whole(0, servers < 5 ? 1 : 0),
     locations: drawLocations(random.fork('locations')),
-    viewLeaders: early ? 1 : random.fork('view leaders').pick([1, 1, 2, 3]),
+    viewLeaders: random.fork('view leaders').pick([1, 1, 2, 3]),
     clients: random.whole(2, 6),
     keys: random.whole(1, 6),
     accounts: random.whole(2, 4),

@@ -405,20 +405,18 @@ export class Faults {
     private readonly settings: Settings,
     /** Numbers of the faults that happen; null: all. */
     private readonly only: ReadonlySet<number> | null,
-    /** See `Limits`. */
-    private readonly early: boolean,
     /** The kinds of faults; drawn at random if undefined. */
     chosen: readonly Injector[] | undefined,
   ) {
     this.draws = random.fork('each fault');
     const others = rots(settings, random) ? ROT : INJECTORS;
-    const isDrawn = !early && chosen === undefined && random.fork('restarts').chance(0.1);
+    const isDrawn = chosen === undefined && random.fork('restarts').chance(0.1);
     world.isPunctual = isDrawn || chosen === RESTARTS;
     if (world.isPunctual) world.network.weather = { ...settings.weather, tail: 0, loss: 0 };
     const known = world.isPunctual ? RESTARTS : others;
     const kinds = known.filter(() => random.chance(0.5));
     const drawn = kinds.length > 0 ? kinds : known;
-    const isMixed = !early && known === INJECTORS;
+    const isMixed = known === INJECTORS;
     const loses = isMixed && random.fork('disks').chance(0.3);
     const combined = random.fork('combined');
     const more = isMixed ? COMBINED.filter(() => combined.chance(0.25)) : [];
@@ -451,10 +449,10 @@ export class Faults {
 
   /** Begins a fault that lasts, after the healing phase of some runs. */
   async beginLast(keys: readonly Key[], chosen?: LastingKind): Promise<LastingFault | null> {
-    const { world, random, only, early } = this;
+    const { world, random, only } = this;
     const own = random.fork('lasting');
     const happens = chosen !== undefined || own.chance(0.6);
-    if (early || !happens || only?.has(LASTING) === false) return null;
+    if (!happens || only?.has(LASTING) === false) return null;
     const fault = await beginLastingFault(world, own, keys, chosen);
     if (fault === null) return null;
     this.injected.unshift({ number: LASTING, atMs: world.clock.now, what: fault.what });
@@ -466,9 +464,9 @@ export class Faults {
    * called before the change.
    */
   async beginLeaderless(onBegin: () => void): Promise<LastingFault | null> {
-    const { world, random, only, early } = this;
+    const { world, random, only } = this;
     const own = random.fork('leaderless');
-    if (early || !own.chance(0.6) || only?.has(LASTING) === false) return null;
+    if (!own.chance(0.6) || only?.has(LASTING) === false) return null;
     const atMs = world.clock.now;
     const fault = await beginLeaderless(world, own, onBegin);
     if (fault !== null) this.injected.unshift({ number: LASTING, atMs, what: fault.what });

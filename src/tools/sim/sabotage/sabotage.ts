@@ -12,8 +12,6 @@ export interface Sabotage extends ProcessSabotage {
   readonly name: string;
   /** The promise that is broken, and how. */
   readonly breaks: string;
-  /** Like `Limits.early`. */
-  readonly early?: boolean;
   /** Changes the settings if the violation is rare with others. */
   settings?(drawn: Settings): Settings;
   /** The faults that reveal the violation; drawn at random if absent. */
