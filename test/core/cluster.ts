@@ -520,9 +520,9 @@ export class Cluster {
     return operationOf(OperationKind.Set, key, value, this.nextWrite++, condition, version);
   }
 
-  /** Of the keys that begin with `prefix`. */
+  /** Scans the log of the bucket for the keys that begin with `prefix`. */
   scan(bucket: BucketId, prefix = ''): Operation {
-    return operationOf(OperationKind.Scan, prefix, null, 0, 0, 0, null, null, bucket, 100);
+    return operationOf(OperationKind.ScanLog, prefix, null, 0, 0, 0, null, null, bucket, 100);
   }
 
   setr(writes: readonly ConditionalWrite[]): Operation {

@@ -89,7 +89,7 @@ test('memory: the writes of one user on many connections leave capacity for a sc
   for (const eve of eves) expect(await ask(eve, get('k'))).toMatchObject(OK);
   await Promise.race(eves.flatMap((eve) => Array.from({ length: 30 }, () => ask(eve, write))));
   await until(() => listener.usages().some(({ user }) => user === 'eve'));
-  expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.Scan))).toMatchObject(OK);
+  expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.ScanLog))).toMatchObject(OK);
   expect(memory.used).toBeLessThan(13 * MiB);
 });
 
@@ -113,7 +113,7 @@ test.each([
   });
   expect(await responses.at(-1)).toMatchObject({ 'grpc-status': `${status.RESOURCE_EXHAUSTED}` });
   expect(memory.accounts.get(STRANGERS)?.used).toBeLessThan(MiB / 2);
-  expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.Scan))).toMatchObject(OK);
+  expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.ScanLog))).toMatchObject(OK);
 });
 
 test('memory: idle watchers hold none, and their changes wait until there is capacity', async () => {

@@ -426,7 +426,7 @@ describe('numbers', () => {
   const places: Record<string, [Kind, (value: Buffer) => Buffer]> = {
     resolvedBelow: [request, (value) => Buffer.concat([varintOf(16), value])],
     'the id of an operation': [request, (value) => numbered(3, 8, value, [16, 1])],
-    'the version of a scan': [request, (value) => numbered(3, 48, value, [16, 5])],
+    'the version of a scan': [request, (value) => numbered(3, 48, value, [16, 14])],
     'the version of a result': [response, (value) => numbered(1, 40, value, [16, 1])],
     'the version of a refusal': [response, (value) => numbered(1, 40, value, [16, 2, 82, 1, 65])],
     'the ballot of an acknowledgement': [send, (value) => numbered(4, 16, value, [], 2)],

@@ -581,7 +581,7 @@ export const operation = fc
     binary,
   )
   .map(([one, identity, start]) => {
-    const prefix = one.kind === OperationKind.Scan ? start : '';
+    const prefix = one.kind === OperationKind.ScanLog ? start : '';
     return Object.assign(Object.create(Operation.prototype), one, {
       identity,
       prefix,

@@ -6,7 +6,7 @@ import {
   Operation,
   type ReadSet,
 } from '../../core/common/operation.js';
-import { isRead, isScan, type OperationKind } from '../../core/common/operation-kinds.js';
+import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
 import type { OrderedRequest } from '../../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../../core/common/session-context.js';
 import type { SnapshotRequest } from '../../core/common/snapshot.js';
@@ -68,7 +68,7 @@ export class OperationFactory {
     if (!reads && numbering.isOfCaller !== true) operation.firstEpoch = views.view?.epoch ?? 1;
     operation.writes = options.writes ?? null;
     operation.bucket = options.bucket ?? 0;
-    operation.limit = options.limit ?? (isScan(kind) ? LIMITS.scanRecords : 0);
+    operation.limit = options.limit ?? (kind === OperationKind.ScanLog ? LIMITS.scanRecords : 0);
     operation.timeoutMs = options.timeoutMs ?? this.connection.timeoutMs;
     operation.reads = options.reads ?? null;
     operation.context = options.context ?? (this.isNamed ? this.viewContext : null);

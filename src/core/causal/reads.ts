@@ -11,7 +11,7 @@ import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/operation.js';
-import { isOfLog, isScan, OperationKind } from '../common/operation-kinds.js';
+import { isOfLog, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { lastOf, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp } from '../view/view.js';
@@ -121,7 +121,7 @@ export class CausalReads {
     }
     // A context that cannot be verified affects only its own session, and is not signed.
     const context = this.callbacks.verified(sent) ?? sent;
-    if (isScan(operation.kind)) {
+    if (operation.kind === OperationKind.ScanLog) {
       this.scan(request, operation, row, firstStep(operation, this.host.now), context);
     } else if (operation.kind === OperationKind.Count) this.count(request, operation, row, context);
     else this.get(request, operation, bucket, context);
@@ -178,8 +178,7 @@ export class CausalReads {
   ): void {
     const { host } = this;
     const { bucket: id } = operation;
-    const buckets = isOfLog(operation.kind) ? row.buckets : [id];
-    const log = isOfLog(operation.kind) ? row.log : 0;
+    const { buckets, log } = row;
     const onRead = (completion: Completion): void => {
       if (completion.type !== 'scanned') return;
       if (completion.damage !== undefined || !this.areLost(completion.records)) {

@@ -4,7 +4,6 @@ export const OperationKind = {
   Set: 2,
   Delete: 3,
   SetR: 4,
-  Scan: 5,
   ConfirmedGet: 6,
   GetR: 7,
   Count: 8,
@@ -17,7 +16,7 @@ export const OperationKind = {
   OrderedWrite: 12,
   /** Reads the changes of a log, for a watch of hashed keys. */
   Follow: 13,
-  /** Like a scan, of all buckets that share the log of the bucket. */
+  /** Reads a page of the records of all buckets that share the log of the bucket. */
   ScanLog: 14,
   /** Replaces the time to live of a hashed key, and keeps its value. */
   Expire: 15,
@@ -84,7 +83,6 @@ export const TRAITS: Readonly<Record<OperationKind, Traits>> = {
   [Kind.Get]: row('get', 'read', 'key', BOTH, After | Queued),
   [Kind.ConfirmedGet]: row('get', 'read', 'key', ['ordered'], 0),
   [Kind.GetR]: row('getr', 'read', 'keys', [], Reads),
-  [Kind.Scan]: row('scan', 'read', 'bucket', ['causal'], 0),
   [Kind.ScanLog]: row('scan', 'read', 'log', ['causal'], 0),
   [Kind.Count]: row('count', 'read', 'log', ['causal'], End),
   [Kind.Follow]: row('watch', 'read', 'bucket', [], Ordered),
@@ -117,10 +115,6 @@ export function isKind(number: number): number is OperationKind {
 
 export function isRead(kind: OperationKind): boolean {
   return TRAITS[kind].access === 'read';
-}
-
-export function isScan(kind: OperationKind): boolean {
-  return TRAITS[kind].label === 'scan';
 }
 
 /** True if the operation uses all buckets of the log that has its bucket. */

@@ -2,7 +2,7 @@ import type { Expiry } from './expiry.js';
 import type { Participant } from '../transactions/participant.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { type Operation, Result, type StoredRecord } from '../common/operation.js';
-import { isScan, OperationKind } from '../common/operation-kinds.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import type { Completion } from '../protocol/outbox.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
@@ -49,7 +49,7 @@ export class Scans {
   submit(request: number, operation: Operation): void {
     if (this.parksIfUndecided(request, operation)) return;
     if (this.serving.parksIfUnleased(request, operation)) return;
-    if (isScan(operation.kind)) this.scan(request, operation);
+    if (operation.kind === OperationKind.ScanLog) this.scan(request, operation);
     else this.count(request, operation);
   }
 
@@ -102,7 +102,6 @@ export class Scans {
 
   private scan(request: number, operation: Operation): void {
     const { host, primary } = this;
-    const { bucket, kind } = operation;
     const token = host.expect((completion) => {
       if (completion.type !== 'scanned') return;
       // The client gets a `damageMark` for each lost record.
@@ -110,7 +109,7 @@ export class Scans {
       else if (this.serving.mayAnswer(request)) this.answer(request, operation, completion);
       else host.route(request, operation);
     });
-    const buckets = kind === OperationKind.ScanLog ? primary.state.buckets : [bucket];
+    const { buckets } = primary.state;
     host.outbox.scan(token, { ...firstStep(operation, host.now), buckets, passesDamage: true });
   }
 
@@ -121,7 +120,7 @@ export class Scans {
     { records: page, more: isMore }: Extract<Completion, { type: 'scanned' }>,
   ): void {
     const { host, serving } = this;
-    const { bucket, kind, limit } = operation;
+    const { bucket, limit } = operation;
     const { expiry } = serving;
     const due: StoredRecord[] = [];
     const left: StoredRecord[] = [];
@@ -131,7 +130,7 @@ export class Scans {
       .map((record) => scanned(unstamped(record), expiry.ttlOf(record), operation));
     const result = Result.page(host, bucket, records);
     result.more = left.length > limit || isMore;
-    if (kind === OperationKind.ScanLog) result.log = this.primary.state.id;
+    result.log = this.primary.state.id;
     if (!serving.awaitsEnd(request, operation, due, result)) host.answer(request, result);
   }
 }

@@ -157,7 +157,6 @@ export class Serving {
       case OperationKind.ConfirmedGet:
         this.get(request, operation, bucket);
         break;
-      case OperationKind.Scan:
       case OperationKind.ScanLog:
       case OperationKind.Count:
         this.scans.submit(request, operation);

@@ -199,7 +199,6 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
         if (!isGranted(grants, Right.Read, one)) return one;
       }
       return null;
-    case OperationKind.Scan:
     case OperationKind.ScanLog: {
       const { prefix } = operation;
       // A scan that starts in a namespace goes on with later ones, unless its prefix ends it.

@@ -79,7 +79,6 @@ export function objection(
       return writesObjection(operation);
     case OperationKind.GetR:
       return keysObjection(operation.reads?.keys ?? []);
-    case OperationKind.Scan:
     case OperationKind.ScanLog:
     case OperationKind.Count:
     case OperationKind.Clear:

@@ -38,7 +38,6 @@ const SENT: Record<keyof typeof OperationKind, boolean> = {
   Delete: true,
   SetR: true,
   GetR: true,
-  Scan: false,
   ScanLog: false,
   Count: false,
   Add: false,

@@ -1,6 +1,6 @@
 import type { Key, Version } from '../../core/common/ids.js';
 import { ConditionKind, type Operation, type Result } from '../../core/common/operation.js';
-import { isRead, isScan, OperationKind } from '../../core/common/operation-kinds.js';
+import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
 
 /**
  * Outcome of an operation as its client knows it. ok: done · refused: a condition was false, so not
@@ -72,7 +72,7 @@ export class Call {
   /** Returns what an answered read saw of a key; version 0 means absent. */
   sightOf(key: Key): { readonly value: string | null; readonly version: Version } {
     const { result, operation } = this;
-    if (operation.kind === OperationKind.GetR || isScan(operation.kind)) {
+    if (operation.kind === OperationKind.GetR || operation.kind === OperationKind.ScanLog) {
       const record = result?.records.find((one) => one.key === key);
       return { value: toText(record?.value ?? null), version: record?.version ?? 0 };
     }
@@ -91,7 +91,7 @@ export class Call {
 
   private asked(): string {
     const { kind, bucket, value: amount } = this.operation;
-    if (isScan(kind)) return `scan bucket ${bucket} for ${this.keys.join(' ')}`;
+    if (kind === OperationKind.ScanLog) return `scan bucket ${bucket} for ${this.keys.join(' ')}`;
     if (this.isRead) return `${this.keys.length === 1 ? 'get' : 'getr'} ${this.keys.join(' ')}`;
     if (kind === OperationKind.Add) return `add ${toText(amount)} to ${this.keys.join(' ')}`;
     const parts = this.changes.map(({ key, value, condition, ifVersion }) => {

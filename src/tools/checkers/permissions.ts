@@ -1,7 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import type { Operation, Result } from '../../core/common/operation.js';
-import { isRead, isScan, OperationKind } from '../../core/common/operation-kinds.js';
+import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
 import {
   conditionsIn,
   type KeyRange,
@@ -157,7 +157,8 @@ function revealedBy(operation: Operation, { records, ordered: answer }: Result):
   const { Add, ConfirmedGet, Get } = OperationKind;
   if (kind === Get || kind === ConfirmedGet || kind === Add) return [key];
   if (reads !== null) return [...reads.keys];
-  if (isScan(kind)) return [operation.prefix, ...records.map((record) => record.key)];
+  if (kind === OperationKind.ScanLog)
+    return [operation.prefix, ...records.map((record) => record.key)];
   if (request === null || answer === null) return records.map((record) => record.key);
   const changed = answer.changes.flatMap(({ versions, previous = [] }) => [
     ...versions,

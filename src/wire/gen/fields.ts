@@ -1636,7 +1636,7 @@ export const ENUMS = {
   ViewChangePhase: [0, 1, 2, 3],
   ConsistencyMode: [0, 1, 2],
   AccessRight: [0, 1, 2],
-  OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
+  OperationKind: [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
   ConditionKind: [0, 1, 2, 3, 4, 5, 6],
   ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 30, 31, 32, 40, 45, 46, 47, 60],
   SnapshotStep: [0, 1, 2, 3, 4, 5, 6, 7],

@@ -22,7 +22,7 @@ function operation(kind: OperationKind, bucket: number, limit = 0): Operation {
   return Operation.of({ kind, key: '', bucket, limit, timeoutMs: 5000 });
 }
 
-const scan = (bucket: number): Operation => operation(OperationKind.Scan, bucket, 100);
+const scan = (bucket: number): Operation => operation(OperationKind.ScanLog, bucket, 100);
 
 function valuesOf(result: Result | undefined): string[] | undefined {
   return result?.records.map(({ value }) => Buffer.from(value).toString());
@@ -83,11 +83,11 @@ describe('a scan for one record reads few pages', () => {
     const cluster = two();
     for (let index = 0; index < 100; index += 1) cluster.run(1, cluster.set(`a${index}`, 'x'));
     const pages = pagesOf(cluster.node(1));
-    const one = Object.assign(operation(OperationKind.Scan, 0, 1), { prefix: 'zz' });
+    const one = Object.assign(operation(OperationKind.ScanLog, 0, 1), { prefix: 'zz' });
     expect(cluster.run(1, one)).toMatchObject({ code: Code.Ok, records: [], more: false });
     expect(pages()).toBe(1);
     const [first, second] = ['a', 'a1'].map((key) =>
-      cluster.run(1, Object.assign(operation(OperationKind.Scan, 0, 1), { key, prefix: 'a' })),
+      cluster.run(1, Object.assign(operation(OperationKind.ScanLog, 0, 1), { key, prefix: 'a' })),
     );
     expect([first?.records.length, second?.records.length, first?.more]).toEqual([1, 1, true]);
     expect(second!.records[0]!.key > 'a1').toBe(true);
@@ -103,7 +103,7 @@ describe('a scan for one record reads few pages', () => {
     for (const key of ['m', 'n', 'o']) anna.set(1, key, key);
     const pages = pagesOf(carts.cluster.node(1));
     const [key, prefix] = ['', ''].map((start) => keyIn(1, start));
-    const one = Object.assign(operation(OperationKind.Scan, 0, 1), {
+    const one = Object.assign(operation(OperationKind.ScanLog, 0, 1), {
       key,
       prefix,
       context: anna.context,
@@ -121,7 +121,7 @@ describe('a scan for one record reads few pages', () => {
       anna.set(1, key, key);
       anna.delete(1, key);
     }
-    const one = Object.assign(operation(OperationKind.Scan, 0, 1), {
+    const one = Object.assign(operation(OperationKind.ScanLog, 0, 1), {
       key: keyIn(1, ''),
       context: anna.context,
       timeoutMs: 0,

@@ -27,7 +27,7 @@ import {
 import { sweep } from '../../support/suite.js';
 import * as fc from '../../support/properties.js';
 
-const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, Scan, Count, Snapshot } = OperationKind;
+const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, ScanLog, Count, Snapshot } = OperationKind;
 const { Follow } = OperationKind;
 
 function usersWith(grants: readonly Grant[], more: Partial<User> = {}): Users {
@@ -157,7 +157,7 @@ describe('a range of keys', () => {
       fc.property(grants, bytes, bytes, fc.array(bytes), (all, start, prefix, rest) => {
         const users = usersWith(all);
         const keys = rest.flatMap((one) => [prefix + one, start + one, one]);
-        const mayScan = mayCarryOut(users, 'ann', operation(Scan, start, { prefix }));
+        const mayScan = mayCarryOut(users, 'ann', operation(ScanLog, start, { prefix }));
         const mayCount = mayCarryOut(users, 'ann', operation(Count, prefix));
         for (const key of keys) {
           const mayRead = isCovered(all, Right.Read, key);
@@ -176,7 +176,7 @@ describe('a range of keys', () => {
         const prefix = keyIn(number, key);
         const wanted = isCovered(all, Right.Read, prefix);
         fc.pre(number > 0 || !isNamed(key));
-        expect(mayCarryOut(users, 'ann', operation(Scan, prefix, { prefix }))).toBe(wanted);
+        expect(mayCarryOut(users, 'ann', operation(ScanLog, prefix, { prefix }))).toBe(wanted);
         expect(mayCarryOut(users, 'ann', operation(Count, prefix))).toBe(wanted);
       }),
       { numRuns: sweep(2000) },
@@ -189,10 +189,10 @@ describe('a range of keys', () => {
       { namespace: 1, prefix: '', right: Right.Read },
     ]);
     // These scans have no prefix.
-    expect(mayCarryOut(users, 'ann', operation(Scan, ''))).toBe(true);
-    expect(mayCarryOut(users, 'ann', operation(Scan, keyIn(1, '')))).toBe(false);
+    expect(mayCarryOut(users, 'ann', operation(ScanLog, ''))).toBe(true);
+    expect(mayCarryOut(users, 'ann', operation(ScanLog, keyIn(1, '')))).toBe(false);
     expect(mayCarryOut(users, 'ann', operation(Count, '\xff\xff'))).toBe(false);
-    expect(mayCarryOut(users, ROOT, operation(Scan, keyIn(1, '')))).toBe(true);
+    expect(mayCarryOut(users, ROOT, operation(ScanLog, keyIn(1, '')))).toBe(true);
   });
 });
 
@@ -234,7 +234,7 @@ test('a refusal names the client, what is missing, and keys only if they are pri
   expect(said(operation(Get, 'a\n'))).toBe('ann may not read the key');
   expect(said(operation(Get, 'a'.repeat(101)))).toBe('ann may not read the key');
   const prefix = keyIn(1, 'a');
-  expect(said(operation(Scan, prefix, { prefix }))).toBe(
+  expect(said(operation(ScanLog, prefix, { prefix }))).toBe(
     'ann may not read all keys that begin with "a" in namespace carts',
   );
   expect(said(operation(Count, ''))).toBe('ann may not read all keys');

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { Operation } from '../../../src/core/common/operation.js';
-import { isScan } from '../../../src/core/common/operation-kinds.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Coverage } from '../../../src/tools/checkers/coverage.js';
 import { run } from '../../../src/tools/sim/run.js';
 import { wrap } from '../../../src/tools/sim/sabotage/patch.js';
@@ -20,7 +20,8 @@ test('a kind is a problem until one of the added runs has counted it', () => {
 
 test('a run fails if its scans have a part that servers refuse', async () => {
   const undo = wrap(ServerProcess.prototype, 'submit', (submit, _, [operation, done]) => {
-    const reads = isScan(operation.kind) ? { keys: [], holdMs: 0 } : operation.reads;
+    const reads =
+      operation.kind === OperationKind.ScanLog ? { keys: [], holdMs: 0 } : operation.reads;
     submit(Operation.of({ ...operation, reads }), done);
   });
   const { violations, coverage } = await run(1, HONEST, { faults: [], chaosMs: 1000 }).finally(

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { Result } from '../../../src/core/common/operation.js';
-import { isScan } from '../../../src/core/common/operation-kinds.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { answerAt } from '../../../src/core/common/ordered.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { WatchHistory } from '../../../src/tools/checkers/watches.js';
@@ -24,7 +24,7 @@ test('a watch is judged only when it has reached the late outcome of a setr', as
   // Entry 2 is the outcome. Like a server, this one answers no scan while it waits for that.
   world.submit = (_from, _process, { kind }, answer) => {
     const isResolved = clock.now >= RESOLVED_MS;
-    if (isScan(kind) && isOver() && !isResolved) return;
+    if (kind === OperationKind.ScanLog && isOver() && !isResolved) return;
     const ordered = answerAt(isResolved ? 2 : 1, { buckets });
     clock.after(20, () => answer(Result.of({ code: Code.Ok, epoch: 1, ordered })));
   };

@@ -14,7 +14,7 @@ import { readResponse } from '../../../src/wire/result-codec.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { get, resultOf, sinkOf, until } from '../support.js';
 
-const scan = Operation.of({ kind: OperationKind.Scan, key: '', limit: 10, timeoutMs: 1000 });
+const scan = Operation.of({ kind: OperationKind.ScanLog, key: '', limit: 10, timeoutMs: 1000 });
 
 function frameOf(operations: readonly Operation[]): Buffer {
   const out = new ProtobufWriter();
@@ -57,7 +57,7 @@ test('scans begin when there is memory for their answers, and others do not wait
   const scans: (() => void)[] = [];
   let isWritten = false;
   const { call, codes } = streamOf(({ kind }, answer) => {
-    if (kind === OperationKind.Scan) scans.push(() => answer(resultOf(1)));
+    if (kind === OperationKind.ScanLog) scans.push(() => answer(resultOf(1)));
     else {
       isWritten = true;
       answer(resultOf(1));

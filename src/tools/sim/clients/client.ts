@@ -3,7 +3,7 @@ import { Code, CODES } from '../../../core/common/codes.js';
 import { bucketInPool } from '../../../core/common/hash.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
 import { ConditionKind, Operation, type ReadSet, Result } from '../../../core/common/operation.js';
-import { isRead, isScan, OperationKind } from '../../../core/common/operation-kinds.js';
+import { isRead, OperationKind } from '../../../core/common/operation-kinds.js';
 import { plainKey } from '../../../core/view/namespace.js';
 import { sleep } from '../../../runtime/clock.js';
 import type { Call, CallOutcome, History } from '../../checkers/history.js';
@@ -103,7 +103,7 @@ export class Recorder {
       const { version } = await store.setr(list, { timeoutMs });
       return Result.of({ code: Code.Ok, version });
     }
-    const limit = isScan(kind) ? SCAN_LIMIT : 0;
+    const limit = kind === OperationKind.ScanLog ? SCAN_LIMIT : 0;
     const parts = { ...conditionIn(wish), ...(reads && { reads }), bucket, isReverse, limit };
     return store.ask(kind, key, value, { ...parts, timeoutMs }, (result) => result);
   }

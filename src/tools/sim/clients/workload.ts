@@ -36,17 +36,9 @@ function getr(keys: readonly Key[]): Wish {
 }
 
 /**
- * Scans a page of a bucket at one instant, in every third bucket backwards. Modelled as a getr of
- * all keys that it may contain.
+ * Scans a page of all buckets that share the log of one, at one instant, in either direction.
+ * Modelled as a getr of all keys that it may contain.
  */
-function scan(random: Prng, [bucket, all]: readonly [BucketId, readonly Key[]]): Wish {
-  const after = random.chance(0.5) ? '' : random.pick(all);
-  const isReverse = bucket % 3 === 0;
-  const keys = all.filter((key) => (isReverse ? after === '' || key < after : key > after));
-  return { ...get(after, OperationKind.Scan), bucket, isReverse, covers: keys };
-}
-
-/** Scans a page of all buckets that share the log of one, at one instant, in either direction. */
 function scanLog(random: Prng, buckets: Playground['buckets']): Wish {
   const all = buckets.flatMap(([, keys]) => keys);
   const [bucket] = random.pick(buckets);
@@ -157,7 +149,6 @@ export function* work(random: Prng, play: Playground): Script {
     else if (draw < 0.29) yield* append(random, play);
     else if (draw < 0.33) yield* increment(random, play);
     else if (draw < 0.37) yield getr(some(random, everything(play), random.whole(1, 5)));
-    else if (draw < 0.38) yield scan(random, random.pick(play.buckets));
     else if (draw < 0.4) yield scanLog(random, play.buckets);
     else {
       const key = random.pick(play.keys);

@@ -36,8 +36,6 @@ export enum OperationKind {
   OPERATION_KIND_SET = 2,
   OPERATION_KIND_DELETE = 3,
   OPERATION_KIND_SETR = 4,
-  /** OPERATION_KIND_SCAN - Reads one page of one bucket's records. */
-  OPERATION_KIND_SCAN = 5,
   /** OPERATION_KIND_CONFIRMED_GET - A get that does not depend on clocks: every other replica confirms the primary first. */
   OPERATION_KIND_CONFIRMED_GET = 6,
   /** OPERATION_KIND_GETR - Reads several keys atomically. */
@@ -271,7 +269,7 @@ export interface Operation {
   after: number[];
   /** Writes of a setr, in the order given. The bucket of the first key coordinates the transaction. */
   writes: Write[];
-  /** Bucket that a scan reads. */
+  /** A bucket of the log that a scan, count, clear, follow or step of a snapshot is for. */
   bucket: number;
   limit: number;
   /** Bucket epoch in the sender's view. A server with an older one waits for its view to catch up. */
