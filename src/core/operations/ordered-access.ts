@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Revision, Space } from '../common/ordered.js';
@@ -140,7 +141,8 @@ export class OrderedAccess implements OrderedLog {
     rows: readonly EntryWrite[],
     revision: Revision,
   ): Entry {
-    const { state } = this.primary;
+    const { state, hasEnough } = this.primary;
+    assert(hasEnough, 'rows are logged only with enough replicas');
     // So the log knows an unused revision if a namespace loses its own.
     const version = Math.max(state.version + 1, revision);
     const asked = operation ?? NO_REQUEST;

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { CachedMap } from '../common/cache-budget.js';
 import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
@@ -204,7 +205,10 @@ export class ChangeFeed {
     const own: Change[] = [];
     let upTo = newest;
     let bytes = 0;
+    let passed = watcher.after;
     for (const change of changes) {
+      assert(change.revision > passed, 'a watcher receives each transaction once, in order');
+      passed = change.revision;
       const found = change.revision <= newest ? changeIn(change, range, within) : null;
       if (found === null) continue;
       const part = this.shownTo(watcher, found);

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { Key } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
 import { answerAt, type Revision, type Space } from '../common/ordered.js';
@@ -79,6 +80,7 @@ export class HistoryTrimmer {
   drop(operation: Operation, space: Space, before: Revision): Entry {
     const state = this.spaces.rows.stateOf(space, false);
     const compacted = readableFrom(state, before);
+    assert(compacted > state.compacted, 'a compaction never makes history readable again');
     this.nextMs.delete(space.prefix);
     const rows = [{ key: Row.state, value: packState({ ...state, compacted }) }];
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));

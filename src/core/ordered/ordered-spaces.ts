@@ -264,6 +264,7 @@ export class OrderedSpaces implements SpaceWriter {
     // Inherited entries are not noted: they commit before this primary reads any row.
     const logged = this.logged.get(entry.sequence);
     if (logged === undefined) return;
+    assert(entry.sequence <= this.log.commitPoint, 'reads and watchers see only committed rows');
     const { prefix, change } = logged;
     const writes = entry.transaction?.writes ?? [entry];
     const known = this.rows.knownRevision(prefix);
@@ -601,7 +602,11 @@ export class OrderedSpaces implements SpaceWriter {
     const entry = this.log.logRows(operation, prefix, all, answer.revision);
     this.rows.onLogged(entry, space, all);
     if (stored.length > 1) this.leases.onWritten(space, stored);
-    if (change !== null) this.readSets.onLogged(prefix, change);
+    if (change !== null) {
+      const { revision } = this.rows.stateOf(space, false);
+      assert(revision === change.revision, 'each logged transaction raises the revision by one');
+      this.readSets.onLogged(prefix, change);
+    }
     this.logged.set(entry.sequence, { prefix, answer, change, replaced });
     return entry;
   }

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Change, KeyVersion, LeaseId, Revision } from '../common/ordered.js';
@@ -158,7 +159,8 @@ function packKeys(
   let replacedBytes = 0;
   const last = lastOfRepeated(versions);
   for (const version of versions) {
-    const { key, value, lease } = version;
+    const { key, value, lease, modified } = version;
+    assert(modified === position.revision, 'a version has the revision of its transaction');
     const name = newestRow(key);
     const former = formerOf(name);
     const kept = last?.get(key);

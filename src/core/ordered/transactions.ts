@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import {
   type Space,
   answerAt,
@@ -116,9 +117,12 @@ export class OrderedTransactions {
     // A compaction may come before the client reads the rest.
     for (const { restAt } of results) if (restAt !== undefined) this.reads.hold(space, restAt);
     if (!isWrite) {
+      assert(changed.size === 0, 'a transaction that is not logged changes no key');
       spaces.answer(request, space, answerAt(revision, { succeeded, results }));
       return;
     }
+    const newest = spaces.rows.stateOf(space, false).revision;
+    assert(revision === newest, 'a write is judged against the newest logged state');
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
     const answer = this.answerOf(space, evaluation);
     const { versions } = evaluation;

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { LIMITS } from '../common/limits.js';
 import { isWrite, type Operation, sizeOf } from '../common/operation.js';
 import {
@@ -46,6 +47,7 @@ export class OpenOperations {
 
   /** Counts the operation and returns '', or returns why it is refused. */
   admit(request: number, operation: Operation, isDiskBehind: boolean): string {
+    assert(request > this.lastRequest, 'the numbers of requests rise');
     const shares = this.sharesOf(operation);
     const { identity } = operation;
     if (!shares.hasRoom(identity)) return shares.refusal(identity);

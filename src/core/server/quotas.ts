@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key, Ordinal } from '../common/ids.js';
 import { changesOf, ConditionKind, type Operation, sizeOf } from '../common/operation.js';
@@ -137,6 +138,7 @@ export class Quotas {
     if (this.reservations.size === 0) return;
     for (let one = this.reservations.get(request) ?? null; one !== null; one = one.next) {
       one.quota.inFlightBytes -= one.bytes;
+      assert(one.quota.inFlightBytes >= 0, 'a reservation of a quota is released once');
       this.touch(one.quota);
     }
     this.reservations.delete(request);

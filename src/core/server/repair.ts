@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import { describeRecord } from '../ordered/rows.js';
@@ -447,6 +448,8 @@ export class Repair {
   }
 
   private request(work: Work, state: ReplicaState, donor: Ordinal, keys: Key[], start: Key): void {
+    // A second request would replace the keys that were written since the first one.
+    assert(!this.fetches.has(state), 'a log has one request for a repair at a time');
     const { host } = this;
     const { id: log, commitPoint: sequence, commitBallot: ballot } = state;
     const positions = [{ log, founded: this.rowOf(work.bucket)!.founded, sequence, ballot }];

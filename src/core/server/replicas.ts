@@ -252,6 +252,13 @@ export class Replicas {
       if (row !== before.logs.get(log)) wait = this.takeRole(row, skipped, wait);
     }
     this.carried = { records: 0, bytes: 0 };
+    for (const [log, row] of this.running.logs) {
+      if (!this.byLog.get(log)?.primary || this.isGivingUp(row)) continue;
+      assert(
+        row.replicas[0] === this.host.self,
+        'a server leads only the logs that its view names',
+      );
+    }
   }
 
   /**
@@ -727,6 +734,8 @@ export class Replicas {
     // Following the log would fill the disk further.
     const lacksRoom = replica?.state.isPartial === true && this.host.room.isFull(self);
     if (buckets.length === 0 && !isStale && !lacksRoom) return;
+    const isInSync = row.replicas.includes(self) && isComplete(replica?.state);
+    assert(!isInSync, 'a complete copy that is in sync is never given up');
     if (replica !== undefined) {
       this.forget(replica);
       keepCommitted(replica.state, replica.state.knownCommitted, outbox);

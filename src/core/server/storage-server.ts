@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { Backfill } from '../replication/backfill.js';
 import { Donor } from '../replication/donor.js';
 import { BeaconSender } from '../replication/beacon-sender.js';
@@ -813,6 +814,7 @@ export class StorageServer implements ReplicationContext {
   }
 
   private adopt(view: View): void {
+    assert(view.epoch <= this.newestView.epoch, 'a view is logged before it is adopted');
     if (view.epoch <= this.view.epoch) return;
     const before = this.view;
     this.view = view;

@@ -127,7 +127,7 @@ test('a replay of transactions leaves the same history', () => {
 
 test('a malformed record from another server is refused, and changes nothing', () => {
   const { store } = new Model();
-  const version = versionAfter(null, 'a', toBytes('1'), 1);
+  const version = versionAfter(null, 'a', toBytes('1'), 2);
   const before = { prefix: PREFIX, state: NO_STATE, formerOf: () => null, leaseOf: () => null };
   const write = rowsOf([version], before, 1).find(isTransaction)!;
   const random = new Prng(1);
@@ -143,7 +143,7 @@ test('a malformed record from another server is refused, and changes nothing', (
 
 test('a record from another server with a name longer than any key is refused (R1)', () => {
   const { store } = new Model();
-  const versions = ['a', 'b'.repeat(500_000)].map((key) => versionAfter(null, key, toBytes(''), 1));
+  const versions = ['a', 'b'.repeat(500_000)].map((key) => versionAfter(null, key, toBytes(''), 2));
   const before = { prefix: PREFIX, state: NO_STATE, formerOf: () => null, leaseOf: () => null };
   const write = rowsOf(versions, before, 1).find(isTransaction)!;
   expect(() => applyTransaction(write, 1, 0, store)).toThrow(DamagedBucket);

@@ -95,12 +95,10 @@ test('a revocation is checked again when the keys are deleted', () => {
   const cluster = leased(['a1', 'a2']);
   const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
   // The view is adopted while the keys are read.
-  const { machine } = cluster.node(1);
-  machine.durable(
-    { type: 'adopt', view: viewWithUsers(cluster, {}) },
-    cluster.now,
-    cluster.node(1),
-  );
+  const node = cluster.node(1);
+  const view = viewWithUsers(cluster, {});
+  node.machine.peer(0, { type: 'viewUpdate', view, delta: null }, cluster.now, node);
+  node.machine.durable({ type: 'adopt', view }, cluster.now, node);
   cluster.pass(200);
   expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
   expect(keysOf(ask(cluster, '', read()))).toEqual(['a1', 'a2']);

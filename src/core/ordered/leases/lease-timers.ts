@@ -55,6 +55,12 @@ export class LeaseTimers {
     return this.timers.get(lease);
   }
 
+  /** True if the lease is revoked or being ended, or its time was over at a call of `due`. */
+  isOver(lease: LeaseId): boolean {
+    const timer = this.timers.get(lease);
+    return timer !== undefined && (timer.ttlMs === 0 || timer.endMs <= this.begun * PERIOD_MS);
+  }
+
   /** Replaces the timer that the lease has. */
   start(lease: LeaseId, ttlMs: number, nowMs: number, owner = ''): void {
     this.put(lease, { ttlMs, endMs: nowMs + ttlMs, revoker: null, owner });

@@ -1,3 +1,4 @@
+import { assert } from '../../common/assert.js';
 import { Code } from '../../common/codes.js';
 import type { Key, Sequence } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
@@ -758,6 +759,7 @@ export class Leases {
   }
 
   private finish(space: Space, timers: LeaseTimers, lease: LeaseId, keys: readonly Key[]): void {
+    assert(timers.isOver(lease), 'a lease ends only when it is revoked or its time is over');
     const { rows } = this.spaces;
     const modified = rows.stateOf(space, false).revision + 1;
     const held = keys.filter((key) => this.isHeld(space, lease, key));
@@ -780,6 +782,7 @@ export class Leases {
 
   /** Ends a lease with a range tombstone. `keys`: its first ones. */
   private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): void {
+    assert(timers.isOver(lease), 'a large lease ends only when it is revoked or its time is over');
     const { spaces } = this;
     const { revision, sweep } = spaces.rows.stateOf(space, false);
     if (sweep !== null) return;
