@@ -61,27 +61,27 @@ export const KEY_CALLS: CallHandlers<'keys' | 'key' | 'history' | 'set' | 'delet
 async function listKeys({ kvs }: ApiClient, request: CallRequest<'keys'>): Promise<KeyListing> {
   const keys = kvs.namespace(request.namespace);
   const prefix = keyBytes(request.prefix).toString('latin1');
-  const end = bytesOf(justAfter(prefix));
+  const end = keyBuffer(justAfter(prefix));
   const rows: { key: string; isFolder: boolean }[] = [];
   let start = keyBytes(request.start).toString('latin1');
   if (start < prefix) start = prefix;
   for (let scans = 0; scans < SCANS && rows.length < ROWS; scans += 1) {
     const options = { keysOnly: true, limit: ROWS + 1 };
-    const page = await keys.scan({ start: bytesOf(start), end }, options).toArray();
+    const page = await keys.scan({ start: keyBuffer(start), end }, options).toArray();
     for (const entry of page) {
       const key = Buffer.from(entry.key).toString('latin1');
       if (key < start) continue;
-      if (rows.length === ROWS) return { rows, next: keyText(bytesOf(start)) };
+      if (rows.length === ROWS) return { rows, next: keyText(keyBuffer(start)) };
       const folder = key.slice(0, key.indexOf('/', prefix.length) + 1);
-      rows.push({ key: keyText(bytesOf(folder || key)), isFolder: folder !== '' });
+      rows.push({ key: keyText(keyBuffer(folder || key)), isFolder: folder !== '' });
       start = folder === '' ? `${key}\0` : justAfter(folder);
     }
     if (page.length <= ROWS) return { rows, next: null };
   }
-  return { rows, next: keyText(bytesOf(start)) };
+  return { rows, next: keyText(keyBuffer(start)) };
 }
 
-function bytesOf(key: string): Buffer {
+function keyBuffer(key: string): Buffer {
   return Buffer.from(key, 'latin1');
 }
 

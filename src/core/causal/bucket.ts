@@ -1,7 +1,7 @@
 import { assert } from '../common/assert.js';
 import { type CausalChange, type Cutoff, type Gone, SKIPPED } from '../protocol/causal-change.js';
 import {
-  bytesOf,
+  recordWireBytes,
   type CausalRecord,
   causalHalf,
   fromStored,
@@ -260,7 +260,7 @@ export class CausalBucket {
       // A tombstone that every holder had seen is gone. The receiver may hold what it deleted.
       if (record === null || isLost(record)) return null;
       records.push(record);
-      bytes += bytesOf(record);
+      bytes += recordWireBytes(record);
     }
     return { upTo, records, bytes };
   }

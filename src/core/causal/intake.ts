@@ -1,5 +1,5 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
-import { bytesOf, type CausalRecord, isLost } from '../protocol/causal-record.js';
+import { type CausalRecord, isLost, recordWireBytes } from '../protocol/causal-record.js';
 import type { ServerContext } from '../protocol/server-context.js';
 
 /** Budget of a full disk for the values of other holders, in multiples of `chunkBytes`. */
@@ -37,7 +37,7 @@ export class Intake {
     if (!this.host.room.isFull(this.host.self)) return records;
     const values = records.filter((record) => !isTombstone(record));
     if (!this.isClosed) {
-      for (const record of values) this.spentBytes += bytesOf(record);
+      for (const record of values) this.spentBytes += recordWireBytes(record);
       return records;
     }
     // A lost record and the tombstone that it hides are taken together, or not at all.

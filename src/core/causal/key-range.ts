@@ -1,5 +1,10 @@
 import type { KeyStamp } from '../protocol/causal-messages.js';
-import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
+import {
+  recordWireBytes,
+  type CausalRecord,
+  fromStored,
+  isLost,
+} from '../protocol/causal-record.js';
 import { partsOf } from './lost-record.js';
 import { murmur3 } from '../common/hash.js';
 import type { StoredRecord } from '../common/operation.js';
@@ -93,7 +98,7 @@ export function recordsOf(
     if (record === null) continue;
     if (isLost(record)) records.push(...partsOf(record));
     else records.push(record);
-    bytes += bytesOf(record);
+    bytes += recordWireBytes(record);
   }
   return { records, keys: done };
 }

@@ -3,7 +3,7 @@ import type { CausalBucket } from './bucket.js';
 import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import type { CausalClock } from './clock.js';
 import {
-  bytesOf,
+  recordWireBytes,
   type CausalRecord,
   isLater,
   isLive,
@@ -222,7 +222,7 @@ export class CausalWrites {
     const entry = this.ports.isConfirmed(bucket) ? self : provisional(self);
     this.ports.change(bucket, { records: [record], known: new Map([[entry, number]]) }, true);
     outbox.sendAfter(self, { type: 'causalDurable', number });
-    const bytes = bytesOf(record);
+    const bytes = recordWireBytes(record);
     this.unsafe.add(user, bytes);
     const time = this.clock.timeFor(context, latest);
     const previous = isLive(latest, time) ? latest.clock : 0;

@@ -241,7 +241,7 @@ export class KeySegments implements Cache, DerivedState {
   private add(segment: KeySegment): void {
     const at = this.indexOf(segment.start);
     this.all.splice(at, 0, segment);
-    this.host.caches.charge(this, bytesOf(segment));
+    this.host.caches.charge(this, memoryOfSegment(segment));
     this.joinAround(at);
   }
 
@@ -259,7 +259,10 @@ export class KeySegments implements Cache, DerivedState {
     const changedAt = Math.max(one.changedAt, next.changedAt);
     const both = { start: one.start, end: next.end, count, changedAt, former: null };
     this.all.splice(at, 2, both);
-    this.host.caches.charge(this, bytesOf(both) - bytesOf(one) - bytesOf(next));
+    this.host.caches.charge(
+      this,
+      memoryOfSegment(both) - memoryOfSegment(one) - memoryOfSegment(next),
+    );
   }
 
   /** `sign`: 1 if the transaction has created the key, and -1 if it has deleted it. */
@@ -288,7 +291,7 @@ export class KeySegments implements Cache, DerivedState {
 
   private remove(at: number, count: number): void {
     const removed = this.all.splice(at, count);
-    this.host.caches.charge(this, -removed.reduce((sum, one) => sum + bytesOf(one), 0));
+    this.host.caches.charge(this, -removed.reduce((sum, one) => sum + memoryOfSegment(one), 0));
     this.hasNewGaps = true;
   }
 
@@ -319,6 +322,6 @@ export class KeySegments implements Cache, DerivedState {
   }
 }
 
-function bytesOf({ start, end }: KeyRange): number {
+function memoryOfSegment({ start, end }: KeyRange): number {
   return SEGMENT_BYTES + start.length + end.length;
 }

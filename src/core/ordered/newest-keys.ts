@@ -131,11 +131,11 @@ export class NewestKeys<T extends Keyed> implements Cache {
     const place = placeOf(versions, key);
     const former = versions[place];
     const isThere = former?.key === key;
-    const before = isThere ? bytesOf(former) : 0;
+    const before = isThere ? memoryOfVersion(former) : 0;
     // A copy, because a short value may be a part of a larger block of memory.
     const kept = version === null ? [] : [{ ...version, value: copyOf(version) }];
     versions.splice(place, Number(isThere), ...kept);
-    const grown = (version === null ? 0 : bytesOf(version)) - before;
+    const grown = (version === null ? 0 : memoryOfVersion(version)) - before;
     const charged = chargeOf(part);
     part.asked = 0;
     part.run = null;
@@ -192,11 +192,11 @@ function copyOf({ value }: Keyed): Uint8Array | null {
 }
 
 function partOf<T extends Keyed>(start: Key, end: Key, versions: T[]): Part<T> {
-  const bytes = versions.reduce((sum, version) => sum + bytesOf(version), OBJECT_BYTES);
+  const bytes = versions.reduce((sum, version) => sum + memoryOfVersion(version), OBJECT_BYTES);
   return { start, end, versions, bytes, used: 0, asked: 0, run: null };
 }
 
-function bytesOf({ key, value }: Keyed): number {
+function memoryOfVersion({ key, value }: Keyed): number {
   return OBJECT_BYTES + key.length + (value?.length ?? 0);
 }
 

@@ -63,7 +63,7 @@ export class Page {
     const { options, room, versions } = this;
     if (versions.length < mostOf(options.limit, room.keys)) {
       const shown = options.keysOnly ? this.withoutValue(version) : this.whole(version);
-      const bytes = bytesOf(shown);
+      const bytes = answerBytes(shown);
       if (bytes <= room.bytes) {
         room.bytes -= bytes;
         versions.push(shown);
@@ -133,7 +133,7 @@ export class Ranking {
   }
 
   private sizeOf(version: KeyVersion): number {
-    return this.hasValues ? bytesOf(version) : version.key.length;
+    return this.hasValues ? answerBytes(version) : version.key.length;
   }
 }
 
@@ -194,7 +194,7 @@ function nameOf(version: KeyVersion): KeyVersion {
   return { ...deletionOf(version.key, 0), value: NO_BYTES, lease };
 }
 
-function bytesOf({ key, value }: KeyVersion): number {
+function answerBytes({ key, value }: KeyVersion): number {
   return Math.max(LEAST_BYTES, key.length + value!.length);
 }
 

@@ -170,6 +170,6 @@ export function fromStored({ key, value: bytes }: StoredRecord): CausalRecord {
 }
 
 /** Approximate size of a record on the wire. */
-export function bytesOf({ key, value, past }: CausalRecord): number {
+export function recordWireBytes({ key, value, past }: CausalRecord): number {
   return HEADER_BYTES + key.length + (value?.length ?? 0) + past.size * SEEN_BYTES;
 }

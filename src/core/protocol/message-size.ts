@@ -1,5 +1,5 @@
 import { type CausalPull, type CausalStamps, isCausal } from './causal-messages.js';
-import { bytesOf } from './causal-record.js';
+import { recordWireBytes } from './causal-record.js';
 import { entryBytes } from './entry.js';
 import type { PeerMessage } from './messages.js';
 import { pieceBytes } from './meta-pieces.js';
@@ -24,7 +24,7 @@ export function messageBytes(message: PeerMessage): number {
       gone = [],
     } = message as Partial<CausalStamps & CausalPull>;
     const named = 50 * (stamps.length + wanted.length + gone.length);
-    return records.reduce((sum, record) => sum + bytesOf(record), 100 + named);
+    return records.reduce((sum, record) => sum + recordWireBytes(record), 100 + named);
   }
   if (message.type === 'snapshotChunk') return 50 + pieceBytes(message.meta);
   if (message.type === 'copyRequest') {

@@ -527,7 +527,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       follower.ordinal,
       new Prepare(id, this.ballot, previous, previousBallot, commitPoint, settle, run),
     );
-    if (run !== null) follower.sent(run.last, bytesOf(run));
+    if (run !== null) follower.sent(run.last, runBytes(run));
     follower.previousBallot = run?.ballot ?? previousBallot;
     follower.toldCommit = commitPoint;
     follower.sentMs = host.now;
@@ -615,6 +615,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 }
 
-function bytesOf(run: EntryRun): number {
+function runBytes(run: EntryRun): number {
   return run.encoded?.length ?? run.entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
 }

@@ -133,25 +133,25 @@ function memoryOf(operation: Operation): number {
 function memoryOfRequest(request: OrderedRequest): number {
   if ('waitMs' in request) {
     const within = request.type === 'changes' ? bytesOfRanges(request.within) : 0;
-    return RANGE_BYTES + 3 * bytesOf(request.range) + within;
+    return RANGE_BYTES + 3 * rangeKeyBytes(request.range) + within;
   }
-  if (request.type === 'read') return bytesOf(request.range);
+  if (request.type === 'read') return rangeKeyBytes(request.range);
   if (request.type === 'renew') return 8 * request.leases.length;
   if (request.type === 'restore') return sizeOf(versionsOf(request));
   if (request.type !== 'transact') return 0;
   let bytes = 0;
   for (const { range, value } of conditionsIn(request)) {
-    bytes += PART_BYTES + bytesOf(range) + value.length;
+    bytes += PART_BYTES + rangeKeyBytes(range) + value.length;
   }
   for (const step of stepsIn(request)) bytes += memoryOfStep(step);
   return bytes;
 }
 
 function memoryOfStep(step: KeyStep): number {
-  if ('range' in step) return PART_BYTES + bytesOf(step.range);
+  if ('range' in step) return PART_BYTES + rangeKeyBytes(step.range);
   return PART_BYTES + step.key.length + (step.type === 'put' ? step.value.length : 0);
 }
 
-function bytesOf({ start, end }: KeyRange): number {
+function rangeKeyBytes({ start, end }: KeyRange): number {
   return start.length + end.length;
 }

@@ -96,7 +96,7 @@ export class Quotas {
   }
 
   /** Returns the size of a namespace in the whole cluster, in bytes; null if it has no quota. */
-  bytesOf(namespace: number): number | null {
+  usedBytes(namespace: number): number | null {
     const quota = this.all.get(namespace);
     if (quota === undefined) return null;
     quota.isStale = true;
@@ -105,7 +105,7 @@ export class Quotas {
 
   /** True while the namespace accepts only writes that free space. */
   isFull(namespace: number): boolean {
-    const bytes = this.bytesOf(namespace);
+    const bytes = this.usedBytes(namespace);
     return bytes !== null && bytes >= this.all.get(namespace)!.maxBytes;
   }
 

@@ -155,7 +155,7 @@ export class Watchers implements Cache {
   /** Lets a watcher wait that has seen the newest transaction, or begins after a later one. */
   add(watcher: Watcher, newest = watcher.after): void {
     const { range, waiting } = this.rangeFor(watcher, newest);
-    if (waiting.length === 0) this.budget.charge(this, -bytesOf(range));
+    if (waiting.length === 0) this.budget.charge(this, -memoryOfRange(range));
     waiting.push(watcher);
     this.waiting += 1;
   }
@@ -301,7 +301,7 @@ export class Watchers implements Cache {
       watched = { range, waiting: [], changed: [], since: newest, untilMs };
       byName.set(name, watched);
       byKey.add(watched);
-      this.budget.charge(this, bytesOf(range));
+      this.budget.charge(this, memoryOfRange(range));
     }
     watched.untilMs = untilMs + KEPT_MS;
     return watched;
@@ -311,7 +311,7 @@ export class Watchers implements Cache {
   private remove({ byName, byKey }: Watched, one: WatchedRange): void {
     byName.delete(nameOf(one.range));
     byKey.delete(one);
-    this.budget.charge(this, -bytesOf(one.range));
+    this.budget.charge(this, -memoryOfRange(one.range));
   }
 
   /** Removes and returns some of the watchers that wait for a range. */
@@ -320,7 +320,7 @@ export class Watchers implements Cache {
     watched.waiting = watched.waiting.filter((watcher) => !isTaken(watcher));
     this.waiting -= taken.length;
     if (taken.length > 0 && watched.waiting.length === 0) {
-      this.budget.charge(this, bytesOf(watched.range));
+      this.budget.charge(this, memoryOfRange(watched.range));
     }
     return taken;
   }
@@ -331,6 +331,6 @@ function nameOf({ start, end }: KeyRange): string {
 }
 
 /** The name has the keys a second time. */
-function bytesOf({ start, end }: KeyRange): number {
+function memoryOfRange({ start, end }: KeyRange): number {
   return RANGE_BYTES + 2 * (start.length + end.length);
 }

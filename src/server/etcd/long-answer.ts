@@ -46,17 +46,17 @@ export class List {
 /** Encoded fields of a message. */
 export type Piece = Buffer | List;
 
-function bytesOf(pieces: readonly Piece[]): number {
+function encodedLength(pieces: readonly Piece[]): number {
   let bytes = 0;
   for (const piece of pieces) {
-    bytes += piece instanceof List ? bytesOf(piece.kept) + piece.restBytes : piece.length;
+    bytes += piece instanceof List ? encodedLength(piece.kept) + piece.restBytes : piece.length;
   }
   return bytes;
 }
 
 /** Returns a message as a field of another one. */
 export function asField(tag: number, pieces: readonly Piece[]): Piece[] {
-  return [fieldHead(tag, bytesOf(pieces)), ...pieces];
+  return [fieldHead(tag, encodedLength(pieces)), ...pieces];
 }
 
 /**
@@ -120,13 +120,13 @@ export class LongAnswer {
       for (const list of this.lists) {
         if (isInMemory) await this.readAhead(list);
         isInMemory &&= list.rest === null;
-        list.restBytes = (await list.rest?.measure(bytesOf(list.kept))) ?? 0;
+        list.restBytes = (await list.rest?.measure(encodedLength(list.kept))) ?? 0;
       }
     } catch (error) {
       throw this.errorOf(error);
     }
     const pieces = piecesOf();
-    const bytes = bytesOf(pieces);
+    const bytes = encodedLength(pieces);
     if (bytes > ANSWER_BYTES.most) {
       const sizes = `${bytes} vs. ${ANSWER_BYTES.most}`;
       const why = `grpc: trying to send message larger than max (${sizes})`;

@@ -31,7 +31,7 @@ export function channelCredentials(own: Credentials, address: string): ChannelCr
   if (!(own instanceof TlsCredentials)) return insecure();
   const { ca, cert, key } = own.certificates.content;
   const [host] = parseAddress(address, null);
-  const channel = credentials.createSsl(bytesOf(ca), bytesOf(key), bytesOf(cert), {
+  const channel = credentials.createSsl(pemBuffer(ca), pemBuffer(key), pemBuffer(cert), {
     checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate),
   });
   if (own.authorization === '') return channel;
@@ -41,6 +41,6 @@ export function channelCredentials(own: Credentials, address: string): ChannelCr
   return credentials.combineChannelCredentials(channel, call);
 }
 
-function bytesOf(pem: string | undefined): Buffer | null {
+function pemBuffer(pem: string | undefined): Buffer | null {
   return pem === undefined ? null : Buffer.from(pem);
 }

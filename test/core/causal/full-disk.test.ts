@@ -1,7 +1,7 @@
 // A holder whose disk is full stores a bounded amount of values, and all deletes.
 import { describe, expect, test } from '@jest/globals';
 
-import { bytesOf, causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { causalHalf, recordWireBytes } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
@@ -94,7 +94,7 @@ describe.each([
     let sentBytes = 0;
     cluster.lost = ({ message }) => {
       if (message.type === 'causalPush' || message.type === 'causalRecords') {
-        for (const record of message.records) sentBytes += bytesOf(record);
+        for (const record of message.records) sentBytes += recordWireBytes(record);
       }
       return false;
     };

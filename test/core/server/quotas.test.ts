@@ -191,7 +191,7 @@ test('the history of an ordered namespace counts, and deletes and a compaction f
   expect(codeOf({ type: 'compact', revision: stateOf(cluster).revision })).toBe(Code.Ok);
   cluster.pass(1100);
   expect(codeOf(transaction([put('a', 'v')]))).toBe(Code.Ok);
-  expect(cluster.node(1).machine.quotas.bytesOf(FIRST_ORDERED)).toBeLessThan(500);
+  expect(cluster.node(1).machine.quotas.usedBytes(FIRST_ORDERED)).toBeLessThan(500);
 });
 
 test('a quota can change, and creating the namespace again without one keeps it', () => {

@@ -20,7 +20,11 @@ import { covers, inside } from '../../../src/core/records/range-lists.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { keyValueOf } from '../../../src/server/etcd/convert.js';
 import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
-import { bytesOf, encodeWatch, type Response } from '../../../src/server/etcd/streams/events.js';
+import {
+  eventBytesAtMost,
+  encodeWatch,
+  type Response,
+} from '../../../src/server/etcd/streams/events.js';
 import type { Ask } from '../../../src/server/etcd/streams/requests.js';
 import { UNSENT_BYTES } from '../../../src/server/etcd/streams/responses.js';
 import { SharedFeed } from '../../../src/server/etcd/streams/shared-feed.js';
@@ -233,7 +237,7 @@ class Client {
           (this.later ?? this.responses).push(...whole.map(asReceived));
           if (this.isReading) return written!();
           // As a connection does.
-          const bytes = bytesOf(whole.flatMap(({ events }) => events));
+          const bytes = eventBytesAtMost(whole.flatMap(({ events }) => events));
           share.add(bytes);
           this.unread.push(() => share.add(-bytes), written!);
         },

@@ -59,7 +59,7 @@ export function codecOf(path: string): JsonCodec {
     isStreamed,
     newReader: () => new JsonReader(method.input, method.methodKind === 'bidi_streaming', INTEGERS),
     *textOf(source) {
-      const length = asBuffer(yield* bytesOf(source, PREFIX_BYTES)).readUInt32BE(1);
+      const length = asBuffer(yield* nextBytes(source, PREFIX_BYTES)).readUInt32BE(1);
       if (isStreamed) yield '{"result":';
       yield* piecesOf(method.output, source, length);
       if (isStreamed) yield '}\n';
@@ -67,7 +67,7 @@ export function codecOf(path: string): JsonCodec {
   };
 }
 
-function* bytesOf(source: ByteSource, length: number): Pieces<Uint8Array> {
+function* nextBytes(source: ByteSource, length: number): Pieces<Uint8Array> {
   const parts: Uint8Array[] = [];
   for (let left = length; left > 0;) {
     const part = source.take(left);
@@ -82,7 +82,7 @@ function* bytesOf(source: ByteSource, length: number): Pieces<Uint8Array> {
 /** Returns the bytes of a varint. */
 function* varintOf(source: ByteSource): Pieces<number[]> {
   const bytes: number[] = [];
-  do bytes.push((yield* bytesOf(source, 1))[0]!);
+  do bytes.push((yield* nextBytes(source, 1))[0]!);
   while (bytes.at(-1)! >= 0x80);
   return bytes;
 }
@@ -101,7 +101,7 @@ function wholeText(schema: DescMessage, bytes: Uint8Array): string {
  */
 function* piecesOf(schema: DescMessage, source: ByteSource, length: number): Pieces {
   if (length <= PIECE_BYTES) {
-    yield wholeText(schema, yield* bytesOf(source, length));
+    yield wholeText(schema, yield* nextBytes(source, length));
     return;
   }
   const others = new BinaryWriter();
@@ -119,14 +119,14 @@ function* piecesOf(schema: DescMessage, source: ByteSource, length: number): Pie
     const size = yield* numberOf(source);
     const field = schema.fields.find((one) => one.number === number)!;
     if (field.message === undefined && field.scalar !== ScalarType.BYTES) {
-      others.uint32(tag).bytes(yield* bytesOf(source, size));
+      others.uint32(tag).bytes(yield* nextBytes(source, size));
       continue;
     }
     const bracket = field.fieldKind === 'list' ? '[' : '';
     yield field === last ? ',' : `${open()}"${field.name}":${bracket}`;
     last = field;
     if (field.message !== undefined) yield* piecesOf(field.message, source, size);
-    else yield `"${asBuffer(yield* bytesOf(source, size)).toString('base64')}"`;
+    else yield `"${asBuffer(yield* nextBytes(source, size)).toString('base64')}"`;
   }
   const rest = wholeText(schema, others.finish()).slice(1);
   yield rest === '}' && last !== undefined ? `${close()}}` : open() + rest;

@@ -4,7 +4,7 @@ import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js
 import { meets, unionOf } from '../../../core/records/range-lists.js';
 import type { MemoryShare } from '../../../transport/http2/memory.js';
 import {
-  bytesOf,
+  eventBytesAtMost,
   type Delivery,
   eventsOf,
   FIELD_BYTES,
@@ -118,13 +118,14 @@ export class Backlog {
     for (const { change, event } of own) {
       if (change.revision > upTo) break;
       if (change.revision > last && revisions++ === RESPONSE_REVISIONS) {
-        deliveries.push({ revision: last, events, bytes: bytesOf(events) });
+        deliveries.push({ revision: last, events, bytes: eventBytesAtMost(events) });
         [events, revisions] = [[], 1];
       }
       last = change.revision;
       events.push(by.wantsPrevious ? event : { version: event.version, previous: undefined });
     }
-    if (events.length > 0) deliveries.push({ revision: upTo, events, bytes: bytesOf(events) });
+    if (events.length > 0)
+      deliveries.push({ revision: upTo, events, bytes: eventBytesAtMost(events) });
     return { deliveries, bytes: deliveries.reduce((sum, one) => sum + one.bytes, 0), upTo, large };
   }
 

@@ -74,7 +74,7 @@ export function eventsOf({ versions, previous = [] }: Change): KeyEvent[] {
 }
 
 /** Returns an upper bound of the encoded size. */
-export function bytesOf(events: readonly KeyEvent[]): number {
+export function eventBytesAtMost(events: readonly KeyEvent[]): number {
   let bytes = 0;
   for (const { version, previous } of events) {
     bytes += boundOf(version) + (previous === undefined ? 0 : boundOf(previous));

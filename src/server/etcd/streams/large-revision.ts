@@ -13,7 +13,7 @@ import {
 import { covers, NO_RANGES } from '../../../core/records/range-lists.js';
 import { BACKLOG_BYTES, type BacklogSource } from './backlog.js';
 import {
-  bytesOf,
+  eventBytesAtMost,
   encodedBytesOf,
   encodeEvents,
   eventsOf,
@@ -72,7 +72,7 @@ export class LargeRevision {
     try {
       for await (const page of this.read(this.ask)) {
         events = events.concat(page);
-        if (events.length >= FEW_EVENTS || bytesOf(events) > FEW_BYTES) return null;
+        if (events.length >= FEW_EVENTS || eventBytesAtMost(events) > FEW_BYTES) return null;
       }
       return events;
     } catch (error) {
@@ -116,7 +116,7 @@ export class LargeRevision {
   async *pages(): AsyncGenerator<readonly KeyEvent[], void> {
     const { memory } = this.source;
     for await (const events of this.read(this.askHolding)) {
-      const bytes = bytesOf(events);
+      const bytes = eventBytesAtMost(events);
       memory.add(bytes);
       try {
         yield events;
@@ -209,7 +209,7 @@ export class LargeRevision {
     for (const event of page) {
       const whole = event.previous?.value === null ? await this.withPrevious(event, ask) : event;
       events.push(whole);
-      if (whole !== event) readBytes += bytesOf([whole]);
+      if (whole !== event) readBytes += eventBytesAtMost([whole]);
       if (readBytes <= FEW_BYTES) continue;
       yield events;
       [events, readBytes] = [[], 0];

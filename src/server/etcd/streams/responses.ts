@@ -9,7 +9,7 @@ import { etcdErrorOf, ownError } from '../errors.js';
 import type { Send } from '../etcd-call.js';
 import type { EtcdSettings } from '../settings.js';
 import {
-  bytesOf,
+  eventBytesAtMost,
   type Delivery,
   encodeEvents,
   encodeWatch,
@@ -147,7 +147,7 @@ export class Responses {
       this.isHeld = true;
       await this.until(() => this.unsentBytes < UNSENT_BYTES);
       if (!host.mayRead(to.range)) throw BROKEN_OFF;
-      this.send([{ ...response, events, fragment }], bytesOf(events));
+      this.send([{ ...response, events, fragment }], eventBytesAtMost(events));
     };
     try {
       // After the first fragment, the response to a cancel request waits for the last one.

@@ -7,7 +7,7 @@ import { KvsError } from '../../../runtime/kvs-error.js';
 import { ownError } from '../errors.js';
 import { CatchUp } from './catch-up.js';
 import {
-  bytesOf,
+  eventBytesAtMost,
   type Delivery,
   eventsOf,
   FIELD_BYTES,
@@ -223,7 +223,7 @@ export class SharedFeed {
       if (part.previous?.some(({ value }) => value === null) === true) return null;
       for (const event of eventsOf(part)) events.push(event);
     }
-    return { revision: changes.at(-1)!.revision, events, bytes: bytesOf(events) };
+    return { revision: changes.at(-1)!.revision, events, bytes: eventBytesAtMost(events) };
   }
 
   private dismiss(follower: Follower): void {

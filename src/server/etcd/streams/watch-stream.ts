@@ -15,7 +15,7 @@ import { ERRORS } from '../errors.js';
 import { untilTaken } from '../memory-wait.js';
 import { Backlog, BACKLOG_BYTES, memoryOf, type BacklogPart } from './backlog.js';
 import {
-  bytesOf,
+  eventBytesAtMost,
   type Delivery,
   type KeyEvent,
   nameOf,
@@ -496,7 +496,7 @@ export class WatchStream implements FollowingStream {
       }
     };
     if (events !== null) {
-      const delivery = { revision, events, bytes: bytesOf(events) };
+      const delivery = { revision, events, bytes: eventBytesAtMost(events) };
       return serve(watchers, (one) => events.length > 0 && responses.addEvents(one, delivery));
     }
     this.flush();
