@@ -109,7 +109,8 @@ export async function run(
   const session = addCommands(program, surroundings);
   program.hook('preAction', (_, command) => {
     const needsNoStore = ['cert', 'backup'].includes(command.parent?.name() ?? '');
-    return needsNoStore ? undefined : session.attach(command.name() === 'restore');
+    // `restore` attaches when it has verified the backup, because it may create the store.
+    return needsNoStore || command.name() === 'restore' ? undefined : session.attach();
   });
   try {
     const command = program.parseAsync(argv, { from: 'user' }).finally(() => session.release());

@@ -98,8 +98,11 @@ export class Session {
     return this.program.opts<{ backupKeyFile?: string }>().backupKeyFile;
   }
 
-  /** Attaches to the store of `--data-dir`, unless an option of a higher rank names a cluster. */
-  async attach(mayCreate: boolean): Promise<void> {
+  /**
+   * Attaches to the store of `--data-dir`, unless an option of a higher rank names a cluster. A
+   * missing directory is created only if `checkNew` is given and does not throw.
+   */
+  async attach(checkNew?: () => void): Promise<void> {
     const { dataDir, timeout } = this.program.opts<GlobalOptions>();
     if (dataDir === undefined) return;
     const rank = this.rankOf('dataDir');
@@ -110,10 +113,13 @@ export class Session {
     if (other !== undefined) {
       throw CommandError.usage(`--data-dir does not go with ${other.long}`, 'leave one out');
     }
-    if (dataDir === '' || (!mayCreate && !existsSync(dataDir))) {
-      const what = `there is no directory "${dataDir}"`;
-      const hint = 'check the name; for a new store, create an empty directory';
-      throw new CommandError('NOT_A_DATA_DIRECTORY', what, hint, Exit.Refused);
+    if (!existsSync(dataDir)) {
+      if (dataDir === '' || checkNew === undefined) {
+        const what = `there is no directory "${dataDir}"`;
+        const hint = 'check the name; for a new store, create an empty directory';
+        throw new CommandError('NOT_A_DATA_DIRECTORY', what, hint, Exit.Refused);
+      }
+      checkNew();
     }
     const { Attachment, USUAL_MEMORY_BYTES: memoryBytes } =
       await import('../embedded/attachment.js');

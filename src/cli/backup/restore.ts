@@ -11,7 +11,7 @@ import { SnapshotStep } from '../../core/common/snapshot.js';
 import { deletionOf } from '../../core/records/range-lists.js';
 import { ETCD_NAMESPACE, liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
 import { isAhead } from '../../core/view/version-floor.js';
-import type { View } from '../../core/view/view.js';
+import { NO_VIEW, type View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
 import { deletedFromWire, versionFromWire } from '../../wire/convert-ordered.js';
 import { usersToWire } from '../../wire/convert-view.js';
@@ -45,6 +45,40 @@ import type { BackupSource } from './storage.js';
 
 /** Most times that one command is sent to the view leaders. */
 const ATTEMPTS = 5;
+
+/** Throws what `Restore.run` would throw in a new embedded store, so that none is left empty. */
+export function checkForNewStore(
+  contents: Contents,
+  options: RestoreOptions,
+  source: BackupSource,
+): void {
+  for (const target of targetsOf(contents, options)) refuseOtherKind(target, NO_VIEW);
+  acceptedOf(contents, options, source, { view: NO_VIEW, isNew: options.namespace === undefined });
+}
+
+/**
+ * Returns what the backup may change outside of its namespaces (S3), and the flags with which
+ * another attempt may do the same. Throws if it needs more.
+ */
+function acceptedOf(
+  contents: Contents,
+  options: RestoreOptions,
+  source: BackupSource,
+  { view, isNew }: { view: View; isNew: boolean },
+): { withUsers: boolean; withVersions: boolean; versionFloor: number; flags: string[] } {
+  const isTrusted = isNew && source.isAuthenticated === true;
+  const { withUsers = isTrusted, withVersions = isTrusted } = options;
+  const flags = withUsers ? ['--with-users'] : [];
+  const wider = targetsOf(contents, options).find((target) => addsBuckets(target, view));
+  if (wider !== undefined && !isNew && !options.withReplicas) throw bucketsAdded(wider);
+  if (wider !== undefined) flags.push('--with-replicas');
+  const wallMs = Date.now();
+  const versionFloor = versionFloorOf(contents, wallMs);
+  const isFileAhead = isAhead(versionFloor, view.parameters.versionFloor, wallMs);
+  if (isFileAhead && !withVersions) throw versionsAhead(versionFloor);
+  if (isFileAhead || options.withVersions) flags.push('--with-versions');
+  return { withUsers, withVersions, versionFloor, flags };
+}
 
 /**
  * Writes a backup into a cluster (B1). It keeps no state of its own: each step completes what an
@@ -114,17 +148,9 @@ export class Restore {
     const use = existing === undefined || mayBeNew ? await this.useOf(view) : '';
     if (use !== '' && existing === undefined) throw notEmpty(use);
     const isNew = mayBeNew && use === '';
-    const isTrusted = isNew && source.isAuthenticated === true;
-    const { withUsers = isTrusted, withVersions = isTrusted } = this.options;
-    if (withUsers) this.resumeWith.push('--with-users');
-    const wider = targets.find((target) => addsBuckets(target, view));
-    if (wider !== undefined && !isNew && !this.options.withReplicas) throw bucketsAdded(wider);
-    if (wider !== undefined) this.resumeWith.push('--with-replicas');
-    const wallMs = Date.now();
-    const versionFloor = versionFloorOf(contents, wallMs);
-    const isFileAhead = isAhead(versionFloor, view.parameters.versionFloor, wallMs);
-    if (isFileAhead && !withVersions) throw versionsAhead(versionFloor);
-    if (isFileAhead || this.options.withVersions) this.resumeWith.push('--with-versions');
+    const accepted = acceptedOf(contents, this.options, source, { view, isNew });
+    const { withUsers, withVersions, versionFloor } = accepted;
+    this.resumeWith.push(...accepted.flags);
     let epoch = await repeated(() =>
       inside.restoreView({ versionFloor, users: [], replace: false, mayBeAhead: withVersions }),
     );

@@ -270,6 +270,7 @@ async function restore(
     session.output.note(`authenticated: cluster ${contents.view.clusterId} at ${created}`);
   }
   noteGaps(session, contents);
+  await session.attach(() => restoring.checkForNewStore(contents, options, source));
   await session.withClient(async (client) => {
     const startMs = performance.now();
     const progress = new Progress(session.surroundings.stderr, 'restore:');

@@ -1,5 +1,12 @@
 // `kvs-server --dev` and `open`.
-import { existsSync, readdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -132,6 +139,18 @@ test('an application makes a backup with one call, and kvs-client uses directori
   expect((await client(restored, 'get', 'key')).stderr).toContain('NOT_A_DATA_DIRECTORY');
   expect(await client(restored, '--leader', 'host', 'status')).toMatchObject({ code: 2 });
   expect(existsSync(restored)).toBe(false);
+  const damaged = join(root, 'damaged.kvs');
+  writeFileSync(damaged, readFileSync(file).subarray(0, -1));
+  const refusals = [
+    { args: [join(root, 'missing.kvs')], error: 'missing.kvs' },
+    { args: [damaged], error: 'BAD_BACKUP' },
+    { args: [file, '--namespace', 'other'], error: 'has no namespace other' },
+    { args: [file, '--namespace', 'ordered', '--as', 'default'], error: 'is hashed here' },
+  ];
+  for (const { args, error } of refusals) {
+    expect((await client(restored, 'restore', ...args)).stderr).toContain(error);
+    expect(existsSync(restored)).toBe(false);
+  }
   expect(await client(restored, 'restore', file)).toMatchObject({ code: 0 });
   await (await takeLock(join(restored, 'lock'), restored)).close();
   await expectFilled(await opened(restored));
