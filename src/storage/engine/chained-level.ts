@@ -55,14 +55,22 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
 
   /** Writes a batch durably. Every change of a row must be written this way. */
   commit(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
-    if (batch.length === 0) return batch.close();
-    this.last = this.last.then(() => this.writeNext(batch));
-    return this.last;
+    return batch.length === 0 ? batch.close() : this.enqueue(batch);
+  }
+
+  /** Writes a batch that has only its number. It raises the mark, and reports earlier errors. */
+  commitEmpty(): Promise<void> {
+    return this.enqueue(this.batch());
   }
 
   override async close(): Promise<void> {
     await this.held.close();
     await super.close();
+  }
+
+  private enqueue(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
+    this.last = this.last.then(() => this.writeNext(batch));
+    return this.last;
   }
 
   private async writeNext(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {

@@ -22,8 +22,7 @@ import {
   type Database,
   flushRows,
   growthBytes,
-  markClosed,
-  markOpen,
+  openDatabase,
   type StoredCounts,
   tableBytesOf,
   removeReplacedTables,
@@ -199,7 +198,7 @@ export class Engine implements StateStore {
       maxOpenFiles: OPEN_FILES,
       writeBufferSize: settings.writeBufferBytes,
     });
-    const counts = await markOpen(database, directory);
+    const counts = await openDatabase(database, directory);
     const values = await ValueFiles.open(database, settings.valueFileBytes).catch(
       async (error: unknown) => {
         await database.close();
@@ -586,7 +585,7 @@ export class Engine implements StateStore {
       await this.stored.stop();
       await this.values.stop();
       await flushRows(this.database);
-      await markClosed(this.database);
+      await this.database.commitEmpty();
     } finally {
       await this.stored.stop();
       await this.values.close();

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { readdir, readFile } from 'node:fs/promises';
+import { readdir } from 'node:fs/promises';
 
 import type { BucketId } from '../../core/common/ids.js';
 import {
@@ -8,13 +8,7 @@ import {
   ALL_WITNESSES,
   FIRST_KEY,
   LAST_KEY,
-  OPEN_KEY,
-  bucketOf,
-  countsRow,
   decodeCounts,
-  editionOf,
-  keyOf,
-  recordBytes,
   unusedKeyAfter,
 } from './rows.js';
 import { BucketCounts } from './bucket-counts.js';
@@ -39,32 +33,23 @@ export type DatabaseBatch = ReturnType<Database['batch']>;
 export type StoredCounts = ReadonlyMap<BucketId, BucketCounts>;
 
 /**
- * Opens the engine and returns the counts of its buckets, equal to their contents. While the engine
- * is open, a row contains the boot id of the machine. A process that dies loses nothing that it
- * wrote. If the row is there with another boot id, the machine went down and any unflushed batches
- * may be lost, so the records are counted again. Throws StorageError.
+ * Opens the engine and returns the stored counts of its buckets. A batch is atomic and has its
+ * counts, so they are right after any crash. They are never taken from the rows, because they must
+ * show those that have vanished (D7). Throws StorageError.
  */
-export async function markOpen(database: Database, directory: string): Promise<StoredCounts> {
+export async function openDatabase(database: Database, directory: string): Promise<StoredCounts> {
   try {
     await database.open();
     const loss = await database.findLoss();
     if (loss !== null) throw damaged(`The state engine in ${directory} has lost ${loss}.`);
-    const boot = await bootId();
-    const lastBoot = database.getSync(OPEN_KEY);
     const counts = await loadCounts(database);
-    const mayLack = lastBoot !== undefined && (boot.length === 0 || !lastBoot.equals(boot));
-    const right = mayLack ? await recount(database, counts) : counts;
-    await database.commit(database.batch().put(OPEN_KEY, boot));
-    return right;
+    // A crash may have left the mark behind the last batch.
+    await database.commitEmpty();
+    return counts;
   } catch (error) {
     await database.close();
     throw error instanceof StorageError ? error : explained(error, directory);
   }
-}
-
-/** Marks the engine as closed. Call it when all rows are durable. */
-export async function markClosed(database: Database): Promise<void> {
-  await database.commit(database.batch().del(OPEN_KEY));
 }
 
 function explained(error: unknown, directory: string): StorageError {
@@ -80,15 +65,6 @@ function explained(error: unknown, directory: string): StorageError {
     'Nothing was changed.';
   if (isDamage(cause)) return damaged(failure, cause);
   return new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
-}
-
-async function bootId(): Promise<Buffer> {
-  try {
-    return await readFile('/proc/sys/kernel/random/boot_id');
-  } catch {
-    // This system has no boot id, so every unclean end counts as a boot.
-    return Buffer.alloc(0);
-  }
 }
 
 /**
@@ -223,33 +199,6 @@ function tableStarts(database: Pick<Database, 'getProperty'>): Buffer[] {
   return keys
     .filter((key) => key.compare(ALL_RECORDS.gte) > 0 && key.compare(ALL_RECORDS.lt) < 0)
     .toSorted((left, right) => left.compare(right));
-}
-
-/** Counts the records again. Void rows do not count. */
-async function recount(database: Database, before: StoredCounts): Promise<StoredCounts> {
-  const counts = new Map<BucketId, BucketCounts>();
-  for (const [bucket, { edition, spaces }] of before) {
-    const empty = new BucketCounts(edition);
-    // The row of a namespace without records must be replaced, too.
-    for (const namespace of spaces.keys()) empty.of(namespace);
-    counts.set(bucket, empty);
-  }
-  for await (const [key, row] of database.iterator(ALL_RECORDS)) {
-    const bucket = bucketOf(key);
-    const sum = counts.get(bucket) ?? new BucketCounts();
-    if (sum.edition !== editionOf(key)) continue;
-    counts.set(bucket, sum);
-    sum.change(keyOf(key), null, recordBytes(key, row));
-  }
-  const batch = database.batch();
-  for (const [bucket, sum] of counts) {
-    for (const namespace of [undefined, ...sum.spaces.keys()]) {
-      const { key, value } = countsRow(bucket, sum, namespace);
-      batch.put(key, value);
-    }
-  }
-  await database.commit(batch);
-  return counts;
 }
 
 async function loadCounts(database: Database): Promise<StoredCounts> {

@@ -42,8 +42,6 @@ export const LOG_END_KEY = Buffer.from('l');
 /** The highest number that a link to a value file has had. */
 export const LAST_FILE_KEY = Buffer.from('n');
 export const REPLAY_KEY = Buffer.from('p');
-/** Present while the engine is open; see `engine/open.ts`. */
-export const OPEN_KEY = Buffer.from('o');
 /** Written by the first batch; see `ChainedLevel`. */
 export const CHAIN_KEY = Buffer.from('r');
 /** Sorts before all rows. */

@@ -6,7 +6,7 @@ import { ClassicLevel } from 'classic-level';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DamagedBucket, damageMark } from '../../../src/core/protocol/outbox.js';
-import { OPEN_KEY, countsKey, countsRow, recordKey } from '../../../src/storage/engine/rows.js';
+import { countsKey, countsRow, recordKey } from '../../../src/storage/engine/rows.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import { countsIn } from '../../../src/tools/sim/store.js';
 import { BatchMark } from '../../../src/storage/engine/batch-mark.js';
@@ -324,13 +324,12 @@ describe('the engine', () => {
     await expect(open(directory)).rejects.toMatchObject({ code: 'DAMAGED' });
   });
 
-  test('what is void does not count when the machine went down', async () => {
+  test('what is void does not count after a start', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     await refill(engine, 1, [record('a', 'one'), record('b', 'two')]);
     await engine.close();
     await raw(directory, async (rows) => {
-      await rows.put(OPEN_KEY, Buffer.from('another boot'));
       const { key: name, value } = countsRow(1, new BucketCounts(1));
       await rows.put(name, value);
     });
@@ -340,22 +339,17 @@ describe('the engine', () => {
     await again.close();
   });
 
-  test('counts again when the machine went down while it was open', async () => {
-    const directory = await temporaryDirectory();
+  test('the counts show vanished rows also after a crash (D7)', async () => {
+    const [directory, copy] = [await temporaryDirectory(), await temporaryDirectory()];
     const engine = await open(directory);
-    const records = ['a', 'b', ...NAMED].map((name) => record(name, 'one'));
-    await refill(engine, 1, records);
+    await refill(engine, 1, [record('a', 'one'), record('b', 'two')]);
+    await engine.settled();
+    await cp(directory, copy, { recursive: true });
     await engine.close();
-    await raw(directory, async (rows) => {
-      await rows.put(OPEN_KEY, Buffer.from('another boot'));
-      for (const name of ['a', keyIn(1, 'a')]) await rows.del(recordKey(1, 0, name));
-    });
-    // The second start reads what the first one has counted.
-    for (let start = 0; start < 2; start += 1) {
-      const again = await open(directory);
-      expect(await expectExactCounts(again, [1])).toBe(3);
-      await again.close();
-    }
+    await raw(copy, (rows) => rows.del(recordKey(1, 0, 'a')));
+    const again = await open(copy);
+    expect((await again.digest([1])).damage.join()).toMatch(/1 records where 2/);
+    await again.close();
   });
 
   test.each([null, 'k10', 'k25', 'k39'])(
