@@ -217,16 +217,19 @@ async function live(
     throw error;
   }
   notifyManager('READY=1', log);
-  const end = await Promise.race([stopping.then(() => null), ended]);
+  let end = await Promise.race([stopping.then(() => null), ended]);
   await removePorts(options);
+  if (end === null) {
+    notifyManager('STOPPING=1', log);
+    // A stop would wait without end for a log that has failed.
+    end = await Promise.race([running.stop().then(() => null), ended]);
+  }
   if (end !== null) {
     flushFolded(log);
     log.error('stopping because of a failure, which the next line names');
     // After a failure the process may not end by itself.
     process.exit(told(program, end.error));
   }
-  notifyManager('STOPPING=1', log);
-  await running.stop();
   flushFolded(log);
   shown.info('stopped cleanly');
   return Exit.Done;
