@@ -115,13 +115,13 @@ export async function startDev(settings: DevSettings, log: Logger): Promise<Runn
   const server = settings.etcdListen ?? (await serverAddress(listen));
   const addresses = { leader: listen, server };
   const ownership = new Ownership();
-  await ownership.take(dataDir, settings.minFreeBytes);
+  const fence = await ownership.take(dataDir, settings.minFreeBytes);
   const isShared = await ownership.listen(dataDir).then(
     () => true,
     // A container may have no temporary directory that can be written.
     (error: Error) => void log.warn(`\`open\` cannot attach to this store: ${error.message}`),
   );
-  const running = await startStandalone({ ...settings, dataDir, addresses, log });
+  const running = await startStandalone({ ...settings, dataDir, addresses, log }, fence);
   if (isShared) await ownership.serve(running.listen);
   const stop = (): Promise<void> => running.stop().then(() => ownership.release());
   const note =

@@ -1,7 +1,6 @@
 import { once } from 'node:events';
 import {
   existsSync,
-  lstatSync,
   mkdirSync,
   mkdtempSync,
   openSync,
@@ -21,6 +20,7 @@ import { type DirectoryLock, takeLock } from '../storage/lock.js';
 import { releaseReserve } from '../storage/reserve.js';
 import { systemCode } from '../storage/storage-error.js';
 import { endpointOf, formatAddress, parseAddress } from '../transport/address.js';
+import { OwnerFence, LEADER, LOCK, SERVER } from './fence.js';
 import {
   type Owner,
   OWNER_FILE,
@@ -30,8 +30,6 @@ import {
   USERS_SOCKET,
 } from './owner.js';
 
-/** Folders of the data directory. The first two are data directories of the daemons. */
-export const [LEADER, SERVER, LOCK] = ['leader', 'server', 'lock'] as const;
 const NEW_OWNER_FILE = `${OWNER_FILE}.new`;
 const OWN_NAMES = new Set([LEADER, SERVER, LOCK, OWNER_FILE, NEW_OWNER_FILE, 'lost+found']);
 const SOCKETS = [USERS_SOCKET, LEADER, SERVER];
@@ -48,6 +46,7 @@ export class Ownership {
   /** Called when the last user has closed the store, or has ended without that. */
   onUnused: ((hasClosed: boolean) => void) | null = null;
   private lock: DirectoryLock | null = null;
+  private fence: OwnerFence | null = null;
   private sockets = '';
   private readonly servers: Server[] = [];
   private readonly users = new Set<Writable>();
@@ -55,7 +54,7 @@ export class Ownership {
   private state: OwnerReport = { type: 'attached' };
 
   /** `name`: the directory in messages. */
-  async take(directory: string, minFreeBytes: number, name = directory): Promise<void> {
+  async take(directory: string, minFreeBytes: number, name = directory): Promise<OwnerFence> {
     // The lock and the view leader write before the server does.
     await releaseReserve(join(directory, SERVER), minFreeBytes);
     this.lock = await takeLock(join(directory, LOCK), name).catch((error: unknown) => {
@@ -67,7 +66,11 @@ export class Ownership {
         'stop the applications that have it open, and start them after this process',
       );
     });
-    process.once('exit', () => this.removeSockets());
+    const fence = new OwnerFence(directory);
+    this.fence = fence;
+    process.once('exit', () => this.removeFiles());
+    fence.claim();
+    return fence;
   }
 
   /** Lets other processes attach. The address stays that of the former owner, for its users. */
@@ -126,12 +129,13 @@ export class Ownership {
   /** Frees the directory. The users take over when this process has exited. */
   async release(): Promise<void> {
     for (const server of this.servers) server.close();
-    this.removeSockets();
+    this.removeFiles();
     await this.lock?.close();
   }
 
   /** Only the holder of the lock may do this, because the next owner uses the same directory. */
-  private removeSockets(): void {
+  private removeFiles(): void {
+    this.fence?.release();
     // The users may have another TMPDIR, in which their next owner would get new addresses.
     const isHandedOver = this.users.size > 0 && this.state.type !== 'failed';
     if (this.sockets !== '' && !isHandedOver)
@@ -186,28 +190,7 @@ function socketsParent(): string {
   return fits ? usual : '/tmp';
 }
 
-/**
- * True if a process of this user listens as the owner of the directory. Emptying it removes
- * its lock, but not these sockets, which the system closes only when the owner can no longer write.
- */
-async function hasListener(directory: string): Promise<boolean> {
-  const [parent, prefix] = [socketsParent(), socketsPrefix(directory)];
-  for (const name of await readdir(parent).catch(() => [])) {
-    if (!name.startsWith(prefix)) continue;
-    const found = lstatSync(join(parent, name), { throwIfNoEntry: false });
-    if (found?.uid !== process.geteuid?.()) continue;
-    const socket = connect(join(parent, name, USERS_SOCKET));
-    const isConnected = await once(socket, 'connect').then(Boolean, () => false);
-    socket.destroy();
-    if (isConnected) return true;
-  }
-  return false;
-}
-
-/**
- * Resolves to the real path. Throws if the directory holds anything but a store, or was emptied
- * while an owner that still runs had it open.
- */
+/** Resolves to the real path. Throws if the directory holds anything but a store. */
 export async function makeDirectory(path: string): Promise<string> {
   try {
     await mkdir(path, OWNER_ONLY);
@@ -217,13 +200,6 @@ export async function makeDirectory(path: string): Promise<string> {
         'NOT_A_DATA_DIRECTORY',
         `${path} holds other things (${foreign.slice(0, 3).join(', ')}); nothing was changed`,
         'name an empty or a new directory, or one that `open` or --dev has made',
-      );
-    }
-    if (readOwner(path) === null && (await hasListener(path))) {
-      throw KvsError.ofProcess(
-        'IN_USE',
-        `${path} is in use by another process, and has no ${OWNER_FILE}; nothing was changed`,
-        'stop the process that had it open before its files were removed',
       );
     }
     for (const name of [LEADER, SERVER]) await mkdir(join(path, name), OWNER_ONLY);

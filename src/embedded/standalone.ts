@@ -1,4 +1,4 @@
-import { join, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { DEFAULT_BUCKETS } from '../core/common/limits.js';
@@ -7,7 +7,8 @@ import type { RunningViewLeader, ViewLeaderOptions } from '../leader/leader-proc
 import { KvsError } from '../runtime/kvs-error.js';
 import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { type DirectoryIdentity, readIdentity } from '../storage/data-directory.js';
-import { LEADER, SERVER } from './ownership.js';
+import { toError } from '../storage/storage-error.js';
+import { type OwnerFence, LEADER, SERVER } from './fence.js';
 
 const POLL_MS = 2;
 
@@ -50,6 +51,7 @@ export interface StandaloneOptions extends Omit<
  */
 export async function startStandalone(
   options: StandaloneOptions,
+  fence: OwnerFence,
 ): Promise<RunningServer & { readonly server: string }> {
   const { addresses: listen, ...serverOptions } = options;
   const { dataDir: directory, zone, machine, log, insecure = false } = options;
@@ -59,13 +61,13 @@ export async function startStandalone(
   };
   try {
     const [identity, { startViewLeader }, { startServer }] = await Promise.all([
-      readIdentity(join(directory, SERVER)),
+      readIdentity(fence.pathOf(SERVER)),
       import('../leader/leader-process.js'),
       import('../server/start.js'),
     ]);
     const leader = await startViewLeader({
       ...LEADER_OPTIONS,
-      viewStore: join(directory, LEADER),
+      viewStore: fence.pathOf(LEADER),
       listen: listen.leader,
       insecure,
       standalone: { check: (view) => checkAlone(resolve(directory), view, identity) },
@@ -76,20 +78,24 @@ export async function startStandalone(
     started.push(leader);
     const server = await startServer({
       ...serverOptions,
-      dataDir: join(directory, SERVER),
+      dataDir: fence.pathOf(SERVER),
+      checksLogPath: true,
       leader: leader.listen,
       listen: listen.server,
       console: leader.openConsole,
       insecure,
     });
     started.push(server);
-    const failed = Promise.race([leader.failed, server.failed]);
+    const failed = Promise.race([leader.failed, server.failed]).then((error) =>
+      fence.explain(error),
+    );
     await untilServing(leader, identity.incarnation + 1, failed);
+    fence.check();
     const { http, id } = server;
     return { listen: leader.listen, server: server.listen, http, id, failed, stop };
   } catch (error) {
     await stop();
-    throw error;
+    throw fence.explain(toError(error));
   }
 }
 

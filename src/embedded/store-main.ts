@@ -5,8 +5,9 @@ import process from 'node:process';
 
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import { SILENT } from '../runtime/logger.js';
+import { LEADER, SERVER } from './fence.js';
 import { ORDER_VARIABLE, OWNER_FILE, type StoreOrder } from './owner.js';
-import { LEADER, makeDirectory, Ownership, SERVER } from './ownership.js';
+import { makeDirectory, Ownership } from './ownership.js';
 
 /** The defaults of `kvs-server`. */
 const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000, minFreeBytes: 256 * 2 ** 20 };
@@ -50,9 +51,9 @@ setAssertionHandler((invariant) => fail(assertionError(invariant)));
 ownership.onUnused = () => process.exit();
 ownership.add(process.stdin, process.stdout);
 
-// With relative paths, the store never writes into another directory that has taken the name.
+// With relative paths, the store continues if its directory is renamed.
 process.chdir(await makeDirectory(dataDir));
-await ownership.take('.', SERVER_OPTIONS.minFreeBytes, dataDir);
+const fence = await ownership.take('.', SERVER_OPTIONS.minFreeBytes, dataDir);
 await ownership.listen('.');
 const { startStandalone } = await import('./standalone.js');
 const addresses = { leader: ownership.addressOf(LEADER), server: ownership.addressOf(SERVER) };
@@ -61,7 +62,7 @@ const log =
   logLevel === 'silent'
     ? SILENT
     : (await import('../runtime/make-logger.js')).makeLogger(logLevel, 'text', 'kvs');
-const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log });
+const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log }, fence);
 void store.failed.then(fail);
 
 // The next owner creates missing sockets again. An emptied directory may get another store.

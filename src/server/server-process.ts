@@ -67,6 +67,8 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly minFreeBytes: number;
   /** What a start does with a damaged data directory: see docs/operating.md. Default: refuse. */
   readonly ifDamaged?: 'refuse' | 'replace' | 'salvage';
+  /** See `LogSettings.checksPath`. */
+  readonly checksLogPath?: boolean;
   /** Absent: clients are not limited. */
   readonly clientLimits?: ClientLimitOptions;
   /** Absent: the defaults of etcd. */

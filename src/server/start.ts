@@ -29,6 +29,7 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   const { rowBytes } = divideMemory(options.memoryBytes);
   const settings = {
     ...DEFAULT_STORAGE_SETTINGS,
+    log: { ...DEFAULT_STORAGE_SETTINGS.log, checksPath: options.checksLogPath === true },
     engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,

@@ -28,7 +28,7 @@ export async function takeLock(
       if (!isDamage(toError(toError(error).cause))) throw error;
       // LevelDB has got the lock, so no process uses the other files, and they hold nothing.
       for (const name of await readdir(directory)) {
-        if (name !== 'LOCK') await rm(join(directory, name), { force: true });
+        if (name !== 'LOCK') await rm(join(directory, name), { recursive: true, force: true });
       }
       await lock.open();
     });

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer';
+import { access } from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 
@@ -7,6 +8,7 @@ import { ClassicLevel } from 'classic-level';
 import { UnknownFormat } from '../core/common/formats.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { checkReadable, TableCheck } from '../storage/engine/table-check.js';
+import { systemCode } from '../storage/storage-error.js';
 import { EpochMark } from './epoch-mark.js';
 import type { StoredValue, ViewStore } from './port.js';
 
@@ -120,11 +122,15 @@ export class LocalViewStore implements ViewStore {
       }
       await database.put(ROW, sealed(version, bytes), { sync: true });
       await this.mark.raise(version);
+      // Writes to removed files succeed.
+      await access(join(database.location, MARK));
     } catch (error) {
       if (!isForRoom(error)) {
         const message = `cannot write the view in ${this.name}: ${String(error)}`;
         const hint =
-          'what was acknowledged is kept; check the disk, then start the view leader again';
+          systemCode(error) === 'ENOENT'
+            ? 'its files were removed while it was open; stop a store before you remove them'
+            : 'what was acknowledged is kept; check the disk, then start the view leader again';
         throw new ViewStoreError('FAILED', message, hint, error);
       }
       this.wasFull = true;

@@ -1,4 +1,5 @@
 import type { Buffer } from 'node:buffer';
+import { accessSync } from 'node:fs';
 
 import { type Entry, entryBytes } from '../../core/protocol/entry.js';
 import type { LogId, Sequence } from '../../core/common/ids.js';
@@ -14,7 +15,7 @@ import type { Segment } from './scan.js';
 import { FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, frameMark } from './segment.js';
 import type { LogRecord } from '../../core/protocol/outbox.js';
 import { headOf, readRecord, writeRecord } from '../codec/record-codec.js';
-import { remedyFor, StorageError, toError } from '../storage-error.js';
+import { remedyFor, StorageError, systemCode, toError } from '../storage-error.js';
 
 export interface LogSettings {
   /** Size of a segment file. */
@@ -23,6 +24,11 @@ export interface LogSettings {
   readonly retainBytes: number;
   /** Most zeros that are written ahead at rest: see `Preallocation`. Default: a segment. */
   readonly zeroBytes?: number;
+  /**
+   * True if a group counts as durable only while its file still has its path (D2). Writes to a
+   * removed file succeed, and a store without replicas would acknowledge them.
+   */
+  readonly checksPath?: boolean;
 }
 
 export const DEFAULT_LOG_SETTINGS: LogSettings = {
@@ -318,6 +324,7 @@ export class Log {
       }
       hasBlocked = this.writeLone(group, offset);
       if (!hasBlocked) await writeFully(this.last.file, group, offset);
+      if (this.settings.checksPath === true) accessSync(this.last.path);
     } catch (error) {
       this.fail(toError(error));
       return;
@@ -375,9 +382,11 @@ export class Log {
     this.wakeIdle();
     this.callbacks = [];
     this.nextCallbacks = [];
-    const message =
-      `Writing ${this.last.path} failed: ${cause.message}. What was acknowledged is kept. ` +
-      remedyFor(cause);
+    const outcome =
+      systemCode(cause) === 'ENOENT'
+        ? 'Files were removed while they were in use. Stop a store before you remove its files.'
+        : `What was acknowledged is kept. ${remedyFor(cause)}`;
+    const message = `Writing ${this.last.path} failed: ${cause.message}. ${outcome}`;
     this.ports.onFatal(new StorageError('FAILED', message, { cause }));
   }
 }

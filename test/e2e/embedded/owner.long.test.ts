@@ -15,6 +15,7 @@ import process from 'node:process';
 
 import { expect, jest, test } from '@jest/globals';
 
+import type { KvsClient } from '../../../src/client/index.js';
 import { waitFor } from '../../../src/embedded/daemon.js';
 import { open } from '../../../src/embedded/index.js';
 import { readOwner } from '../../../src/embedded/owner.js';
@@ -31,6 +32,7 @@ import {
   start,
   startDev,
   timeoutMs,
+  untilGone,
 } from './support.js';
 
 jest.setTimeout(120_000);
@@ -131,20 +133,76 @@ test('a store whose directory is removed ends, and its client reports that', asy
   expect(existsSync(dataDir)).toBe(false);
 });
 
-test('an emptied directory gets no second owner while the first one can still write (D2)', async () => {
+/** Removes all that a directory holds. */
+function empty(directory: string): void {
+  for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true });
+}
+
+test.each([
+  ['a write', (kvs: KvsClient) => kvs.add('n')],
+  ['a command', (kvs: KvsClient) => kvs.admin.namespaces.create('later')],
+])('%s is not acknowledged after the files of its store were removed (D2)', async (_, call) => {
+  const dataDir = temporaryDirectory();
+  const kvs = await opened(dataDir);
+  await kvs.add('n');
+  const closed = new Promise<void>((resolve) => kvs.on('close', resolve));
+  const owner = ownerOf(dataDir);
+  process.kill(owner, 'SIGSTOP');
+  empty(dataDir);
+  process.kill(owner, 'SIGCONT');
+  // The client may notice the end of its call before the report of the owner.
+  const code = expect.stringMatching(/^(?:FAILED|OUTCOME_UNKNOWN)$/);
+  await expect(call(kvs)).rejects.toMatchObject({ code });
+  await Promise.all([closed, untilGone(owner)]);
+  const message = expect.stringMatching(/ENOENT|were removed/);
+  await expect(kvs.get('n')).rejects.toMatchObject({ code: 'FAILED', message });
+  expect(readdirSync(dataDir)).toEqual([]);
+});
+
+test('an emptied directory gets a new store while its former owner is stopped (D2)', async () => {
   const dataDir = temporaryDirectory();
   const former = await opened(dataDir);
   await former.add('n');
   const owner = ownerOf(dataDir);
   process.kill(owner, 'SIGSTOP');
-  for (const name of readdirSync(dataDir)) rmSync(join(dataDir, name), { recursive: true });
-  const rival = await opened(dataDir).catch((error: unknown) => error);
-  const created = readdirSync(dataDir);
-  process.kill(owner, 'SIGCONT');
-  expect(created).toEqual([]);
-  expect(rival).toMatchObject({ code: 'IN_USE' });
-  expect((await (await opened(dataDir)).add('n')).value).toBe(1);
-  await expect(former.add('n')).rejects.toMatchObject({ code: 'FAILED' });
+  empty(dataDir);
+  const added = former.add('n').catch((error: unknown) => error);
+  const next = await opened(dataDir).finally(() => process.kill(owner, 'SIGCONT'));
+  expect(await added).toMatchObject({ code: 'FAILED' });
+  await untilGone(owner);
+  expect((await next.add('n')).value).toBe(1);
+});
+
+test.each([
+  ['all files', empty],
+  [
+    'the data and the lock',
+    (dataDir: string) => {
+      for (const name of ['leader', 'server']) empty(join(dataDir, name));
+      for (const name of ['owner.json', 'lock/LOCK']) rmSync(join(dataDir, name));
+    },
+  ],
+])('an owner that has lost %s changes no file of the next store (D2)', async (_, remove) => {
+  const dataDir = temporaryDirectory();
+  // Unlike the owner that `open` starts, it does not exit by itself.
+  const former = await startDev(['--data-dir', dataDir], { TMPDIR: temporaryDirectory() });
+  await former.kvs.set('large', 'x'.repeat(2 ** 20));
+  former.child.kill('SIGSTOP');
+  remove(dataDir);
+  const next = await opened(dataDir);
+  await next.add('n');
+  await next.close();
+  const files = (): string[] =>
+    readdirSync(dataDir, { recursive: true, encoding: 'utf8' })
+      .map((name) => `${name} ${statSync(join(dataDir, name)).mtimeMs}`)
+      .toSorted();
+  const before = files();
+  // A stop writes tables and value files, and deletes the tables that it does not know.
+  former.child.kill('SIGTERM');
+  former.child.kill('SIGCONT');
+  expect(await former.ended).toMatchObject({ code: 1, stderr: expect.stringContaining('FAILED') });
+  expect(files()).toEqual(before);
+  expect((await (await opened(dataDir)).add('n')).value).toBe(2);
 });
 
 test.each(['node', 'node24', 'node26'].map(programPath).filter((path) => path !== null))(
