@@ -36,6 +36,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         busy: message.isBusy,
         usages: message.usages.map((one) => ({ ...one })),
         lateMs: message.lateMs,
+        highestVersion: message.highestVersion,
         sentMs: message.sentMs ?? undefined,
         disk: message.disk ?? undefined,
         stall:
@@ -76,6 +77,7 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     isBusy: value.busy,
     usages: value.usages,
     lateMs: value.lateMs,
+    highestVersion: value.highestVersion,
     sentMs: value.sentMs ?? null,
     disk: value.disk ?? null,
     stall: value.stall ?? null,

@@ -405,6 +405,7 @@ const LEADER = {
     heard: SERVERS,
     usages: many(MOST_USAGES),
     lateMs: whole(0, 2 ** 32 - 1),
+    highestVersion: NUMBER,
     sentMs: TIME,
   },
   CommitStall: { buckets: many(MOST_BUCKETS, BUCKET), awaited: SERVERS, ms: NUMBER },

@@ -65,6 +65,7 @@ describe('to the view leader', () => {
           records: whole,
           bytes: whole,
           primaryRecords: whole,
+          highestVersion: whole,
           transfers: some(transfer),
           leaving: fc.boolean(),
           unheard: some(small),

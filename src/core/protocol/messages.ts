@@ -589,6 +589,8 @@ export class Heartbeat {
   readonly stall: CommitStall | null = null;
   /** Time by which its own CPU or disk delayed this heartbeat, ms. */
   readonly lateMs: number = 0;
+  /** Highest version in the logs that it holds. */
+  readonly highestVersion: Version = 0;
   /** Requests a `ClockReading`: the monotonic clock of the server, ms. Mostly null. */
   readonly sentMs: number | null = null;
   /** Null until it is measured. */

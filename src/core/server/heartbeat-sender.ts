@@ -41,7 +41,7 @@ export class HeartbeatSender {
   private dueMs = Infinity;
   private censusMs = -Infinity;
   /** The totals of the last heartbeat that counted them, and its time. */
-  private totals = { records: 0, bytes: 0, primaryRecords: 0 };
+  private totals = { records: 0, bytes: 0, primaryRecords: 0, highestVersion: 0 };
   private countedMs = -Infinity;
   /** Size of each bucket as last reported to the view leader. */
   private readonly told = new Map<BucketId, BucketCount>();
@@ -146,8 +146,9 @@ export class HeartbeatSender {
 
   private count({ all, primaries }: Replicas): void {
     const { store, now } = this.host;
-    const totals = { records: 0, bytes: 0, primaryRecords: 0 };
+    const totals = { records: 0, bytes: 0, primaryRecords: 0, highestVersion: 0 };
     for (const { state } of all.values()) {
+      totals.highestVersion = Math.max(totals.highestVersion, state.version);
       for (const counts of [state.counts(store), causalCounts(store, state.buckets)]) {
         totals.records += counts.records;
         totals.bytes += counts.bytes;

@@ -1,8 +1,8 @@
 import type { NextView } from './next-view.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
-import type { BucketId } from '../common/ids.js';
+import type { BucketId, Version } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { AHEAD_MS, floorAfterLoss, isAhead } from '../view/version-floor.js';
+import { AHEAD_MS, floorAfterLoss, floorAfterReport, isAhead } from '../view/version-floor.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn, liveNamespaces } from '../view/namespace.js';
 import type { View, ViewParameters } from '../view/view.js';
@@ -26,8 +26,8 @@ export type SettingsAnswer =
  * leader when the cluster is founded, and change only by a command after that.
  */
 export class ClusterSettings {
-  /** When this process last raised the floor of versions, monotonic ms. */
-  private raisedMs: number | null = null;
+  /** The last floor that this process set for a restore or a loss, and when, monotonic ms. */
+  private raised: { readonly floor: Version; readonly atMs: number } | null = null;
 
   constructor(
     private readonly draft: NextView,
@@ -54,24 +54,41 @@ export class ClusterSettings {
 
   /** True if this floor of versions is above the present one, and ahead of the clock. */
   isAhead(versionFloor: number): boolean {
-    return isAhead(versionFloor, this.draft.parameters.versionFloor, this.time().wallMs + AHEAD_MS);
+    return isAhead(versionFloor, this.floor, this.time().wallMs + AHEAD_MS);
   }
 
   /** Raises the floor of versions. It never falls. */
   raiseVersions(versionFloor: number, cause = 'a backup is restored'): void {
-    const { parameters } = this.draft;
-    if (versionFloor <= (parameters.versionFloor ?? 0)) return;
+    if (this.setFloor(versionFloor, cause)) {
+      this.raised = { floor: versionFloor, atMs: this.time().now };
+    }
+  }
+
+  /** Call with the highest version that a server reports. */
+  onVersion(reported: Version): void {
+    this.setFloor(floorAfterReport(this.floor, reported), 'a log is far above the floor');
+  }
+
+  private get floor(): Version {
+    return this.draft.parameters.versionFloor ?? 0;
+  }
+
+  /** Returns false if the floor is already as high. */
+  private setFloor(versionFloor: Version, cause: string): boolean {
+    if (versionFloor <= this.floor) return false;
     const reason = `${cause}: versions continue above ${versionFloor}`;
-    this.draft.setParameters({ ...parameters, versionFloor }, reason);
-    this.raisedMs = this.time().now;
+    this.draft.setParameters({ ...this.draft.parameters, versionFloor }, reason);
+    return true;
   }
 
   /** Raises the floor above all versions and revisions that the logs of these buckets lost (D6). */
   skipLostVersions(buckets: ReadonlySet<BucketId>): void {
-    const { draft, raisedMs } = this;
+    const { draft, floor, raised } = this;
     const { now, wallMs } = this.time();
-    const sinceMs = raisedMs === null ? null : now - raisedMs;
-    const firstRevision = floorAfterLoss(draft.parameters.versionFloor ?? 0, sinceMs, wallMs);
+    const firstRevision = Math.max(
+      raised === null ? 0 : floorAfterLoss(raised.floor, now - raised.atMs, wallMs),
+      raised?.floor === floor ? 0 : floorAfterLoss(floor, null, wallMs),
+    );
     this.raiseVersions(firstRevision, 'a loss is accepted');
     const lost = liveNamespaces(draft).filter(({ number, history }) => {
       return history !== undefined && buckets.has(bucketOf(keyIn(number, ''), draft));

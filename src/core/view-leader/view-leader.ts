@@ -447,6 +447,7 @@ export class ViewLeader {
     this.sizes.onReport(from, beat.sizes, this.draft.view);
     this.reachability.heard(from, beat.unheard, now);
     this.change.onTransfers(beat.transfers);
+    this.clusterSettings.onVersion(beat.highestVersion);
     if (this.draft.noteRoom(from, beat.isFull)) this.planSoon(now);
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
     const notice = this.reachability.notice(member, now);

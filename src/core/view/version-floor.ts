@@ -26,6 +26,14 @@ export function isAhead(version: Version, floor: Version | undefined, wallMs: nu
 }
 
 /**
+ * Returns the floor after a server has reported this version. The floor stays so close to the
+ * reported versions that a loss skips them without any clock (D6).
+ */
+export function floorAfterReport(floor: Version, reported: Version): Version {
+  return reported - floor < VERSIONS_SKIPPED / 2 ? floor : Math.min(LIMITS.versionFloor, reported);
+}
+
+/**
  * Returns the floor of versions after an accepted loss (D6). It is above the versions since the
  * last floor if either clock is right. It runs ahead of the wall clock only if `sinceMs` is
  * unknown, because a restore into another cluster has no other source than that clock (B1).

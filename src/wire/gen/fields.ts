@@ -993,6 +993,7 @@ export const FIELDS = {
     heard: [21, 'uint32', 'repeated'],
     busy: [22, 'bool'],
     lateMs: [29, 'uint32'],
+    highestVersion: [33, 'uint64'],
     sentMs: [54, 'double'],
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],

@@ -147,6 +147,16 @@ test.each([
   expect(succeeds(PROBE)).toBe(false);
 });
 
+test('every replica reports the highest version of its logs', () => {
+  const cluster = ordered();
+  const { version } = cluster.run(1, cluster.set('k', 'v'))!;
+  cluster.pass(1000);
+  for (const { toLeaderMessages } of cluster.nodes.values()) {
+    const beat = toLeaderMessages.findLast(({ type }) => type === 'heartbeat');
+    expect(beat).toMatchObject({ highestVersion: version });
+  }
+});
+
 describe('the floor after a loss', () => {
   const NOW = Date.UTC(2030, 0);
   const YEAR_MS = 365 * 24 * 3_600_000;

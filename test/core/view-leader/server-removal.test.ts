@@ -86,6 +86,37 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     expect(revisions).toEqual([parameters.versionFloor]);
   });
 
+  test.each([0, 2 ** 51])('skips lost versions after a restart, by no clock: floor %d', (floor) => {
+    const before = alone(founded(3));
+    before.leader.clusterSettings.raiseVersions(floor);
+    before.pass(50);
+    const { epoch } = before.view;
+    let highest = floor;
+    for (let step = 0; step < 21; step += 1) {
+      highest += 2 ** 29;
+      before.highestVersions.set(2, highest);
+      before.pass(50);
+    }
+    expect(before.view.epoch - epoch).toBeLessThanOrEqual(5);
+    const harness = before.restart();
+    for (const server of [2, 3]) harness.register(server);
+    harness.pass(11_000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true });
+    harness.pass(50);
+    expect(harness.view.parameters.versionFloor).toBeGreaterThan(highest + 2 ** 31);
+  });
+
+  test('counts the time since a restore, also if reports have raised the floor since', () => {
+    const harness = alone(founded(3));
+    harness.leader.clusterSettings.raiseVersions(2 ** 51);
+    harness.now += 10_000_000;
+    harness.highestVersions.set(2, 2 ** 51 + 2 ** 31);
+    harness.pass(20_000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true });
+    harness.pass(50);
+    expect((harness.view.parameters.versionFloor! - 2 ** 51) / 1e10).toBeCloseTo(1);
+  });
+
   test('begins empty only where no live server has a copy, and says so before', () => {
     const two = founded(3);
     two.leader.namespaces.create('other', Mode.Strong, 0, 4);

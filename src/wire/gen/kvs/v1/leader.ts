@@ -486,6 +486,8 @@ export interface Heartbeat {
   busy: boolean;
   /** Time by which the server's own CPU or disk delayed this heartbeat, in milliseconds. */
   lateMs: number;
+  /** Highest version in the logs that the server holds. */
+  highestVersion: number;
   /** Requests a ClockReading: the server's monotonic clock, returned as it is. */
   sentMs?:
     | number
@@ -5083,6 +5085,7 @@ function createBaseHeartbeat(): Heartbeat {
     heard: [],
     busy: false,
     lateMs: 0,
+    highestVersion: 0,
     sentMs: undefined,
     usages: [],
     disk: undefined,
@@ -5172,6 +5175,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.lateMs !== 0) {
       writer.uint32(232).uint32(message.lateMs);
+    }
+    if (message.highestVersion !== 0) {
+      writer.uint32(264).uint64(message.highestVersion);
     }
     if (message.sentMs !== undefined) {
       writer.uint32(433).double(message.sentMs);
@@ -5423,6 +5429,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.lateMs = reader.uint32();
             continue;
           }
+          case 33: {
+            if (tag !== 264) {
+              break;
+            }
+
+            message.highestVersion = longToNumber(reader.uint64());
+            continue;
+          }
           case 54: {
             if (tag !== 433) {
               break;
@@ -5543,6 +5557,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.heard = object.heard?.map((e) => e) || [];
     message.busy = object.busy ?? false;
     message.lateMs = object.lateMs ?? 0;
+    message.highestVersion = object.highestVersion ?? 0;
     message.sentMs = object.sentMs ?? undefined;
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;

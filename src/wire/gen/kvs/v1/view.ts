@@ -189,8 +189,8 @@ export interface ViewParameters {
     | number
     | undefined;
   /**
-   * New versions, and the revisions of new namespaces, are higher than this. A restore and an
-   * accepted data loss raise it.
+   * New versions, and the revisions of new namespaces, are higher than this. A restore, an
+   * accepted data loss, and a log that is 2^31 versions above it raise it.
    */
   versionFloor?:
     | number
