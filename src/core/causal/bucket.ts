@@ -17,7 +17,6 @@ import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import {
   isProvisional,
-  joined,
   lastOf,
   NOTHING_SEEN,
   provisional,
@@ -36,7 +35,7 @@ interface Own {
 
 /**
  * One replica of the causal half of a bucket. The store has the last-writer-wins records, this
- * object their summary. Only `apply` changes it, so a replay of the log restores it.
+ * object their summary. Only `apply` and `Marks` change it, so a replay of the log restores it.
  */
 export class CausalBucket {
   /**
@@ -45,8 +44,8 @@ export class CausalBucket {
    */
   readonly known = new Map<Ordinal, number>();
   /**
-   * What marks have added to `known` under earlier rows. It is kept apart, because holders whose
-   * vectors differ compare their records. An entry is logged when its server goes down.
+   * What `Marks` have added to `known`. It is kept apart, because holders whose vectors differ
+   * compare their records.
    */
   marked = NOTHING_SEEN;
   /** Servers that left the replica set and may still have writes that no other server has. */
@@ -202,7 +201,6 @@ export class CausalBucket {
     }
     this.horizon = Math.max(this.horizon, change.horizon);
     this.whole = whole ?? this.whole;
-    this.marked = joined(this.marked, change.marked);
     for (const record of records) this.merge(record, store, fresh);
     for (const stamp of gone) {
       if (isLost(stamp)) this.endLoss(stamp.key, store);

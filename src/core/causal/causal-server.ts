@@ -53,8 +53,6 @@ const ALL_REMEMBERED = 2 ** 20;
 interface Step {
   readonly row: LogRow;
   readonly old: LogRow | undefined;
-  /** See `CausalReads.markedUnder`. */
-  readonly marked: Vector;
   /** In a skipped view a server may have left the bucket, and come back later. */
   readonly skipped: boolean;
   readonly left: readonly Ordinal[];
@@ -207,7 +205,6 @@ export class CausalServer {
   /** From now on, writes are forwarded to other replicas. */
   prepareToStop(): void {
     this.operations.isStopping = true;
-    this.shareMarks();
   }
 
   /** True while a session could have to wait for a write that only this server has (C1). */
@@ -421,6 +418,7 @@ export class CausalServer {
   adopt(before: View): void {
     const { view, self } = this.host;
     this.reads.onAdopting();
+    this.reads.marks.keepIn(this.buckets, before);
     if (view.namespaces !== before.namespaces) {
       for (const id of this.buckets.keys()) this.graves.search(id);
     }
@@ -436,7 +434,7 @@ export class CausalServer {
       this.rearrange(this.bucket(id), step, unseen);
     }
     for (const server of before.members.keys()) {
-      if (isUp(before, server) && !isUp(view, server)) this.onDown(server);
+      if (isUp(before, server) && !isUp(view, server)) this.sync.stopWith(server);
     }
     this.takeGivenUp();
     for (const [id, row] of isCausal ? view.rows.entries() : []) {
@@ -447,26 +445,14 @@ export class CausalServer {
     this.reads.onAdopted();
   }
 
-  /** Logs the marks of the server, because it could not repeat them after a crash of this one. */
-  private onDown(server: Ordinal): void {
-    const { view } = this.host;
-    this.sync.stopWith(server);
-    for (const bucket of this.buckets.values()) {
-      const row = view.rows[bucket.id];
-      if (row === undefined) continue;
-      const upTo = joined(bucket.marked, this.reads.markedUnder(row, view.epoch)).get(server) ?? 0;
-      if (upTo <= (bucket.known.get(server) ?? 0)) continue;
-      this.change(bucket, { marked: new Map([[server, upTo]]) });
-    }
-  }
-
   /** Adds the marks of servers that stay down to the vectors, so that other holders get them. */
   private shareMarks(): void {
     const { view, now } = this.host;
     for (const server of view.members.keys()) {
       if (isUp(view, server) || !this.upMs.has(server)) this.upMs.set(server, now);
-      const isDue = this.operations.isStopping || now - this.upMs.get(server)! >= AWAY_MS;
+      const isDue = now - this.upMs.get(server)! >= AWAY_MS;
       if (!isDue || isUp(view, server) || isGivenUp(view, server)) continue;
+      this.reads.marks.keepIn(this.buckets, view);
       for (const bucket of this.buckets.values()) {
         const upTo = bucket.marked.get(server) ?? 0;
         if (upTo <= (bucket.known.get(server) ?? 0)) continue;
@@ -533,6 +519,7 @@ export class CausalServer {
       metas.set(causalHalf(id), metaOf({ ...none, cutoffs: cutoffsOf(id) }));
     }
     this.dropped.clear();
+    this.reads.marks.keepIn(this.buckets, this.host.view);
     for (const bucket of this.buckets.values()) {
       if (!bucket.dirty) continue;
       bucket.dirty = false;
@@ -657,16 +644,15 @@ export class CausalServer {
   private stepOf(row: LogRow, old: LogRow | undefined, oldEpoch: Epoch): Step {
     const holders = holdersOf(row);
     const before = old === undefined ? [] : Array.from(holdersOf(old));
-    const marked = old === undefined ? NOTHING_SEEN : this.reads.markedUnder(old, oldEpoch);
     const skipped = this.host.view.epoch > oldEpoch + 1;
     const left = before.filter((server) => !holders.has(server));
     const stayed = new Set(before.filter((server) => !skipped && holders.has(server)));
-    return { row, old, marked, skipped, left, stayed };
+    return { row, old, skipped, left, stayed };
   }
 
   /** `unseen`: a clock later than all tombstones that other servers may have removed. */
   private rearrange(bucket: CausalBucket, step: Step, unseen: number): void {
-    const { row, old, marked, skipped, left, stayed } = step;
+    const { row, old, skipped, left, stayed } = step;
     const { view, self } = this.host;
     const holders = holdersOf(row);
     const former = [...bucket.former, ...left.filter((one) => !bucket.former.has(one))].filter(
@@ -676,7 +662,6 @@ export class CausalServer {
       former.length === bucket.former.size && former.every((one) => bucket.former.has(one));
     const whole = this.staysWhole(bucket, row, old);
     const horizon = skipped && whole && this.mayHaveLeft(row, old) ? unseen : 0;
-    bucket.marked = joined(marked, bucket.marked);
     if (!same || horizon > bucket.horizon || whole !== bucket.whole) {
       this.change(bucket, { former, whole, horizon });
     }

@@ -1,6 +1,8 @@
 import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
+import { Marks } from './marks.js';
+import { NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
 import { ONE_CLOCK } from '../protocol/server-clocks.js';
@@ -68,7 +70,7 @@ const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
  */
 export class CausalReads {
   private readonly waiting = new Map<BucketId, Waiting[]>();
-  private readonly marks = new Map<Ordinal, Pick<CausalMark, 'epoch' | 'upTo' | 'isConfirmed'>>();
+  readonly marks: Marks;
   /** A mark of each server that does not count yet. */
   private readonly announced = new Map<Ordinal, CausalMark>();
   /** Buckets with parked reads that the cutoffs in a mark may decide. */
@@ -79,7 +81,9 @@ export class CausalReads {
     private readonly host: ServerContext,
     private readonly clock: CausalClock,
     private readonly callbacks: Callbacks,
-  ) {}
+  ) {
+    this.marks = new Marks(host.self);
+  }
 
   submit(request: number, operation: Operation, bucket: BucketId): void {
     const untilMs = this.host.now + operation.timeoutMs;
@@ -395,13 +399,16 @@ export class CausalReads {
     const present = this.host.view.epoch;
     let news = false;
     for (const [from, announced] of this.announced) {
-      const { epoch, upTo, isConfirmed } = announced;
       const mark = this.marks.get(from);
       // A mark for a later view must not replace the one that counts now.
-      if (mark !== undefined && mark.epoch <= present && epoch > present) continue;
+      if (mark !== undefined && mark.epoch <= present && announced.epoch > present) continue;
       if (!this.hasTaken(from, announced)) continue;
       this.announced.delete(from);
-      this.marks.set(from, { epoch, upTo, isConfirmed });
+      const marked = this.marks.take(from, announced);
+      if (marked !== null) {
+        const change = { ...NO_CAUSAL_CHANGE, marked };
+        this.host.outbox.persist({ type: 'causal', bucket: 0, change });
+      }
       news = true;
     }
     if (news) this.retryAll();
@@ -420,23 +427,6 @@ export class CausalReads {
     for (const [bucket, list] of Array.from(this.waiting)) {
       if (list.some(({ untilMs }) => now >= untilMs)) this.expire(bucket, list);
     }
-  }
-
-  /**
-   * Returns the vector that marks gave for the bucket while `row` was in force, in a view with that
-   * epoch. Marks say nothing about a later row.
-   */
-  markedUnder(row: LogRow, epoch: Epoch): Map<Ordinal, number> {
-    const { self } = this.host;
-    const marked = new Map<Ordinal, number>();
-    // A row keeps its epoch when learners come, so only replicas were counted all the time.
-    if (!row.replicas.includes(self)) return marked;
-    for (const server of row.replicas) {
-      const mark = this.marks.get(server);
-      if (mark?.isConfirmed !== true || mark.epoch > epoch || row.epoch > mark.epoch) continue;
-      marked.set(server, mark.upTo);
-    }
-    return marked;
   }
 
   retryAll(): void {

@@ -22,7 +22,7 @@ export interface CausalChange {
   readonly gone: readonly Gone[];
   /** Merged into `CausalBucket.known`, except for the entry `SKIPPED`. */
   readonly known: Vector;
-  /** Merged into `CausalBucket.marked`. */
+  /** A mark of another server: see `Marks`. It belongs to no bucket. */
   readonly marked: Vector;
   /** Raises `CausalBucket.horizon`, as removed records do; 0: does not. */
   readonly horizon: number;

@@ -6,6 +6,7 @@ import { CausalBucket, latest } from '../causal/bucket.js';
 import { type CausalChange, type Cutoff, SKIPPED } from '../protocol/causal-change.js';
 import { withCutoff } from '../causal/cutoffs.js';
 import { holdersOf } from '../causal/gossip.js';
+import { Marks } from '../causal/marks.js';
 import { strongHalf } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
 import type { Entry } from '../protocol/entry.js';
@@ -83,6 +84,7 @@ export class LogReplay {
   private number = 0;
   private clock = 0;
   private cutoffs: readonly Cutoff[] = [];
+  private readonly marks: Marks;
 
   constructor(
     metas: ReadonlyMap<LogId | BucketId, ReplicaMeta>,
@@ -91,6 +93,7 @@ export class LogReplay {
     private readonly self: Ordinal,
     unread: readonly Unread[] = [],
   ) {
+    this.marks = new Marks(self);
     for (const one of unread) applyUnread(this.unread, one);
     const isVoid = (bucket: BucketId): boolean => {
       return this.position < (this.clearedAt.get(bucket) ?? 0);
@@ -239,11 +242,18 @@ export class LogReplay {
       state.promised = state.newestBallot;
     }
     const { view, logs, unread, number, clock, cutoffs } = this;
-    if (view !== null) this.noteWhoLeft(view);
+    if (view !== null) {
+      this.noteWhoLeft(view);
+      this.marks.keepIn(this.causal, view);
+    }
     return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock, cutoffs } };
   }
 
   private replayCausal(id: BucketId, change: CausalChange): void {
+    if (change.marked.size > 0) {
+      this.marks.replay(change.marked);
+      return;
+    }
     this.clock = latest(this.clock, change);
     this.cutoffs = change.cutoffs.reduce(withCutoff, this.cutoffs);
     this.number = Math.max(this.number, change.known.get(SKIPPED) ?? 0);
@@ -280,6 +290,7 @@ export class LogReplay {
       if (isAdmitted) state.received = { records: 0, bytes: 0 };
     }
     if (before === null || !hasCausal(next)) return;
+    this.marks.keepIn(this.causal, before);
     for (const [id, row] of before.rows.entries()) {
       const follower = next.rows[id];
       if (follower === undefined || follower === row) continue;

@@ -45,7 +45,7 @@ test('a record that a message takes along does not change with the next write', 
 test('a checkpoint keeps the marks of a bucket apart from its vector', () => {
   const [before, after] = [new CausalBucket(5, 1), new CausalBucket(5, 1)];
   const marked = new Map([[2, 7]]);
-  before.apply(changeOf({ marked }), new MapStore(), false);
+  before.marked = marked;
   after.load(before.meta(0, 0, []), new MapStore());
   expect([after.marked, after.known]).toEqual([marked, NOTHING_SEEN]);
 });

@@ -1,9 +1,12 @@
 // Causal traffic follows the servers and the written buckets, not the number of buckets.
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { isCausal } from '../../../src/core/protocol/causal-messages.js';
+import type { ReplicaMeta } from '../../../src/core/protocol/messages.js';
+import type { Recovered } from '../../../src/core/server/log-replay.js';
 import type { View } from '../../../src/core/view/view.js';
+import { type Cluster, recover } from '../cluster.js';
 import { rowOf, viewOf, withBuckets } from '../views.js';
 import { Carts, Session, viewOfCarts, withDown } from './carts.js';
 
@@ -97,6 +100,58 @@ test.each([0, 12_000])('the marks of a server that is down for %d ms survive a c
   const { length } = log;
   cluster.pass(12_000);
   expect(log.slice(length).filter(({ type }) => type === 'causal')).toEqual([]);
+});
+
+describe('the marks of a server that has failed survive a crash of all other holders', () => {
+  function failed(): { cluster: Cluster; readsAt: (server: number) => (string | null)[] } {
+    const carts = new Carts(THREE, [4], viewWith(8, 1));
+    const anna = writeMany(carts);
+    carts.cluster.pass(20);
+    carts.cut(1);
+    const readsAt = (server: number) => KEYS.map((key) => anna.get(server, key));
+    return { cluster: carts.cluster, readsAt };
+  }
+
+  const KEYS = Array.from({ length: 20 }, (_, at) => `key ${at}`);
+  const ALL = KEYS.map(() => 'value');
+  const DOWN = withDown(viewWith(8, 2), 1);
+
+  test.each(['no view', 'a durable view', 'a later view'])('with %s of the failure', (view) => {
+    const { cluster, readsAt } = failed();
+    if (view === 'a durable view') cluster.node(2).log.push({ type: 'view', view: DOWN });
+    for (const server of [2, 3]) cluster.restart(server, 2);
+    if (view !== 'no view') cluster.adopt(DOWN, [2, 3]);
+    cluster.pass(1100);
+    expect([readsAt(2), readsAt(3)]).toEqual([ALL, ALL]);
+  });
+
+  test('in a checkpoint, which has the buckets again only after new marks', () => {
+    const { cluster } = failed();
+    const { machine, store, log } = cluster.node(2);
+    const marksOf = ({ causal }: Recovered) =>
+      Array.from(causal.buckets.values(), ({ marked }) => marked.get(1));
+    const logged = marksOf(recover(log, store, { self: 2 }));
+    expect(logged).toEqual(Array(8).fill(expect.any(Number)));
+    const metas = machine.takeDirty() as Map<number, ReplicaMeta>;
+    expect(marksOf(recover([], store, { self: 2, metas, view: machine.view }))).toEqual(logged);
+    cluster.pass(2000);
+    expect(Array.from(machine.takeDirty().values()).filter((one) => one?.causal)).toEqual([]);
+  });
+});
+
+test('a logged mark does not count for a bucket that the server gets later (D5)', () => {
+  const viewOn = (epoch: number, replicas: number[]) =>
+    viewOfCarts(epoch, replicas, replicas, THREE);
+  const carts = new Carts([1, 2], [3], viewOn(1, [1, 2]));
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  anna.set(1, 'key', 'value');
+  cluster.pass(1000);
+  carts.cut(3);
+  cluster.adopt(viewOn(2, THREE));
+  cluster.restart(3, 2);
+  cluster.pass(1100);
+  expect(anna.ask(3, 'key')).toBeUndefined();
 });
 
 test('marks that a server sent while it was shown as down survive a clean stop', () => {
