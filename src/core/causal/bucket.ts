@@ -152,6 +152,18 @@ export class CausalBucket {
     return lostRecord(key, this.self, { known: this.stored(), clock: this.clock, fingerprint });
   }
 
+  /** True if the key has a record, durable or not. */
+  has(key: Key, store: StateStore): boolean {
+    return this.unsafeByKey.has(key) || this.held(key, store) !== null;
+  }
+
+  /** True if the record of the key is lost here, or the row of this write has vanished (D7). */
+  isRepairedBy(stamp: Stamp & { readonly key: Key }, store: StateStore): boolean {
+    const held = this.held(stamp.key, store);
+    if (held !== null) return isLost(held);
+    return !isLost(stamp) && this.knows(stamp) && !this.hasRemoved(stamp);
+  }
+
   /** True when the key still holds that write. */
   holds({ key, writer, number }: Gone, store: StateStore): boolean {
     // A replay must not end at a record that is damaged.

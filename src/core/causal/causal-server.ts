@@ -141,7 +141,7 @@ export class CausalServer {
       confirmation: this.confirmation,
       proofs: this.proofs,
       serves: (id, row) => this.serves(id, row),
-      lags: (id) => this.intake.lags(id),
+      intake: this.intake,
       hasRest: (bucket, server, epoch) => this.hasRest(bucket, server, epoch),
       change: (bucket, change, fresh) => this.change(bucket, change, fresh),
       onWritten: (id, number) => {
@@ -169,7 +169,10 @@ export class CausalServer {
       tombstoneFor: (bucket, key) => this.graves.standingFor(bucket, key),
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
-      onPartial: (bucket) => this.reads.retry(bucket.id),
+      onPartial: (bucket, from, isWhole) => {
+        this.mending.onPartial(bucket, from, isWhole);
+        this.reads.retry(bucket.id);
+      },
     });
     // A lost record may have hidden a tombstone.
     this.mending = new Mending(host, this.buckets, this.sync, (id) => this.graves.search(id));
@@ -536,7 +539,6 @@ export class CausalServer {
     return bucket;
   }
 
-  /** `fresh`: see `CausalBucket.apply`. */
   /** Begins the repair of the records that writes have found damaged, and may have left lost. */
   private takeDamage({ damage }: CausalBucket): void {
     if (damage.length === 0) return;
@@ -546,6 +548,7 @@ export class CausalServer {
     }
   }
 
+  /** `fresh`: see `CausalBucket.apply`. */
   private change(bucket: CausalBucket, change: Partial<CausalChange>, fresh = false): void {
     const { host } = this;
     const whole: CausalChange = { ...NO_CAUSAL_CHANGE, ...change };
@@ -555,6 +558,7 @@ export class CausalServer {
     for (const record of whole.records) {
       if (isLost(record)) host.readAgain(causalHalf(bucket.id), record.key, new Set());
     }
+    this.intake.onChange(bucket, whole);
     bucket.apply(whole, host.store, fresh);
     this.takeDamage(bucket);
     host.outbox.persist({ type: 'causal', bucket: bucket.id, change: whole });
@@ -573,7 +577,8 @@ export class CausalServer {
     const { since, upTo, leaving, records, isConfirmed } = message;
     const have = isConfirmed ? (bucket.known.get(from) ?? 0) : lastOf(bucket.known, from);
     // If values are left out, a comparison brings the tombstones of this push and of later ones.
-    if (have >= since && (upTo <= have || this.intake.admit(records).length === records.length)) {
+    const isAdmitted = (): boolean => this.intake.admit(bucket, records).length === records.length;
+    if (have >= since && (upTo <= have || isAdmitted())) {
       // While our view has the sender as a holder, the answer shows that, and it repeats this.
       const left = leaving && !holdersOf(row).has(from) && bucket.former.has(from);
       const former = left ? Array.from(bucket.former).filter((server) => server !== from) : null;

@@ -1,47 +1,80 @@
-import type { BucketId, Ordinal } from '../common/ids.js';
-import { type CausalRecord, isLost, recordWireBytes } from '../protocol/causal-record.js';
+import type { BucketId, Key, Ordinal } from '../common/ids.js';
+import type { CausalChange } from '../protocol/causal-change.js';
+import { recordWireBytes, type CausalRecord, isLost } from '../protocol/causal-record.js';
 import type { ServerContext } from '../protocol/server-context.js';
+import type { CausalBucket } from './bucket.js';
 
-/** Budget of a full disk for the values of other holders, in multiples of `chunkBytes`. */
+/** Budget of a full disk for values, and again for tombstones, in multiples of `chunkBytes`. */
 const CHUNKS_WHILE_FULL = 64;
+/** Estimated size of a tombstone without its key. */
+const TOMBSTONE_BYTES = 128;
 /** Pause after a comparison that left values out, before the next one with the same server. */
 const PAUSE_MS = 5000;
 
 /**
- * Limits the values that a server with a full disk stores from other holders. The budget lets a
- * server return that only restarted. Beyond it only tombstones pass, because they free space. A
- * value that is left out is a lost message: the caller must adopt no vector that stands for it.
+ * Limits the causal records that a server with a full disk stores. The budget for values lets a
+ * server return that only restarted. The one for tombstones of absent keys lets it catch up when
+ * the values that it lacks are deleted. Other tombstones and repairs always pass, because they take
+ * the place of a record. A record that is left out is a lost message: the caller must adopt no
+ * vector that stands for it.
  */
 export class Intake {
   /** Bytes of values that were stored since the disk became full. */
   private spentBytes = 0;
+  /** Bytes of the tombstones of absent keys since then, less those that were removed. */
+  private tombstoneBytes = 0;
   /** Buckets that lack values, and when a comparison with each server last left some out. */
   private readonly lagging = new Map<BucketId, Map<Ordinal, number>>();
 
-  constructor(private readonly host: Pick<ServerContext, 'self' | 'now' | 'room' | 'settings'>) {}
+  constructor(
+    private readonly host: Pick<ServerContext, 'self' | 'now' | 'room' | 'settings' | 'store'>,
+  ) {}
 
   /** True while no values are stored. */
   get isClosed(): boolean {
+    return this.exceeds(Math.max(this.spentBytes, this.tombstoneBytes));
+  }
+
+  private exceeds(bytes: number): boolean {
     const { room, self, settings } = this.host;
-    return room.isFull(self) && this.spentBytes >= CHUNKS_WHILE_FULL * settings.chunkBytes;
+    return room.isFull(self) && bytes >= CHUNKS_WHILE_FULL * settings.chunkBytes;
+  }
+
+  hasRoomForTombstone(bucket: CausalBucket, key: Key): boolean {
+    return !this.exceeds(this.tombstoneBytes) || bucket.has(key, this.host.store);
+  }
+
+  /** Call before the change is applied. */
+  onChange(bucket: CausalBucket, { records, gone }: CausalChange): void {
+    const { room, self, store } = this.host;
+    if (!room.isFull(self)) return;
+    let bytes = this.tombstoneBytes;
+    for (const record of records.filter(isTombstone)) {
+      const isAdded = !bucket.has(record.key, store) && !bucket.hasRemoved(record);
+      if (isAdded) bytes += TOMBSTONE_BYTES + record.key.length;
+    }
+    for (const { key } of gone) bytes -= TOMBSTONE_BYTES + key.length;
+    this.tombstoneBytes = Math.max(0, bytes);
   }
 
   tick(): void {
     if (this.host.room.isFull(this.host.self)) return;
-    this.spentBytes = 0;
+    this.spentBytes = this.tombstoneBytes = 0;
     this.lagging.clear();
   }
 
   /** Returns the records that may be stored. The last message may exceed the budget. */
-  admit(records: readonly CausalRecord[]): readonly CausalRecord[] {
+  admit(bucket: CausalBucket, records: readonly CausalRecord[]): readonly CausalRecord[] {
     if (!this.host.room.isFull(this.host.self)) return records;
-    const values = records.filter((record) => !isTombstone(record));
     if (!this.isClosed) {
-      for (const record of values) this.spentBytes += recordWireBytes(record);
+      for (const record of records) if (!isTombstone(record)) this.spentBytes += recordWireBytes(record);
       return records;
     }
+    const passes = (record: CausalRecord): boolean =>
+      bucket.isRepairedBy(record, this.host.store) ||
+      (isTombstone(record) && this.hasRoomForTombstone(bucket, record.key));
     // A lost record and the tombstone that it hides are taken together, or not at all.
-    const keys = new Set(values.map(({ key }) => key));
+    const keys = new Set(records.filter((record) => !passes(record)).map(({ key }) => key));
     return records.filter(({ key }) => !keys.has(key));
   }
 

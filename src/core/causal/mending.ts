@@ -156,6 +156,14 @@ export class Mending {
     else this.askNext(bucket, asked);
   }
 
+  /**
+   * Like `onSynced`, but a full disk has left out records of keys that are not lost. The row of one
+   * of these keys may be among those that have vanished.
+   */
+  onPartial(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void {
+    if (!this.miscounted.has(bucket.id)) this.onSynced(bucket, from, isWhole);
+  }
+
   private stillLost(id: BucketId): Key[] {
     return Array.from(this.keys.get(id)?.keys() ?? []).filter((key) => this.isLost(id, key));
   }

@@ -5,12 +5,14 @@ import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
 import type { ContextProofs } from './context-proofs.js';
+import type { Intake } from './intake.js';
 import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
 import { CausalWrites, ttlOf } from './writes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
+import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { hasCausal } from '../view/namespace.js';
@@ -27,8 +29,7 @@ interface CausalBuckets {
   readonly proofs: ContextProofs;
   /** True if this server serves the causal half of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
-  /** See `Intake.lags`. */
-  readonly lags: (id: BucketId) => boolean;
+  readonly intake: Intake;
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
   readonly hasRest: (bucket: CausalBucket, server: Ordinal, epoch: Epoch) => boolean;
   readonly change: (bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean) => void;
@@ -75,8 +76,8 @@ export class CausalOperations {
         return mayBeLost ? (bucket.known.get(host.self) ?? 0) : writes.number;
       },
       unconfirmed: (bucket) => (isConfirmed(bucket) ? undefined : buckets.knownByOthers(bucket.id)),
-      isBetterElsewhere: ({ hops }, id, row) =>
-        buckets.lags(id) && hops < LIMITS.hops && this.othersUp(row).length > 0,
+      isBetterElsewhere: (operation, id, row) =>
+        buckets.intake.lags(id) && this.mayPass(operation, row),
       pass: (request, operation, id, row) => this.pass(request, operation, id, row),
       answer,
     });
@@ -157,9 +158,18 @@ export class CausalOperations {
     // A signed clock is that of a stored write, which may never reach this server's buckets.
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.refuse(request, bucket, Code.Invalid, excess);
+    } else if (this.isDeleteWithoutRoom(operation, bucket)) {
+      const why = `${host.room.objectionTo([host.self])}, and it has no record of that key`;
+      if (this.mayPass(operation, row)) this.pass(request, operation, bucket, row);
+      else host.refuse(request, bucket, Code.DiskFull, why);
     } else if (isWrite(operation)) {
       this.writes.take(request, operation, this.buckets.bucket(bucket));
     } else this.reads.submit(request, operation, bucket);
+  }
+
+  private isDeleteWithoutRoom({ kind, key }: Operation, id: BucketId): boolean {
+    const { intake, bucket } = this.buckets;
+    return kind === OperationKind.Delete && !intake.hasRoomForTombstone(bucket(id), key);
   }
 
   /** Call with each tick. Retries what waited, once the time of the servers is known. */
@@ -192,6 +202,10 @@ export class CausalOperations {
       return;
     }
     host.forward(to, request, operation, row);
+  }
+
+  private mayPass({ hops }: Operation, row: LogRow): boolean {
+    return hops < LIMITS.hops && this.othersUp(row).length > 0;
   }
 
   private othersUp({ replicas }: LogRow): Ordinal[] {

@@ -35,7 +35,7 @@ import { isGivenUp } from '../view/view.js';
 
 /** Bytes of records in one message. The last record may exceed them. */
 const PART_BYTES = 512 * 1024;
-/** Keys of a part without values. The tombstone of an expired value needs a read of that value. */
+/** Keys of a part without values. Each needs a read of the store. */
 const PART_TOMBSTONES = 64;
 /**
  * Attempts to send a message before the comparison is given up. The pause doubles after each one,
@@ -88,6 +88,8 @@ interface Work {
   /** Last key of the range, or '' for the end of the bucket. */
   readonly end: Key;
   readonly wanted: Key[];
+  /** Number of the first wanted keys, which repair damage here. A full disk takes their values. */
+  readonly repairs: number;
   readonly given: Key[];
   /** Writes that the other server holds, and that we have seen and removed. */
   readonly gone: KeyStamp[];
@@ -112,7 +114,7 @@ interface Callbacks {
    */
   onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void;
   /** Call when a comparison has ended in which values were left out here. */
-  onPartial(bucket: CausalBucket): void;
+  onPartial(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void;
 }
 
 /**
@@ -337,7 +339,7 @@ export class RecordComparison {
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
     const { horizon, wanted, round, part, gone, wantsNoValues } = message;
-    const admitted = this.intake.admit(message.records);
+    const admitted = this.intake.admit(bucket, message.records);
     const isRefused = admitted.length < message.records.length;
     const records = admitted.filter((record) => this.isNews(record, bucket));
     // A server with a full disk repeats its comparisons, which must not fill the log here.
@@ -367,7 +369,7 @@ export class RecordComparison {
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
     const isWhole = covers(theirs.known, round.known);
-    const change = this.changeBy(this.admit(round, message), theirs.known, work, bucket);
+    const change = this.changeBy(this.admit(round, message, bucket), theirs.known, work, bucket);
     round.isRefused ||= message.isRefused;
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);
@@ -382,7 +384,7 @@ export class RecordComparison {
     if (round.isPartial) {
       if (change.records.length > 0) this.callbacks.change(bucket, change);
       this.rounds.delete(bucket.id);
-      this.callbacks.onPartial(bucket);
+      this.callbacks.onPartial(bucket, from, isWhole);
       return;
     }
     // A server that left the bucket may not have learned which others have left for good.
@@ -415,9 +417,9 @@ export class RecordComparison {
   }
 
   /** Returns the part without the values that a full disk leaves out, at either end. */
-  private admit(round: Round, message: CausalRecords): CausalRecords {
+  private admit(round: Round, message: CausalRecords, bucket: CausalBucket): CausalRecords {
     const { asked } = round;
-    const records = this.intake.admit(message.records);
+    const records = this.intake.admit(bucket, message.records);
     const wantedNoValues = asked?.type === 'causalPull' && asked.wantsNoValues;
     round.isPartial ||= records.length < (wantedNoValues ? message.keys : message.records.length);
     return { ...message, records };
@@ -459,6 +461,7 @@ export class RecordComparison {
     const work: Work = {
       end,
       wanted: [],
+      repairs: 0,
       given: [],
       gone: [],
       lost: new Set(),
@@ -466,15 +469,16 @@ export class RecordComparison {
       givenTo: 0,
       goneTo: 0,
     };
+    const repairs: Key[] = [];
     for (const stamp of stamps) {
       const { key, writer, number } = stamp;
       const held = bucket.get(key, this.host.store);
       if (held === null) {
         if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
-        else work.wanted.push(key);
+        else (bucket.isRepairedBy(stamp, this.host.store) ? repairs : work.wanted).push(key);
       } else if (isLost(stamp) || isLost(held)) {
         // The order is unknown, so both ends merge both.
-        work.wanted.push(key);
+        (isLost(held) ? repairs : work.wanted).push(key);
         work.given.push(key);
         if (isLost(held)) work.lost.add(key);
       } else if (isSameWrite(stamp, held)) {
@@ -485,7 +489,7 @@ export class RecordComparison {
       } else if (isLater(stamp, held)) work.wanted.push(key);
       else work.given.push(key);
     }
-    return work;
+    return { ...work, wanted: [...repairs, ...work.wanted], repairs: repairs.length };
   }
 
   private goOn(round: Round, bucket: BucketId, after: Key): void {
@@ -531,7 +535,10 @@ export class RecordComparison {
     work.goneTo += dropped.length;
     const shown = round.showsKnown ? round.known : NOTHING_SEEN;
     const known = end === '' && isShown(work) && !round.isRefused ? shown : null;
-    const keys = portionOf(wanted, wantedTo, chunkBytes, stampBytes);
+    const { isClosed } = this.intake;
+    const isRepair = isClosed && wantedTo < work.repairs;
+    const due = isRepair ? wanted.slice(0, work.repairs) : wanted;
+    const keys = portionOf(due, wantedTo, chunkBytes, stampBytes);
     round.attempts = 0;
     const { id, horizon } = bucket;
     const { round: number, part } = round;
@@ -542,7 +549,7 @@ export class RecordComparison {
       round: number,
       part,
       wanted: keys,
-      wantsNoValues: this.intake.isClosed,
+      wantsNoValues: isClosed && !isRepair,
       records: round.showsKnown ? records : records.filter((record) => !isLost(record)),
       known,
       horizon,

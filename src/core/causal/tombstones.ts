@@ -53,7 +53,8 @@ interface Callbacks {
  * writes that were here when it was found, and this server has all that they had accepted until
  * then. Every write that it must supersede has met it by then (D5). Each holder finds expired
  * records by itself. They go `TIME_ERROR` after their expiry, when they have expired by the clock
- * of every server. Records of deleted namespaces go at once.
+ * of every server. Records of deleted namespaces go at once. While a disk is full, an expired value
+ * becomes a tombstone first, because the holder with that disk may lack writes for a long time.
  */
 export class Tombstones {
   private readonly tombs = new Map<BucketId, Map<Key, Tomb>>();
@@ -64,9 +65,11 @@ export class Tombstones {
   private readonly walks: SharedWalks;
   /** Records of the last sweep that the pause has not made up for. */
   private owed = 0;
+  /** True if a disk was full at the last tick. */
+  private isShort = false;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect'>,
+    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect' | 'room'>,
     private readonly clock: Pick<CausalClock, 'time' | 'isConfirmed'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
@@ -111,12 +114,14 @@ export class Tombstones {
     const head = stored === undefined ? null : fromStored(stored);
     if (head === null || isLost(head) || (head.value !== null && !this.hasExpired(head)))
       return null;
-    const record = bucket.get(key, store)!;
-    return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
+    return tombstoneOf(head);
   }
 
   /** Call about once a second. */
   tick(): void {
+    const { isAnyFull } = this.host.room;
+    if (isAnyFull && !this.isShort) for (const id of this.buckets.keys()) this.search(id);
+    this.isShort = isAnyFull;
     this.owed -= RECORDS_PER_TICK;
     if (this.owed <= 0 && this.walks.isIdle) this.sweepDue();
     for (const bucket of this.buckets.values()) this.dropTombs(bucket);
@@ -170,6 +175,7 @@ export class Tombstones {
     const page = (stored: readonly StoredRecord[]): boolean => {
       const need = new Map(bucket.known);
       const gone: Gone[] = [];
+      const records: CausalRecord[] = [];
       for (const each of stored) {
         const record = fromStored(each);
         if (isLost(record)) {
@@ -178,9 +184,11 @@ export class Tombstones {
         }
         if (this.isDeleted(record.key)) gone.push(record);
         else if (record.value !== null && !this.hasExpired(record)) this.note(bucket.id, record);
-        else if (bucket.holds(record, host.store)) this.bury(bucket.id, record, need);
+        else if (!bucket.holds(record, host.store)) continue;
+        else if (record.value !== null && this.isShort) records.push(tombstoneOf(record));
+        else this.bury(bucket.id, record, need);
       }
-      if (gone.length > 0) callbacks.change(bucket, { gone });
+      if (gone.length + records.length > 0) callbacks.change(bucket, { records, gone });
       return true;
     };
     const done = (isIntact: boolean): void => {
@@ -235,4 +243,9 @@ export class Tombstones {
     this.tombs.delete(bucket.id);
     if (this.crowded.delete(bucket.id)) this.search(bucket.id);
   }
+}
+
+/** Returns the same write without its value, if it is a delete or has expired. */
+function tombstoneOf(record: CausalRecord): CausalRecord {
+  return { ...record, value: null, ended: Math.max(record.ended, record.expires) };
 }

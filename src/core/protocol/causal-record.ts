@@ -63,13 +63,15 @@ type Order = Pick<Stamp, 'clock' | 'origin'>;
 
 /**
  * True when `left` replaces `right`. Of two copies of one write, every replica keeps the one that
- * expires first, because a session may have seen that it had expired.
+ * expires first, because a session may have seen that it had expired. The tombstone of an expired
+ * value replaces that value.
  */
 export function replaces(left: CausalRecord, right: CausalRecord): boolean {
   if (!isSameWrite(left, right)) return isLater(left, right);
   if (left.expires !== right.expires) return left.expires < right.expires;
   if (left.writer !== right.writer) return left.writer > right.writer;
-  return left.number > right.number;
+  if (left.number !== right.number) return left.number > right.number;
+  return left.value === null && right.value !== null;
 }
 
 /** Returns the clock, or 0 if it is not valid: see `LAST_CLOCK`. */

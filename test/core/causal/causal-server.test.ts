@@ -3,6 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { CausalBucket } from '../../../src/core/causal/bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../../../src/core/protocol/causal-change.js';
+import { FullDisks } from '../../../src/core/common/full-disks.js';
 import { Tombstones } from '../../../src/core/causal/tombstones.js';
 import type { CausalRecord } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
@@ -58,6 +59,7 @@ describe('a tombstone', () => {
     const host = {
       view: viewOf(1, rowOf(1, [1, 2]), [1, 2]),
       store,
+      room: new FullDisks(),
       outbox: null as never,
       expect: () => 0,
     };

@@ -1,9 +1,11 @@
-// A holder whose disk is full stores a bounded amount of values, and all deletes.
+// A holder whose disk is full stores a bounded amount, and all deletes of its keys.
 import { describe, expect, test } from '@jest/globals';
 
-import { causalHalf, recordWireBytes } from '../../../src/core/protocol/causal-record.js';
+import { Code } from '../../../src/core/common/codes.js';
+import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
+import { recordWireBytes, causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
-import { Carts, Session, viewOfCarts } from './carts.js';
+import { Carts, Session, viewOfCarts, withDown } from './carts.js';
 
 const MiB = 1024 * 1024;
 const VALUE = 'v'.repeat(100_000);
@@ -198,4 +200,92 @@ test('a tombstone that arrives before its vector stays, and supersedes a late va
   carts.heal();
   cluster.pass(8000);
   for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).not.toContain(keyIn(1, 'key'));
+});
+
+describe('tombstones of keys that a full holder never had', () => {
+  const ABSENT = keysOf('k'.repeat(4000), 1500);
+  const keyBytes = (carts: Carts, server: number): number =>
+    storedKeys(carts, server).join('').length;
+
+  /** Server 3 is full. No tombstone can be removed, because server 2 is cut off. */
+  function deletedAt(server: number): { carts: Carts; codes: Set<Code | undefined> } {
+    const carts = new Carts([1, 2, 3]);
+    const anna = new Session(carts, 'anna');
+    anna.set(1, 'old', 'value');
+    carts.cluster.pass(1000);
+    fill(carts, 3);
+    carts.cut(2);
+    carts.cluster.adopt(withDown(viewOfCarts(2, [1, 2, 3]), 2));
+    const requests = ABSENT.map((key) => carts.cluster.submit(server, anna.write(key, null)));
+    carts.cluster.pass(3000);
+    return { carts, codes: new Set(requests.map((one) => carts.cluster.results.get(one)?.code)) };
+  }
+
+  test.each([1, 3])('are bounded if server %d gets the deletes, and delay no other', (server) => {
+    const { carts, codes } = deletedAt(server);
+    expect(codes).toEqual(new Set([Code.Ok]));
+    expect(keyBytes(carts, 3)).toBeLessThan(MOST_BYTES);
+    new Session(carts, 'ben').delete(1, 'old');
+    carts.cluster.pass(8000);
+    expect(new Session(carts, 'reader').ask(3, 'old')).toMatchObject({ found: false });
+    expect(keyBytes(carts, 3)).toBeLessThan(MOST_BYTES);
+    fill(carts, 3, false);
+    carts.heal();
+    carts.cluster.pass(8000);
+    expect([1, 2, 3].map((one) => storedBytes(carts, one))).toEqual([0, 0, 0]);
+  });
+
+  test('are refused by a lone server until earlier ones are removed', () => {
+    const carts = new Carts([1]);
+    const { cluster } = carts;
+    const anna = new Session(carts, 'anna');
+    anna.set(1, 'old', 'value');
+    fill(carts, 1);
+    for (const key of ABSENT) anna.delete(1, key);
+    expect(anna.delete(1, 'absent')?.code).toBe(Code.DiskFull);
+    expect(anna.delete(1, 'old')?.code).toBe(Code.Ok);
+    cluster.pass(3000);
+    expect(anna.delete(1, 'absent')?.code).toBe(Code.Ok);
+  });
+});
+
+test.each(['before', 'after'])('expired values free space on a disk that fills %s', (when) => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  for (const key of OLD) anna.set(1, key, VALUE, 3000);
+  cluster.pass(500);
+  // No record can be removed before server 2 has this one.
+  carts.cut(2);
+  anna.set(1, 'stays', 'value');
+  if (when === 'before') fill(carts, 3);
+  cluster.pass(12_000);
+  fill(carts, 3);
+  cluster.pass(3000);
+  for (const server of [1, 3]) expect(storedBytes(carts, server)).toBeLessThan(VALUE.length);
+  // The replay of the values does not bring them back.
+  cluster.restart(3, 2);
+  expect(storedBytes(carts, 3)).toBeLessThan(VALUE.length);
+  cluster.register();
+  carts.heal();
+  cluster.pass(5000);
+  for (const server of [1, 2, 3]) expect(storedKeys(carts, server)).toEqual([keyIn(1, 'stays')]);
+});
+
+test.each(['is damaged', 'has vanished'])('a full holder repairs a value that %s', (how) => {
+  const { carts } = farBehind();
+  const { store, machine, alarms } = carts.cluster.node(3);
+  const [name, before] = [OLD[5]!, storedBytes(carts, 3)];
+  if (how === 'is damaged') {
+    store.damaged.add(keyIn(1, name));
+    new Session(carts, 'reader').ask(3, name);
+  } else {
+    store.remove(causalHalf(0), keyIn(1, name));
+    machine.noteDamage(new DamagedBucket(causalHalf(0), 'a row has vanished'));
+  }
+  carts.cluster.pass(8000);
+  expect(storedBytes(carts, 3)).toBe(before);
+  expect(new Session(carts, 'reader').get(3, name)).toBe(VALUE);
+  // Another row may have vanished whose key has a later value, which was left out.
+  expect(alarms.at(-1)?.kind).toBe(how === 'is damaged' ? 'repaired' : 'damaged');
 });
