@@ -95,7 +95,7 @@ export class LongAnswer {
     const { page } = ANSWER_BYTES;
     await this.readAhead(list);
     while (list.rest !== null) {
-      const bytes = (list.kept) + (await list.rest.measure(0));
+      const bytes = encodedLength(list.kept) + (await list.rest.measure(0));
       if (bytes + FREE_PAGES * page > this.call.memory.mostSpare) return;
       this.count(-this.keptBytes);
       list.kept.length = 0;
