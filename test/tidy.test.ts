@@ -413,7 +413,7 @@ describe('words', () => {
     }
   });
 
-  test('pages, .proto files and test titles use the standard terms', () => {
+  test('pages, sources, .proto files and test titles use the standard terms', () => {
     const unusual =
       /\b(?:processor time|(?:operations|reads|writes|bytes) a second|collections? of garbage|(?:go|goes|went) on|anew|is well(?![ -]\w)|mend(?:s|ed)?|make room|whoever|(?:no|some|any|every)body)\b/i;
     const pages = [...filesBelow('docs'), ...filesBelow('proto/kvs')]
@@ -424,6 +424,7 @@ describe('words', () => {
       (text.match(title) ?? []).filter((one) => unusual.test(one)).map((one) => `${path}: ${one}`),
     );
     expect([...matches(pages, unusual, 'text'), ...titles]).toEqual([]);
+    expect(matches(src, /\b(?:(?:go|goes|went) on|anew|mend(?:s|ed|ing)?)\b/i, 'text')).toEqual([]);
     expect(matches(pages, /\/\/ Of (?:an?|the)\b/, 'text')).toEqual([]);
   });
 

@@ -218,7 +218,7 @@ export function main(argv: string[]): Promise<number> {
         'dev' in settings
           ? await startDev(settings, log)
           : await (await import('../server/start.js')).startServer({ ...settings, log });
-      // Set last, because Node.js compiles its own modules anew once a flag has changed.
+      // Set last, because Node.js compiles its own modules again once a flag has changed.
       setFlagsFromString(HEAP_GROWTH);
       return server;
     },

@@ -433,7 +433,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     // A permission may be newer than the view of the server.
     const isOld = result.code === Code.NotAllowed && result.epoch < (this.views.view?.epoch ?? 0);
     if ((!retryable && !isOld) || isStale) call.refusal = result;
-    this.goOn(call);
+    this.proceed(call);
   }
 
   /** Renews a call that waits in a queue. The server needs a repeat before the former deadline. */
@@ -460,7 +460,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     this.broken.set(address, { untilMs: clock.now() + AVOID_MS, why });
     this.views.doubt();
-    if (!call.finished) this.goOn(call);
+    if (!call.finished) this.proceed(call);
   }
 
   /** Makes a long poll late, because its server may be cut off or frozen (H1). */
@@ -470,7 +470,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   }
 
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
-  private goOn(call: Call): void {
+  private proceed(call: Call): void {
     if (call.refusal === null && this.isRecalled(call)) return;
     // Other attempts matter only to a write, which one of them may have carried out. After a
     // recorded abort none can, and a copy would report a false condition as a conflict.

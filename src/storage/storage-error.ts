@@ -7,7 +7,7 @@ import { types } from 'node:util';
  * - DAMAGED: what is on the disk is not what was written (D7)
  * - EXHAUSTED: the directory was opened more often than a ballot can count
  * - UNSUPPORTED: this platform cannot make files durable
- * - FAILED: a write, flush or read failed; the process must not go on (design: Replication, 6)
+ * - FAILED: a write, flush or read failed; the process must not continue (design: Replication, 6)
  */
 export type StorageErrorCode =
   | 'IN_USE'

@@ -203,7 +203,7 @@ export class Storage {
     return this.directory.join(clusterId, ordinal);
   }
 
-  /** Returns where logs begin anew in what the checkpoint may lack. Call it before `replay`. */
+  /** Returns where logs begin again in what the checkpoint may lack. Call it before `replay`. */
   async replacements(): Promise<Replacement[]> {
     const { log, store, replayFrom } = this;
     const found: Replacement[] = [];

@@ -1,5 +1,6 @@
 import { afterEach, expect, jest, test } from '@jest/globals';
 
+import type { Terminal } from '../../src/cli/output.js';
 import { Progress } from '../../src/cli/progress.js';
 
 afterEach(() => void jest.restoreAllMocks());
@@ -8,10 +9,8 @@ afterEach(() => void jest.restoreAllMocks());
 function written(isTTY: boolean, times: readonly number[]): string[] {
   const texts: string[] = [];
   const now = jest.spyOn(performance, 'now').mockReturnValue(0);
-  const progress = new Progress(
-    { isTTY, write: (text) => texts.push(String(text)) > 0 },
-    'import:',
-  );
+  const terminal = { isTTY, write: (text: string) => texts.push(text) > 0 } as unknown as Terminal;
+  const progress = new Progress(terminal, 'import:');
   for (const ms of times) {
     now.mockReturnValue(ms);
     progress.update(() => `${ms} ms`);

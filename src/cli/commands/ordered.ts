@@ -305,7 +305,7 @@ function leaseFields({ id, ttlMs }: Lease | LeaseInfo): Record<string, unknown> 
 }
 
 async function tellLease(session: Session, lease: Lease): Promise<void> {
-  // In `shell` the connection outlives the command, and would go on renewing the lease.
+  // In `shell` the connection outlives the command, and would continue renewing the lease.
   lease.abandon();
   await session.output.result(leaseFields(lease), String(lease.id));
 }

@@ -171,7 +171,7 @@ export class Shell {
     const code = await this.runLine(words, running.surroundings);
     this.running = null;
     await running.end();
-    // Otherwise the operations of the command would go on in the background.
+    // Otherwise the operations of the command would continue in the background.
     if (running.interrupt.signal.aborted) this.connection.close();
     return code;
   }

@@ -22,7 +22,7 @@ import type {
 } from '../protocol/causal-messages.js';
 import { causalHalf, isLost } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
-import { Mending } from './mending.js';
+import { CausalRepair } from './causal-repair.js';
 import { CausalOperations } from './operations.js';
 import type { CausalReads } from './reads.js';
 import { hasCausal } from '../view/namespace.js';
@@ -78,7 +78,7 @@ export class CausalServer {
   private readonly gossip: CausalGossip;
   private readonly sync: RecordComparison;
   private readonly intake: Intake;
-  readonly mending: Mending;
+  readonly repair: CausalRepair;
   private readonly operations: CausalOperations;
   private readonly writes: CausalWrites;
   /** The servers from which this process has received a mark. */
@@ -170,12 +170,12 @@ export class CausalServer {
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
       onPartial: (bucket, from, isWhole) => {
-        this.mending.onPartial(bucket, from, isWhole);
+        this.repair.onPartial(bucket, from, isWhole);
         this.reads.retry(bucket.id);
       },
     });
     // A lost record may have hidden a tombstone.
-    this.mending = new Mending(host, this.buckets, this.sync, (id) => this.graves.search(id));
+    this.repair = new CausalRepair(host, this.buckets, this.sync, (id) => this.graves.search(id));
     this.antiEntropy = new AntiEntropy(
       host,
       this.buckets,
@@ -404,7 +404,7 @@ export class CausalServer {
       this.promoteOrphans(bucket);
     }
     this.shareMarks();
-    this.mending.tick();
+    this.repair.tick();
     this.antiEntropy.tick();
     this.graves.tick();
     this.limitRemembered();
@@ -634,11 +634,11 @@ export class CausalServer {
 
   /** Call when a record of a causal half is damaged. */
   onDamage(error: DamagedBucket): Outlook {
-    return this.mending.onDamage(error);
+    return this.repair.onDamage(error);
   }
 
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void {
-    this.mending.onSynced(bucket, from, isWhole);
+    this.repair.onSynced(bucket, from, isWhole);
     this.confirmation.onCompared(bucket.id, from, isBlank);
     this.antiEntropy.tellAll(bucket);
     // A server that leaves the bucket waits for our vector, to see that nothing is missing.

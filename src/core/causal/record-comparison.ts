@@ -333,7 +333,7 @@ export class RecordComparison {
     round.work = work;
     const isEqual = work.wanted.length + work.given.length + work.gone.length === 0;
     // The last part is always sent, because it carries our version vector.
-    if (isEqual && end !== '') this.goOn(round, bucket.id, end);
+    if (isEqual && end !== '') this.proceed(round, bucket.id, end);
     else this.pullSoon(round, bucket);
   }
 
@@ -376,7 +376,7 @@ export class RecordComparison {
     if (!isDone || work.end !== '') {
       if (change.records.length > 0) this.callbacks.change(bucket, change);
       round.part += 1;
-      if (isDone) this.goOn(round, bucket.id, work.end);
+      if (isDone) this.proceed(round, bucket.id, work.end);
       else this.pullSoon(round, bucket);
       return;
     }
@@ -492,7 +492,7 @@ export class RecordComparison {
     return { ...work, wanted: [...repairs, ...work.wanted], repairs: repairs.length };
   }
 
-  private goOn(round: Round, bucket: BucketId, after: Key): void {
+  private proceed(round: Round, bucket: BucketId, after: Key): void {
     round.after = after;
     round.work = null;
     this.compareNext(round, bucket);

@@ -121,7 +121,7 @@ export class SharedWalks {
 }
 
 /**
- * `Mending` has replaced the damaged record, so the walks of its bucket continue, and find the
+ * `CausalRepair` has replaced the damaged record, so the walks of its bucket continue, and find the
  * others: a lost file damages thousands. They end if the record could not be replaced.
  */
 function noteDamage(pass: Pass, { bucket, key }: DamagedBucket): void {

@@ -237,7 +237,7 @@ export type OrderedRequest =
     }
   /** Creates a lease; keys that have it are deleted when it ends. Refusal: `LeaseExists`. */
   | { readonly type: 'grant'; readonly lease: LeaseId; readonly ttlMs: number }
-  /** Begins the times to live of leases anew. */
+  /** Begins the times to live of leases again. */
   | { readonly type: 'renew'; readonly leases: readonly LeaseId[] }
   /** Ends a lease now. Refusal: `LeaseEnded`. */
   | { readonly type: 'revoke'; readonly lease: LeaseId }

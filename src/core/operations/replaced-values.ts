@@ -52,7 +52,7 @@ export class ReplacedValues {
     if (replaced.length > 0) this.uncommittedBytes += sizeOf(replaced);
   }
 
-  /** Returns true if writes that waited may go on. */
+  /** Returns true if writes that waited may continue. */
   onCommitted({ replaced }: Entry): boolean {
     if (replaced.length === 0) return false;
     const wasFull = this.isFull;

@@ -8,7 +8,7 @@ const GROWTH = 16;
 const MOST_KEYS = 1024;
 
 /**
- * True if a read goes on without a turn, because its time is nearly over. Writes of other clients
+ * True if a read continues without a turn, because its time is nearly over. Writes of other clients
  * end each turn, so a queue of updates that decline to write may be too slow.
  */
 export function isOverdue(waitedMs: number, timeoutMs: number): boolean {

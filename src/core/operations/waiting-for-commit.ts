@@ -12,7 +12,7 @@ export class Waiting {
   constructor(
     readonly request: number,
     readonly operation: Operation,
-    /** The prepared answer. 'written': answer with what the entry wrote. 'again': begin anew. */
+    /** The prepared answer. 'written': answer with what the entry wrote. 'again': begin again. */
     readonly result: Result | 'written' | 'again',
   ) {}
 }

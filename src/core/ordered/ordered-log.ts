@@ -55,7 +55,7 @@ export interface OrderedLog {
     rows: readonly EntryWrite[],
     revision: Revision,
   ): Entry;
-  /** Answers when the entry is committed. 'again': routes the operation anew. */
+  /** Answers when the entry is committed. 'again': routes the operation again. */
   awaits(
     sequence: Sequence,
     request: number,

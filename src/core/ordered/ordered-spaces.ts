@@ -132,7 +132,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.restores = new Restores(this, log, host, (space) => {
       this.leases.suspend(space);
       this.counts.forget();
-      // Routes the waiting watchers anew, which refuses those of this namespace.
+      // Routes the waiting watchers again, which refuses those of this namespace.
       this.feed.end();
     });
   }

@@ -83,7 +83,7 @@ export class KeyState {
     const merged = overlay(changed, { range, isReverse }, visit);
     const parts = outside(deleted, range);
     for (const part of isReverse ? parts.toReversed() : parts) {
-      if (merged.goesOn()) yield { range: part, revision, isReverse, visit: merged.visit };
+      if (merged.continues()) yield { range: part, revision, isReverse, visit: merged.visit };
     }
     merged.end();
   }
@@ -121,7 +121,7 @@ export function overlay(
   changed: ReadonlyMap<Key, KeyVersion>,
   { range, isReverse }: Pick<Need, 'range' | 'isReverse'>,
   visit: VisitKey,
-): { readonly visit: VisitKey; goesOn(): boolean; end(): void } {
+): { readonly visit: VisitKey; continues(): boolean; end(): void } {
   const order = orderOf({ isReverse });
   /** The next one is the last. */
   const own: KeyVersion[] = [];
@@ -129,18 +129,18 @@ export function overlay(
     if (one.value !== null && isInRange(one.key, range)) own.push(one);
   }
   own.sort((one, other) => order(other, one));
-  let goesOn = true;
+  let continues = true;
   return {
     visit: (version) => {
-      while (goesOn && own.length > 0 && order(own.at(-1)!, version) < 0) {
-        goesOn = visit(own.pop()!);
+      while (continues && own.length > 0 && order(own.at(-1)!, version) < 0) {
+        continues = visit(own.pop()!);
       }
-      if (goesOn && !changed.has(version.key)) goesOn = visit(version);
-      return goesOn;
+      if (continues && !changed.has(version.key)) continues = visit(version);
+      return continues;
     },
-    goesOn: () => goesOn,
+    continues: () => continues,
     end: () => {
-      while (goesOn && own.length > 0) goesOn = visit(own.pop()!);
+      while (continues && own.length > 0) continues = visit(own.pop()!);
     },
   };
 }

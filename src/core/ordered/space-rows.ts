@@ -381,7 +381,7 @@ export class SpaceRows {
     return bytes === null ? null : unpackLease(bytes);
   }
 
-  /** Like `leaseOf`, but undefined if the row is lost, so that other keys and leases go on (D7). */
+  /** Like `leaseOf`, but undefined if the row is lost, so that other keys and leases work (D7). */
   intactLeaseOf(space: Space, lease: LeaseId): LeaseRow | null | undefined {
     return this.isLost(space, leaseRow(lease)) ? undefined : this.leaseOf(space, lease);
   }

@@ -233,7 +233,7 @@ export interface ReplicaMeta {
   readonly dedup: readonly DedupRow[];
   readonly intents: readonly Entry[];
   readonly decisions: readonly Entry[];
-  /** Logs from which this one went on, for watches: see `replication/lineage.ts`. */
+  /** Logs from which this one continues, for watches: see `replication/lineage.ts`. */
   readonly origins: readonly Origin[];
   /** Set for a causal half, which has nothing else; otherwise null. */
   readonly causal: CausalMeta | null;

@@ -16,7 +16,7 @@ import type { View, ViewDelta } from '../view/view.js';
  * - received: the new `ReplicaState.received` of a partial copy
  * - copied: the partial copy is complete, and its records are durable in the state store
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
- * - regrouped: the ended logs go on in new ones, which have all of their buckets
+ * - regrouped: the ended logs continue in new ones, which have all of their buckets
  * - causal: a change of the bucket's causal half
  * - unread: a read that a release waits for has begun, advanced or ended
  * - view, viewDelta: this view is to be adopted
@@ -76,7 +76,7 @@ export interface DigestOptions {
   readonly step?: { readonly start: Key; readonly bytes: number };
 }
 
-/** A log that goes on from ended ones. */
+/** A log that continues from ended ones. */
 export interface Successor {
   readonly log: LogId;
   readonly buckets: readonly BucketId[];

@@ -239,7 +239,7 @@ export interface FormerResults {
 
 /**
  * Rows for a log with these buckets and this clock, from the tables of the logs that had them. A
- * client numbers its requests over all logs, so its floor counts wherever it goes on.
+ * client numbers its requests over all logs, so its floor counts wherever it continues.
  */
 export function inheritedRows(
   buckets: ReadonlySet<BucketId>,

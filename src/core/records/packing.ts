@@ -98,7 +98,7 @@ export class Packer {
     return this;
   }
 
-  /** Returns a copy of what was written, and begins anew. */
+  /** Returns a copy of what was written, and begins again. */
   take(): Uint8Array {
     const taken = this.allocate(this.length);
     taken.set(this.bytes.subarray(0, this.length));

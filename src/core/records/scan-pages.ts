@@ -112,9 +112,9 @@ export function walk(
     }
     const { records, more, passed } = completion;
     const last = more ? (passed ?? records.at(-1)!.key) : '';
-    const goesOn = page(records, last);
-    if (goesOn && more) walk(host, buckets, restOf(range, last), page, done);
-    else done(goesOn);
+    const continues = page(records, last);
+    if (continues && more) walk(host, buckets, restOf(range, last), page, done);
+    else done(continues);
   });
   host.outbox.scan(token, {
     buckets,

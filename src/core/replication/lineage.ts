@@ -4,7 +4,7 @@ import type { Origin } from '../protocol/messages.js';
 import type { Outbox } from '../protocol/outbox.js';
 
 /**
- * When buckets get another log, its sequences go on from the highest one of the former logs. So the
+ * When buckets get another log, its sequences continue from the highest of the former logs. So the
  * sequences of one bucket grow over all of its logs, and a watch needs only a sequence for each
  * bucket to continue. Each log knows which former ones have the earlier entries.
  */

@@ -43,7 +43,7 @@ export interface LogEnd {
  * - A secondary fetches from its primary what is committed or may have been acknowledged. The
  *   primary discards the replica's former acknowledgements. It probes a learner.
  *
- * If the entries are no longer in the other log, the replica leaves the set and is copied anew.
+ * If the entries are no longer in the other log, the replica leaves the set and is copied again.
  */
 export class LogCheck {
   private readonly tails = new Map<Ordinal, Tail>();
@@ -140,7 +140,7 @@ export class LogCheck {
   }
 
   /**
-   * True when the log was founded anew after this copy, which may be an `UnfinishedCopy`. If a
+   * True when the log was founded again after this copy, which may be an `UnfinishedCopy`. If a
    * learner is ahead, the disk is an old one, and entries would not bring the missing records.
    */
   private get mayLackRecords(): boolean {
@@ -206,7 +206,7 @@ export class LogCheck {
 
   private ask(): void {
     const { state, host, ballot, source } = this;
-    // Only the view leader has not answered. The primary would probe the learner anew each time.
+    // Only the view leader has not answered. The primary would probe the learner again each time.
     if (this.mayFollow) return;
     this.sentMs = host.now;
     const { last, lastBallot } = endOf(state);

@@ -267,7 +267,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * Logs the first entry of this ballot and returns its sequence. If the bucket begins anew, empty
+   * Logs the first entry of this ballot and returns its sequence. If the bucket begins again, empty
    * or from an older copy (D6), the entry skips all versions that the lost log may have assigned.
    * Otherwise a condition on one of them could be met by a later value. It also records that
    * results of requests are lost.

@@ -9,7 +9,7 @@ import { joinedAnchor, packAnchor, unpackAnchor } from './time-anchor.js';
  * Makes the replica of a log whose buckets come from logs that have ended, with all their entries
  * committed. Every replica has the same ends, so all make the same state, and nothing is sent.
  *
- * The new log goes on from the highest sequence, ballot and version. Its clock is the earliest of
+ * The new log continues from the highest sequence, ballot and version. Its clock is the earliest of
  * the former ones: a value may live longer after logs with different clocks were joined, but never
  * ends early. A partial copy continues at the first cursor of the former ones.
  */

@@ -145,7 +145,7 @@ const MOST_SPANS = 8;
  *
  * A read is due if the copies become fewer, if the bucket is new here and no backfill has found it
  * intact, and from each damaged key on. The first attempt is one pass. If a restart interrupts it,
- * it goes on in logged steps, so that it ends despite further ones (M1).
+ * it continues in logged steps, so that it ends despite further ones (M1).
  *
  * Invariant: a lost key for which a server has not answered is not before `startFor` that server.
  * So a restart and the bound of lost keys may forget the key, because the read finds it again.

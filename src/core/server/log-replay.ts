@@ -29,7 +29,7 @@ export interface Recovered {
 }
 
 /**
- * A place in the server's log from which on a replicated log begins anew. Its earlier records are
+ * A place in the server's log from which on a replicated log begins again. Its earlier records are
  * void, and so is what they and others wrote to these buckets.
  */
 export interface Replacement {

@@ -104,11 +104,11 @@ export class Repair {
   /** When the last comparison of each bucket ended, monotonic ms. */
   private readonly comparedMs = new Map<BucketId, number>();
   /** Buckets whose repairs are being written to the disk; null if there are none. */
-  private mended: Set<BucketId> | null = null;
+  private repaired: Set<BucketId> | null = null;
   private askedAgainMs = -Infinity;
   /** Epoch of the view in which the lost keys were last checked for a new row. */
   private viewEpoch: Epoch = 0;
-  /** True if operations that wait for a repair may go on. */
+  /** True if operations that wait for a repair may continue. */
   private hasNews = false;
 
   constructor(
@@ -136,7 +136,7 @@ export class Repair {
   get needsOthers(): boolean {
     const isOpen = (work: Work): boolean =>
       this.stateOf(work.bucket) !== undefined && this.hasDonors(work) && this.isFetching(work);
-    return this.mended !== null || Array.from(this.works.values()).some(isOpen);
+    return this.repaired !== null || Array.from(this.works.values()).some(isOpen);
   }
 
   /** Returns what the buckets still need from this server, which is asked for their lost keys. */
@@ -184,7 +184,7 @@ export class Repair {
   onDamage({ bucket, key, message }: DamagedBucket): Outlook {
     if (!this.alarmed.has(bucket)) this.alarm('damaged', bucket, message);
     this.alarmed.add(bucket);
-    this.mended?.delete(bucket);
+    this.repaired?.delete(bucket);
     if (key === undefined) {
       const isAlone = (this.rowOf(bucket)?.replicas.length ?? 0) < 2;
       return this.compare(bucket) && !isAlone ? 'repairing' : 'lost';
@@ -236,13 +236,13 @@ export class Repair {
       this.workFor(bucket).waiting.add(key);
     }
     const open = new Set([...this.works.keys(), ...Array.from(lost.values(), (one) => one.bucket)]);
-    const mended = new Set(Array.from(this.alarmed).filter((bucket) => !open.has(bucket)));
-    if (mended.size === 0 || this.mended !== null) return;
-    this.mended = mended;
+    const repaired = new Set(Array.from(this.alarmed).filter((bucket) => !open.has(bucket)));
+    if (repaired.size === 0 || this.repaired !== null) return;
+    this.repaired = repaired;
     // The donors may be dropped once the damage is no longer reported (M2).
     const token = this.host.expect(() => {
-      this.mended = null;
-      for (const bucket of mended) {
+      this.repaired = null;
+      for (const bucket of repaired) {
         this.alarmed.delete(bucket);
         this.alarm('repaired', bucket, 'the damaged records are replaced');
       }

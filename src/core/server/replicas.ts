@@ -338,7 +338,7 @@ export class Replicas {
         .map(({ state }) => state)
         .filter(({ buckets }) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
       // A log without its end was complete once, but the disk has lost a part of it. An ended one
-      // is never void here, even if its buckets went on from it after an accepted loss (D6).
+      // is never void here, even if its buckets continued from it after an accepted loss (D6).
       const isWhole =
         row.buckets.every((one) => parts.some(({ buckets }) => hasBucket(buckets, one))) &&
         parts.every((part) => part.ended);
@@ -627,7 +627,7 @@ export class Replicas {
   }
 
   /**
-   * Keeps an unfinished copy if the log was founded anew on this server alone, after the copy was
+   * Keeps an unfinished copy if the log was founded again on this server alone, after the copy was
    * made (D6). Returns true while the role has to wait for that.
    */
   private awaitsUnfinished(row: LogRow): boolean {
@@ -794,7 +794,7 @@ function isAllCommitted({ state, learner }: Replica): boolean {
 }
 
 /**
- * True when the bucket has begun anew since, empty or from the copies of the replica set (D6). The
+ * True when the bucket has begun again since, empty or from the copies of the replica set (D6). The
  * copy that this server kept may hold entries that were given up.
  */
 function isVoid(state: ReplicaState, row: LogRow): boolean {

@@ -49,7 +49,7 @@ export class Revocations {
 
   /**
    * Call when a view is adopted, before anything is answered under it. Refuses reads at once. A
-   * write may be logged already, so it is refused only where it would go on.
+   * write may be logged already, so it is refused only where it would continue.
    */
   onView(before: Users): void {
     const { host } = this;

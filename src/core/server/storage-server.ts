@@ -197,9 +197,9 @@ export class StorageServer implements ReplicationContext {
     this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => {
       const strong = halves.filter((half) => !isCausalHalf(half));
       const { settled, unproven } = this.repair.needsOf(donor, strong);
-      const { mending } = this.causal;
+      const { repair } = this.causal;
       for (const half of halves.filter(isCausalHalf)) {
-        if (mending.isSettledWith(donor, strongHalf(half))) settled.push(half);
+        if (repair.isSettledWith(donor, strongHalf(half))) settled.push(half);
       }
       return { settled, unproven };
     });
@@ -531,12 +531,12 @@ export class StorageServer implements ReplicationContext {
   }
 
   get damaged(): BucketId[] {
-    return [...this.repair.damaged, ...this.causal.mending.alarmed];
+    return [...this.repair.damaged, ...this.causal.repair.alarmed];
   }
 
   /** True while this server fetches damaged records, so that no other replica may go (M3). */
   get isRepairing(): boolean {
-    return this.repair.needsOthers || this.causal.mending.needsOthers;
+    return this.repair.needsOthers || this.causal.repair.needsOthers;
   }
 
   isReleased(half: BucketId): boolean {

@@ -46,7 +46,7 @@ export interface ReachabilitySettings {
  * There are two kinds of evidence. Servers report peers from which they receive nothing: a link is
  * cut, at either end. And the view leader itself tries to connect to each server. A server that has
  * data is *unreachable* only when both agree: the view leader cannot connect to it, and its links
- * to all peers are cut. A refused certificate is evidence enough: old links may go on, but nothing
+ * to all peers are cut. A refused certificate is evidence enough: old links may last, but nothing
  * can connect any more. A server without data must be reached once to get some.
  */
 export class Reachability {

@@ -156,7 +156,7 @@ export class Regrouping {
         replicas,
         target,
         floor: Math.max(...group.map((one) => one.row.floor)),
-        // Watches must learn that a former log has begun anew.
+        // Watches must learn that a former log has begun again.
         founded: Math.max(...group.map((one) => one.row.founded)),
         before: isMoved && row.before.length === 0 ? row.target : row.before,
       };

@@ -77,7 +77,7 @@ export class ShardCommands {
     return { ok: true };
   }
 
-  /** Changes the number of shards, and spreads the present servers over them anew. */
+  /** Changes the number of shards, and spreads the present servers over them again. */
   reshard(shardCount: number): ShardAnswer {
     const split = this.splitInto(shardCount);
     if (typeof split === 'string') return cannot('TOO_FEW_SERVERS', split);

@@ -522,7 +522,7 @@ export class ViewLeader {
   private evict(row: LogRow, { evict, admit }: Reconfigure): void {
     const change = withoutEvicted(row, evict, admit);
     if (change === null || !change.replicas.some(this.draft.isUp)) return;
-    const reason = `server ${evict} lacks entries of the log, and is copied anew`;
+    const reason = `server ${evict} lacks entries of the log, and is copied again`;
     this.draft.setRow(row, change, reason);
     this.draft.markFault();
     this.change.repair();

@@ -56,7 +56,7 @@ export class WriteFloors {
       .filter((one) => draft.member(one)?.state === MemberState.Down && downForMs(one) >= waitMs);
   }
 
-  /** Starts the waiting anew, because it is not clear now if servers are gone. */
+  /** Starts the waiting again, because it is not clear now if servers are gone. */
   restart(): void {
     this.shortMs.clear();
   }

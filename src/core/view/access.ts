@@ -201,7 +201,7 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
       return null;
     case OperationKind.ScanLog: {
       const { prefix } = operation;
-      // A scan that starts in a namespace goes on with later ones, unless its prefix ends it.
+      // A scan that starts in a namespace continues with later ones, unless its prefix ends it.
       const isOfAll = isNamed(key) && !isNamed(prefix);
       return !isOfAll && isGranted(grants, Right.Read, prefix) ? null : prefix;
     }

@@ -126,7 +126,7 @@ export function pageOf(
 
 /**
  * Watchers of ordered namespaces, and of logs with hashed keys. A watcher is a position, not a
- * queue: a request that waits for the next change, and then begins anew after it (W1). In between,
+ * queue: a request that waits for the next change, and then begins again after it (W1). In between,
  * the numbers of the transactions that changed its keys are noted, so that nothing is searched for
  * it. As a cache, this has the ranges without a waiting request; the others count as watches.
  */

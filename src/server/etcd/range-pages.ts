@@ -25,12 +25,12 @@ const NO_BYTES = new Uint8Array(0);
 
 /**
  * Repeats a read until it is answered, refused for good, or the call is over. Each attempt has
- * more time than the last. `goesOn` is asked before each repetition. The caller counts the answer.
+ * more time than the last. `continues` is asked before each retry. The caller counts the answer.
  */
 export async function readPatiently(
   call: EtcdCall,
   request: OrderedRequest,
-  goesOn?: () => Promise<boolean>,
+  continues?: () => Promise<boolean>,
 ): Promise<Answered> {
   for (let timeoutMs: number = OPERATION.timeoutMs; ;) {
     try {
@@ -40,7 +40,7 @@ export async function readPatiently(
     } catch (error) {
       if (!(error instanceof KvsError && error.retryable) || call.isLate) throw error;
       call.signal.throwIfAborted();
-      if ((await goesOn?.()) === false) throw error;
+      if ((await continues?.()) === false) throw error;
     }
     timeoutMs = Math.min(2 * timeoutMs, LIMITS.timeoutMs);
     await sleep(RETRY_MS);

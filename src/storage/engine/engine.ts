@@ -623,7 +623,7 @@ export class Engine implements StateStore {
     return this.waiting.some(({ layer }) => layer > this.layersTaken);
   }
 
-  /** True if a drain must go on without pauses. */
+  /** True if a drain must continue without pauses. */
   private get isBehind(): boolean {
     return this.active.bytes >= BEHIND_BYTES || this.waiting.some(({ isUrgent }) => isUrgent);
   }

@@ -137,7 +137,7 @@ export class EntryIndex {
   /** Adds the index of the preceding part of the log. Call it once. */
   adopt(older: EntryIndex): void {
     for (const [id, before] of older.buckets) {
-      // The preceding part goes on in the first index that the log has here.
+      // The preceding part continues in the first index that the log has here.
       adoptInto(this.former.get(id)?.[0] ?? this.bucket(id), before);
     }
     for (const [log, parts] of older.former) {

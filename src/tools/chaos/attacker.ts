@@ -75,7 +75,7 @@ coverage.expect(...expected.map((kind) => nameOf(kind, hasTls)));
 /** Shared by the connections. Each kind occurs, however short the run is. */
 const first = expected.values();
 
-async function goOn(): Promise<void> {
+async function proceed(): Promise<void> {
   for (const kind of first) {
     for (const address of firstAddresses)
       await attack(address, kind, new Prng(seed).fork(kind), true);
@@ -88,6 +88,6 @@ async function goOn(): Promise<void> {
   }
 }
 
-await Promise.all(Array.from({ length: CONNECTIONS }, goOn));
+await Promise.all(Array.from({ length: CONNECTIONS }, proceed));
 // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
 parentPort?.postMessage(coverage);

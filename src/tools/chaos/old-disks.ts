@@ -2,7 +2,7 @@ import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync } fro
 import { join } from 'node:path';
 
 import { type Daemon, waitFor } from '../harness/local-cluster.js';
-import { type Scenario, workGoesOn } from './scenarios.js';
+import { type Scenario, workContinues } from './scenarios.js';
 import { coverage } from './coverage.js';
 
 const SERVERS = 4;
@@ -18,7 +18,7 @@ export function oldDisks(times: number): Scenario {
       const victim = cluster.servers[(time - 1) % cluster.servers.length];
       if (victim === undefined) throw new Error('there is no server');
       const copy = await snapshot(victim);
-      await workGoesOn(cluster, answered);
+      await workContinues(cluster, answered);
       const isPowerCut = time % 2 === 0;
       const killed = isPowerCut ? cluster.servers : [victim];
       await Promise.all(killed.map((server) => server.kill()));

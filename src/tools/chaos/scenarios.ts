@@ -38,7 +38,7 @@ export function pauses(times: number): Scenario {
 
 /**
  * Kills servers while processes keep standing still for about half a second, as on an overloaded
- * host. The cluster must take each dead server out and go on before the stalls end.
+ * host. The cluster must take each dead server out and continue before the stalls end.
  */
 export function stalls(times: number): Scenario {
   return async (cluster, say, answered) => {
@@ -56,7 +56,7 @@ export function stalls(times: number): Scenario {
         );
         const tookMs = (performance.now() - killedMs).toFixed(0);
         say(`${time}: kill -9 ${victim.name}, down after ${tookMs} ms`);
-        await workGoesOn(cluster, answered);
+        await workContinues(cluster, answered);
         victim.spawn();
         await victim.ready();
         await cluster.settled(cluster.servers.length);
@@ -126,7 +126,7 @@ export async function underFaults(
     await scenario(cluster, say, () => workload.answered);
     const healing = performance.now();
     await cluster.settled(cluster.servers.filter(({ alive }) => alive).length);
-    await workGoesOn(cluster, () => workload.answered);
+    await workContinues(cluster, () => workload.answered);
     say(`healed in ${((performance.now() - healing) / 1000).toFixed(1)} s`);
     await checkWorkload(workload, say);
   } finally {
@@ -163,7 +163,7 @@ export async function checkWorkload(
 }
 
 /** Waits until 200 more operations are answered. Throws if that takes more than 30 s. */
-export async function workGoesOn(cluster: LocalCluster, answered: () => number): Promise<void> {
+export async function workContinues(cluster: LocalCluster, answered: () => number): Promise<void> {
   const before = answered();
   await cluster.waitForStatus('operations', DONE_MS, () => answered() >= before + OPERATIONS);
 }

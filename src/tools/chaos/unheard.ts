@@ -1,7 +1,7 @@
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { AdvertisedRelay } from '../harness/relay.js';
 import { Islands } from './islands.js';
-import { type Scenario, workGoesOn } from './scenarios.js';
+import { type Scenario, workContinues } from './scenarios.js';
 import { coverage } from './coverage.js';
 
 const SERVERS = 4;
@@ -26,7 +26,7 @@ export function deafServer(times: number): Scenario {
         members.some(({ isUnreachable, primaries }) => isUnreachable && primaries === 0),
       );
       const tookMs = performance.now() - beganMs;
-      await workGoesOn(cluster, answered);
+      await workContinues(cluster, answered);
       await relay.listen();
       await cluster.settled(SERVERS + 1);
       coverage.count('fault deaf server');
@@ -46,7 +46,7 @@ export function cutPeers(islands: Islands, times: number): Scenario {
       await isReported(cluster);
       coverage.count('fault cut link');
       const tookMs = performance.now() - beganMs;
-      await workGoesOn(cluster, answered);
+      await workContinues(cluster, answered);
       islands.unite(one, other);
       await cluster.settled(SERVERS);
       say(`${time}: servers ${one} and ${other} cut apart, reported after ${seconds(tookMs)}`);

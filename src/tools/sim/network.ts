@@ -114,7 +114,7 @@ export class Network {
     this.cuts.add(linkOf(from, to));
   }
 
-  mend(from: Node, to: Node): void {
+  reconnect(from: Node, to: Node): void {
     this.cuts.delete(linkOf(from, to));
   }
 

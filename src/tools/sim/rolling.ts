@@ -39,7 +39,7 @@ export class RollingOperator {
         world.lost.add(host.disk.ordinal);
         host.breakDown();
         if (maintenance === 'new host') spares.shift()!.start();
-        else host.mend(world.newDisk(host.node, random.fork(`disk ${host.node}`)));
+        else host.repair(world.newDisk(host.node, random.fork(`disk ${host.node}`)));
       }
       const what = (await this.awaitReady()) ? this.danger() : 'the servers do not become ready';
       if (what !== '') return [{ promise: 'M3', what, keys: [] }];

@@ -460,7 +460,7 @@ class Run {
     await this.withFullDisk();
     await this.untilBuried();
     if (this.ordered !== null) {
-      // A new primary has begun the leases anew.
+      // A new primary has begun the leases again.
       await world.clock.pass(REST_MS);
       this.ordered.readAgain();
       await this.untilIdle();

@@ -121,7 +121,7 @@ export class Host {
     this.broken = true;
   }
 
-  mend(disk: Disk): void {
+  repair(disk: Disk): void {
     disk.retains = this.disk.retains;
     this.disk = disk;
     this.broken = false;

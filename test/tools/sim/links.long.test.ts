@@ -164,7 +164,7 @@ describe('a link that stays cut', () => {
     expect(scene.late(settledMs, MOST_MS)).toEqual([]);
     expect(scene.history.calls.length).toBeGreaterThan(1000);
 
-    for (const [from, to] of cuts) world.network.mend(from, to);
+    for (const [from, to] of cuts) world.network.reconnect(from, to);
     await scene.pass(20_000);
     const { view } = world;
     expect(Array.from(view.members.keys()).every((server) => isUp(view, server))).toBe(true);

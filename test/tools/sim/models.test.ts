@@ -109,7 +109,7 @@ describe('the network', () => {
     network.send(2, 1, 'back', () => arrived.push('back'));
     clock.run(100);
     expect(arrived).toEqual(['back']);
-    network.mend(1, 2);
+    network.reconnect(1, 2);
     expect(sendMany(network, clock, 3)).toHaveLength(3);
   });
 });

@@ -187,7 +187,7 @@ export class Leases {
 
   /**
    * Grants a lease for the transaction that is logged next. It exists already if an earlier primary
-   * failed between the two entries; then its time begins anew. It has a checkpoint from the start,
+   * failed between the two entries; then its time begins again. It has a checkpoint from the start,
    * because such a lease is rarely renewed.
    */
   provide(space: Space, grant: LeaseGrant, owner: string): void {
@@ -240,7 +240,7 @@ export class Leases {
   }
 
   /**
-   * Begins the times to live of leases anew. Waits if the state of none of them is known, because
+   * Begins the times to live of leases again. Waits if the state of none of them is known, because
    * they are being granted or ended. The answer leaves out leases that the user may not use.
    */
   renew(request: number, operation: Operation, space: Space, named: readonly LeaseId[]): void {

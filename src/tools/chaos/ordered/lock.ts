@@ -194,7 +194,7 @@ class HandOvers {
     if (held && refusal !== '') throw new Error(`L1: a holder cannot write: ${refusal}`);
   }
 
-  /** Lets a former holder go on, which tries to write after the next one got the lock. */
+  /** Lets a former holder continue, which tries to write after the next one got the lock. */
   private async resume({ process: former }: Contender): Promise<void> {
     former.signal('SIGCONT');
     const task = { do: 'write', key: KEY, value: 'too late' } as const;

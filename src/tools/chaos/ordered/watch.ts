@@ -70,7 +70,7 @@ class Watchers {
 
 /**
  * Kills servers again and again while clients write and watch, and lets a fourth one join. Some
- * watchers are killed, too, and go on in another process. Throws unless every watcher got every
+ * watchers are killed, too, and continue in another process. Throws unless every watcher got every
  * committed transaction of its keys once, whole and in order (W1).
  */
 export async function watchUnderKills(
@@ -183,7 +183,7 @@ class Faults {
   ) {}
 
   get summary(): string {
-    return `${this.kills} kills of servers, ${this.killedWatchers} watchers went on elsewhere`;
+    return `${this.kills} kills of servers, ${this.killedWatchers} watchers resumed elsewhere`;
   }
 
   /** Returns what was done. */

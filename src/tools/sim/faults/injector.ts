@@ -24,8 +24,8 @@ export function cutGroups(
   }
   world.clock.after(forMs, () => {
     for (const [from, to] of links) {
-      world.network.mend(from, to);
-      world.network.mend(to, from);
+      world.network.reconnect(from, to);
+      world.network.reconnect(to, from);
     }
   });
 }

@@ -128,15 +128,15 @@ async function leaveBehind(world: World, victim: Host): Promise<LastingFault> {
 
 /** Changes settings in every lease, so no view lasts until its peers have been silent for long. */
 function makeEpochs({ leader, clock, settings }: World): () => void {
-  let goesOn = true;
+  let continues = true;
   const next = (rateBytes: number): void => {
-    if (!goesOn) return;
+    if (!continues) return;
     leader.steer({ rateBytes });
     clock.after(settings.view.leaseMs, () => next(rateBytes + 1));
   };
   next(1_000_000);
   return () => {
-    goesOn = false;
+    continues = false;
   };
 }
 

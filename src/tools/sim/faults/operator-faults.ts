@@ -78,8 +78,8 @@ export function replaceDisk(world: World, host: Host, random: Prng, untilMs: num
   if (!isNeeded) {
     world.lost.add(ordinal);
     giveUp(world, id, ordinal);
-    host.mend(world.newDisk(host.node, random.fork('new disk')));
-  } else if (world.clock.now >= untilMs) host.mend(host.disk);
+    host.repair(world.newDisk(host.node, random.fork('new disk')));
+  } else if (world.clock.now >= untilMs) host.repair(host.disk);
   else {
     if (losesNothing(world, host)) world.leader.remove(id, () => losesNothing(world, host));
     world.clock.after(GIVE_UP_AGAIN_MS, () => replaceDisk(world, host, random, untilMs));

@@ -38,7 +38,7 @@ function latestOf(clock: CausalClock): number {
 /** Sabotages of the clocks, copies and comparisons of causal namespaces. */
 export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
-    name: 'copies-stamped-anew',
+    name: 'copies-stamped-again',
     breaks: 'D4: a server chooses the clock of a write, so that each copy takes effect',
     settings: threeCopies({ weather: { ...CALM, loss: 0.1 }, attemptMs: 100, thinkMs: 15 }),
     causal: CLIENTS,

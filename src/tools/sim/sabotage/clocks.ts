@@ -16,7 +16,7 @@ export function ignoreStops(): Undo {
 export const CLOCKS: readonly Sabotage[] = [
   {
     name: 'time-stands-still',
-    breaks: 'TTL: a new primary goes on from the time of the last entry',
+    breaks: 'TTL: a new primary continues from the time of the last entry',
     causal: 3,
     settings: stormy(() => ({ clients: 1, thinkMs: 60 })),
     faults: RESTARTS,

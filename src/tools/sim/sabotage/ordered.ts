@@ -227,7 +227,7 @@ export const ORDERED: readonly Sabotage[] = [
   },
   {
     name: 'lease-not-renewed',
-    breaks: 'L1: a renewal is confirmed, and the time to live goes on as before',
+    breaks: 'L1: a renewal is confirmed, and the time to live continues as before',
     ordered: CLIENTS,
     install: () =>
       wrap(Leases.prototype, 'start', (original, self, args) => {
@@ -258,15 +258,15 @@ export const ORDERED: readonly Sabotage[] = [
     install: () => wrap(Serving.prototype, 'hasLost', () => false),
   },
   {
-    name: 'retry-judged-anew',
+    name: 'retry-judged-again',
     breaks: 'D4: a retried transaction gets an answer from the present state',
     ordered: CLIENTS,
     install: () =>
       wrap(OrderedTransactions.prototype, 'answerAgain', (original, self, args) => {
         const [request, operation, space, transaction, known] = args;
         const previous: Revision = self['spaces'].rows.stateOf(space, true).revision;
-        const anew = { ...known, previous, committed: false };
-        return original(request, operation, space, transaction, anew);
+        const again = { ...known, previous, committed: false };
+        return original(request, operation, space, transaction, again);
       }),
   },
   {

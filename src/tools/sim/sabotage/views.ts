@@ -76,7 +76,7 @@ export const VIEWS: readonly Sabotage[] = [
   },
   {
     name: 'give-up-last-copy',
-    breaks: 'D6: a bucket whose replicas are all down is founded anew elsewhere',
+    breaks: 'D6: a bucket whose replicas are all down is founded again elsewhere',
     install: () =>
       wrap(NextView.prototype, 'rows', (original, _, args) => {
         return original(...args).map((row) => {

@@ -15,7 +15,7 @@ const MOST_KEYS = 65_536;
  * Fetches damaged records of causal halves from other holders (D7). Until then a lost record stands
  * in the place of each: if the key were absent, the others would take it for deleted.
  */
-export class Mending {
+export class CausalRepair {
   /** Damaged buckets, and the holders whose records have been fetched since. */
   private readonly damaged = new Map<BucketId, Set<Ordinal>>();
   /** The keys of lost records in each bucket. True: all other holders were asked in vain. */
@@ -152,7 +152,7 @@ export class Mending {
     asked.add(from);
     // The record may be lost on that holder, too.
     if (isWhole && this.stillLost(bucket.id).length === 0) this.heal(bucket);
-    // At once, because other comparisons of the bucket may repeat until it is mended.
+    // At once, because other comparisons of the bucket may repeat until it is repaired.
     else this.askNext(bucket, asked);
   }
 
