@@ -67,7 +67,8 @@ export class Intake {
   admit(bucket: CausalBucket, records: readonly CausalRecord[]): readonly CausalRecord[] {
     if (!this.host.room.isFull(this.host.self)) return records;
     if (!this.isClosed) {
-      for (const record of records) if (!isTombstone(record)) this.spentBytes += recordWireBytes(record);
+      for (const record of records)
+        if (!isTombstone(record)) this.spentBytes += recordWireBytes(record);
       return records;
     }
     const passes = (record: CausalRecord): boolean =>
