@@ -61,7 +61,12 @@ class DialedResolver implements experimental.Resolver {
     const records = isSocketPath(host) ? [{ address: host }] : lookup(host, { all: true });
     const withSignal = ({ address }: { address: string }) => ({
       ...endpointOf(address, port),
-      signal,
+      // After a failure, grpc-js tries again even if the channel is closed by then. `net.connect`
+      // would connect in spite of an aborted signal, and nothing would close that socket.
+      get signal() {
+        signal.throwIfAborted();
+        return signal;
+      },
     });
     Promise.resolve(records).then(
       (all) => report(experimental.statusOrFromValue([{ addresses: all.map(withSignal) }])),

@@ -199,3 +199,12 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     await until(() => (connect.mock.contexts[0] as Socket).destroyed);
   });
 });
+
+test('a channel that has failed opens no socket when the backoff of grpc-js ends', async () => {
+  jest.useFakeTimers({ doNotFake: ['nextTick', 'setImmediate'] });
+  const connect = jest.spyOn(Socket.prototype, 'connect');
+  undo.push(() => jest.useRealTimers() && connect.mockRestore());
+  expect(await ask(new GrpcJsChannel('127.0.0.1:1'))).toMatchObject({ code: 'UNAVAILABLE' });
+  await jest.advanceTimersByTimeAsync(10_000);
+  expect(connect).toHaveBeenCalledTimes(1);
+});
