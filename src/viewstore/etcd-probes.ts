@@ -167,6 +167,11 @@ export class EtcdProbes {
       );
       if (login instanceof Refusal && login.code !== status.FAILED_PRECONDITION) throw login.error;
       return 'served';
+    } catch (error) {
+      // After a successful handshake, a lost connection is no refusal.
+      if (member.connections > 0 && outcomeOf(error as RemoteProblem) === 'refused')
+        return 'unknown';
+      throw error;
     } finally {
       member.close();
     }

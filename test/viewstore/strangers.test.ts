@@ -1,8 +1,9 @@
 // S3: the refusals of open view stores that need no other program.
 import { once } from 'node:events';
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createSecureServer } from 'node:http2';
 import { createServer } from 'node:https';
-import type { AddressInfo } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -12,6 +13,8 @@ import { pino } from 'pino';
 import { createCa, createNode } from '../../src/cli/files/certs-directory.js';
 import { openStore, type StoreOptions } from '../../src/leader/stores.js';
 import { kubeconfigOf } from '../../src/tools/harness/kube-api-server.js';
+import { EtcdViewStore } from '../../src/viewstore/etcd.js';
+import { RangeRequest, RangeResponse } from '../../src/wire/gen/etcd/rpc.js';
 
 jest.setTimeout(60_000);
 
@@ -36,6 +39,40 @@ test('an etcd without TLS is refused, also with a password, and as the source of
   expect(await outcomeOf(url, { env: { ETCDCTL_USER: 'kvs:secret' } })).toBe(REFUSED);
   expect(await outcomeOf(join(certsDir, 'moved'), { moveFrom: url })).toBe(REFUSED);
   expect(await outcomeOf(url, { insecureViewStore: true })).toBe('opened');
+});
+
+test('an etcd that admits a stranger and then closes the connection has not refused it', async () => {
+  const [cert, key] = ['crt', 'key'].map((end) => readFileSync(join(certsDir, `node.${end}`)));
+  const sockets = new Map<number | undefined, Socket>();
+  const etcd = createSecureServer({ cert, key }).listen(0, '127.0.0.1');
+  etcd.on('secureConnection', (socket: Socket) => sockets.set(socket.remotePort, socket));
+  etcd.on('stream', (stream) => {
+    stream.on('error', () => undefined);
+    stream.once('data', (request: Buffer) => {
+      const isProbe = RangeRequest.decode(request.subarray(5)).serializable;
+      if (isProbe) return void sockets.get(stream.session!.socket.remotePort)!.destroy();
+      // As a list of members, this answer is empty.
+      const answer = RangeResponse.encode(RangeResponse.create({ header: {} })).finish();
+      stream.respond({}, { waitForTrailers: true });
+      stream.once('wantTrailers', () => stream.sendTrailers({ 'grpc-status': 0 }));
+      stream.end(Buffer.concat([Buffer.of(0, 0, 0, 0, answer.length), answer]));
+    });
+  });
+  await once(etcd, 'listening');
+  const viewStore = `etcd://127.0.0.1:${(etcd.address() as AddressInfo).port}/kvs`;
+  const options = { mustAuthenticate: true, warn: () => undefined };
+  const store = await EtcdViewStore.open(
+    viewStore,
+    { addresses: [new URL(viewStore).host], name: 'kvs' },
+    { ...options, certsDir, cacert: join(certsDir, 'ca.crt') },
+    {},
+  );
+  try {
+    await expect(store.read(AbortSignal.timeout(50_000))).rejects.toThrow('could not try whether');
+  } finally {
+    await store.close();
+    etcd.close();
+  }
 });
 
 test('a directory is refused if other users can write to it, or to the view in it', async () => {
