@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { Code } from '../../src/core/common/codes.js';
 import { serviceError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
+import { GetActivityResponse } from '../../src/wire/gen/kvs/v1/activity.js';
 import { KeyValueServiceService } from '../../src/wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
 import { HealthService } from '../../src/wire/gen/grpc/health/v1/health.js';
@@ -16,6 +17,9 @@ let address = '';
 
 beforeAll(async () => {
   listener.addService(KeyValueServiceService, {
+    getActivity: (_: unknown, done: Done) => {
+      done(null, GetActivityResponse.create({ latencyBoundsMs: [1, Infinity] }));
+    },
     get: ({ request }: { request: { key: Buffer } }, done: Done) => {
       const key = request.key.toString();
       if (key === 'refused') done(serviceError(Code.NotEnoughReplicas, 'one replica'));
@@ -77,6 +81,13 @@ test('answers are JSON: bytes as base64, 64-bit numbers as text', async () => {
   expect(told).toMatchObject({ code: 0, stdout: `${JSON.stringify(answer)}\n`, stderr: '' });
   const read = await call(['KeyValueService/Get', '-'], { stdin: base64('a') });
   expect(JSON.parse(read.stdout)).toEqual(answer);
+});
+
+test('a map is an object, and a number that JSON lacks is text', async () => {
+  const health = JSON.parse((await call(['Health/List'])).stdout) as unknown;
+  expect(health).toMatchObject({ statuses: { '': { status: expect.any(String) } } });
+  const activity = JSON.parse((await call(['KeyValueService/GetActivity'])).stdout) as unknown;
+  expect(activity).toMatchObject({ latency_bounds_ms: [1, 'Infinity'] });
 });
 
 test('a stream of answers is an object a line; requests are read from lines', async () => {

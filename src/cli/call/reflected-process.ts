@@ -3,6 +3,7 @@ import { Readable } from 'node:stream';
 import {
   create,
   createFileRegistry,
+  type DescMessage,
   type DescMethod,
   type DescService,
   fromBinary,
@@ -26,8 +27,17 @@ import { failureOfCall } from './call-failure.js';
 type Question = NonNullable<ServerReflectionRequest['messageRequest']>;
 type Answer = NonNullable<ServerReflectionResponse['messageResponse']>;
 
-/** proto-loader then returns the JSON mapping of protobuf, with the names of the `.proto` files. */
-const AS_JSON = { keepCase: true, longs: String, enums: String, bytes: String, defaults: true };
+/** proto-loader then returns scalars as in the JSON mapping of protobuf. */
+const AS_JSON = {
+  keepCase: true,
+  longs: String,
+  enums: String,
+  bytes: String,
+  defaults: true,
+  json: true,
+};
+
+type Fields = Record<string, unknown>;
 
 /** A process whose services are read from it by gRPC server reflection, not from generated code. */
 export class ReflectedProcess {
@@ -70,10 +80,10 @@ export class ReflectedProcess {
    * Only a unary call has a deadline.
    */
   async *call(
-    { parent: { typeName }, name, methodKind }: DescMethod,
+    { parent: { typeName }, name, output, methodKind }: DescMethod,
     requests: AsyncIterable<object> | Iterable<object>,
     interrupted: AbortSignal,
-  ): AsyncGenerator<object> {
+  ): AsyncGenerator<Fields> {
     const definitions = loadFileDescriptorSetFromBuffer(this.descriptors.get(typeName)!, AS_JSON);
     const method = (definitions[typeName] as ServiceDefinition)[name]!;
     const answers = new Readable({ objectMode: true, read: () => call.setPaused(false) });
@@ -102,7 +112,7 @@ export class ReflectedProcess {
       cancel();
     });
     try {
-      for await (const message of answers) yield message as object;
+      for await (const message of answers) yield jsonOf(output, message as Fields);
       if (failure !== null) throw failure;
     } finally {
       interrupted.removeEventListener('abort', cancel);
@@ -126,6 +136,23 @@ export class ReflectedProcess {
       });
     });
   }
+}
+
+/** proto-loader returns null for a message that is not set, and a map as a list of entries. */
+function jsonOf(type: DescMessage, message: Fields): Fields {
+  const json: Fields = {};
+  for (const { name, fieldKind, message: inner } of type.fields) {
+    const found = message[name] ?? null;
+    if (found === null) continue;
+    const one = (value: unknown): unknown =>
+      inner ? jsonOf(inner, (value ?? {}) as Fields) : value;
+    if (fieldKind === 'map') {
+      json[name] = Object.fromEntries(
+        (found as Fields[]).map(({ key, value }) => [key, one(value)]),
+      );
+    } else json[name] = fieldKind === 'list' ? (found as unknown[]).map(one) : one(found);
+  }
+  return json;
 }
 
 /** The connection to the active view leader, and its address as the user gave it. */

@@ -221,8 +221,7 @@ async function send(
   const { interrupted } = surroundings;
   const requests = await requestsFor(session, method, json);
   try {
-    for await (const answer of process.call(method, requests, interrupted)) {
-      const fields = JSON.parse(JSON.stringify(answer, omitUnset)) as Record<string, unknown>;
+    for await (const fields of process.call(method, requests, interrupted)) {
       await output.result(fields, JSON.stringify(fields, null, hasStream(method) ? 0 : 2));
     }
   } catch (error) {
@@ -231,11 +230,6 @@ async function send(
     // The process would wait for further requests.
     if (isStreamed(method)) surroundings.stdin.destroy();
   }
-}
-
-/** proto-loader returns null for a message that is not set. */
-function omitUnset(_: string, value: unknown): unknown {
-  return value ?? undefined;
 }
 
 /** True if the method answers with a stream. */
