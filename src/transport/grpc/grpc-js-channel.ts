@@ -2,6 +2,7 @@ import type { Socket } from 'node:net';
 
 import { Client, connectivityState, Metadata, type StatusObject } from '@grpc/grpc-js';
 
+import { clock } from '../../runtime/clock.js';
 import { parseAddress } from '../address.js';
 import { MESSAGE_BYTES } from '../limits.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
@@ -17,7 +18,7 @@ import {
   NO_TLS,
 } from './channel.js';
 import { dialing } from './grpc-js-dialer.js';
-import { callerFields } from './request-fields.js';
+import { callerFields, timeoutFields } from './request-fields.js';
 
 const CLOSED = 'the connection was closed';
 /** grpc-js does not say why it has given a connection up. */
@@ -26,6 +27,13 @@ const LOST = 'it has closed the connection, or has not answered a ping';
 const TCP_KEEPALIVE_MS = 10_000;
 /** Size of the head of an HTTP/2 frame. */
 const FRAME_HEAD_BYTES = 9;
+/**
+ * Saves round trips for a large view. It is not larger, because the answer to a ping waits behind
+ * one window of data, and must arrive within `ANSWER_MS`.
+ */
+const WINDOW_BYTES = 512 * 1024;
+/** Statuses that grpc-js gives to the calls of a connection that ends. */
+const CUT: ReadonlySet<number> = new Set([STATUS.UNAVAILABLE, STATUS.INTERNAL, STATUS.CANCELLED]);
 
 export interface GrpcJsOptions extends ChannelOptions {
   /** Largest answer. Default: `MESSAGE_BYTES`. */
@@ -33,7 +41,10 @@ export interface GrpcJsOptions extends ChannelOptions {
 }
 
 export interface PausableCall<Request> extends Call<Request> {
-  /** While paused, the server can send no more than one window of the stream. */
+  /**
+   * While paused, the server can send no more than one window of the stream. If the call fails
+   * meanwhile, grpc-js drops the last messages.
+   */
   setPaused(isPaused: boolean): void;
 }
 
@@ -73,6 +84,7 @@ export class GrpcJsChannel extends Channel {
         'grpc.enable_http_proxy': 0,
         'grpc.use_local_subchannel_pool': 1,
         'grpc.max_receive_message_length': options.answerBytes ?? MESSAGE_BYTES,
+        'grpc-node.flow_control_window': WINDOW_BYTES,
         'grpc.keepalive_time_ms': pingMs < Infinity ? pingMs : -1,
         'grpc.keepalive_timeout_ms': ANSWER_MS,
       }),
@@ -91,15 +103,21 @@ export class GrpcJsChannel extends Channel {
     callbacks: CallCallbacks<Response>,
   ): PausableCall<Request> {
     const { timeoutMs = Infinity, clusterId = '', fields = [] } = options;
-    if (!this.isUsable || timeoutMs <= 0) {
-      const status = this.isUsable ? STATUS.DEADLINE_EXCEEDED : STATUS.UNAVAILABLE;
-      const error = new CallError(status, this.problem || 'no answer in time');
-      setImmediate(() => callbacks.onEnd(error));
+    const refuse = (status: number, why: string): PausableCall<Request> => {
+      setImmediate(() => callbacks.onEnd(new CallError(status, why)));
       return UNSENT;
-    }
+    };
+    if (!this.isUsable) return refuse(STATUS.UNAVAILABLE, this.problem);
+    if (timeoutMs <= 0) return refuse(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
     const metadata = new Metadata();
-    for (const [name, value] of [...callerFields(clusterId, this.credentials), ...fields]) {
-      metadata.add(name, value);
+    const own = [...callerFields(clusterId, this.credentials), ...timeoutFields(timeoutMs)];
+    for (const [name, value] of [...own, ...fields]) {
+      try {
+        metadata.add(name, value);
+      } catch {
+        // The error of grpc-js shows the value, which may be a token.
+        return refuse(STATUS.INVALID_ARGUMENT, `the field ${name} is not printable ASCII`);
+      }
     }
     // All four kinds of methods look alike on the wire, so this one form serves them.
     const call = this.client.makeBidiStreamRequest(
@@ -107,10 +125,14 @@ export class GrpcJsChannel extends Channel {
       method.requestSerialize,
       method.responseDeserialize,
       metadata,
-      { deadline: Date.now() + timeoutMs },
     );
+    // Unlike a deadline of grpc-js, this lets an answer count if only the event loop is late.
+    const timeOut = (): void => abort(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
+    const timer =
+      timeoutMs < Infinity ? clock.setTimeout(() => setImmediate(timeOut), timeoutMs) : null;
     const finish = (error: CallError | null): void => {
       if (!this.calls.delete(abort)) return;
+      clock.clear(timer);
       if (error !== null) error.isSent = this.wasReady;
       setImmediate(() => callbacks.onEnd(error));
       this.closeIfUnused();
@@ -195,7 +217,7 @@ export class GrpcJsChannel extends Channel {
     this.client.makeUnaryRequest('/', Buffer.from, String, '', done);
   }
 
-  /** Open calls continue, because a server that stops still answers them. */
+  /** A server that stops still answers open calls. grpc-js ends them when its next ping is due. */
   private refuseCalls(why: string): void {
     this.problem ||= why;
     this.isReady = false;
@@ -209,8 +231,8 @@ export class GrpcJsChannel extends Channel {
     const refusal = text(CODE_FIELD);
     if (refusal !== '') return new CallError(code, details, refusal, text(LEADER_FIELD));
     if (code === STATUS.DEADLINE_EXCEEDED) return new CallError(code, 'no answer in time');
-    const isOfConnection = code === STATUS.UNAVAILABLE && !this.isUsable;
-    return new CallError(code, isOfConnection ? this.problem : reasonOfGrpcJs(details));
+    if (!this.isUsable && CUT.has(code)) return new CallError(STATUS.UNAVAILABLE, this.problem);
+    return new CallError(code, reasonOfGrpcJs(details));
   }
 }
 

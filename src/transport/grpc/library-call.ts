@@ -10,11 +10,9 @@ import { CallError, STATUS } from './call-error.js';
 import type { Call, Callable, CallCallbacks, CallOptions } from './channel.js';
 import { frameFor } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
-import { endIn } from './request-fields.js';
+import { endIn, timeoutFields } from './request-fields.js';
 
 const EMPTY = Buffer.alloc(0);
-/** Largest number in the field `grpc-timeout`. */
-const LONGEST_MS = 99_999_999;
 
 /** One call of a `LibraryChannel`, of any kind of method. */
 export class LibraryCall<Request, Response> implements ClientOwner, Call<Request> {
@@ -57,9 +55,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     const leftMs = Math.ceil(this.deadlineMs - clock.now());
     if (leftMs <= 0) this.timeOut();
     if (this.isOver) return;
-    const fields = [...(this.options.fields ?? [])];
-    if (leftMs <= LONGEST_MS) fields.push(['grpc-timeout', `${leftMs}m`]);
-    const stream = open(fields);
+    const stream = open([...(this.options.fields ?? []), ...timeoutFields(leftMs)]);
     this.stream = stream;
     this.reader = new MessageReader(
       (bytes) => this.receive(bytes),

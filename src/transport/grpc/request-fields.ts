@@ -6,6 +6,9 @@ import type { Credentials } from '../security/credentials.js';
 import { buildField } from './build-field.js';
 import { CallError, CLUSTER_FIELD, CODE_FIELD, LEADER_FIELD, STATUS } from './call-error.js';
 
+/** Largest number in the field `grpc-timeout`. */
+const LONGEST_MS = 99_999_999;
+
 /** Encodes the head of a request. `clusterId`: the cluster that it is meant for; '': any. */
 export function requestBlock(
   { address, path, clusterId }: { address: string; path: string; clusterId: string },
@@ -30,6 +33,11 @@ export function callerFields(clusterId: string, { authorization }: Credentials):
   if (authorization !== '') fields.push(['authorization', authorization]);
   if (clusterId !== '') fields.push([CLUSTER_FIELD, clusterId]);
   return fields;
+}
+
+/** Returns the metadata with the time that a call has left; none if that is too long for it. */
+export function timeoutFields(leftMs: number): HeaderField[] {
+  return leftMs <= LONGEST_MS ? [['grpc-timeout', `${Math.ceil(leftMs)}m`]] : [];
 }
 
 /**

@@ -164,6 +164,39 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     expect(causeOf(reason, 'it').what).toBe('it is not a kvs process');
   });
 
+  test('a call is unavailable if its server ends the connection with an error', async () => {
+    const server = createHttp2Server().on('stream', (stream) => {
+      stream.on('error', () => undefined).session!.destroy(new Error('broken'));
+    });
+    const error = await ask(channelTo(await addressOf(server)));
+    expect(error).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: true });
+  });
+
+  test('a large view needs no round trip for each 64 KiB', async () => {
+    const server = createHttp2Server();
+    channelTo(await addressOf(server));
+    const [session] = await once(server, 'session');
+    const [{ initialWindowSize }] = await once(session, 'remoteSettings');
+    expect(initialWindowSize).toBeGreaterThanOrEqual(512 * 1024);
+  });
+
+  test.each([1e15, NaN])('a timeout of %d ms is none', async (timeoutMs) => {
+    expect(await ask(channelTo(await serve(ECHO)), 'a', { timeoutMs })).toBe('a');
+  });
+
+  test('an answer that has arrived counts, although the event loop is late', async () => {
+    const timeoutMs = 50_000;
+    const timers = jest.spyOn(clock, 'setTimeout');
+    undo.push(() => timers.mockRestore());
+    const server = createHttp2Server().on('stream', (stream) => {
+      stream.resume().respond({ 'grpc-status': STATUS.NOT_FOUND }, { endStream: true });
+      // The timer fires after the answer is written, and before it is read.
+      setImmediate(timers.mock.calls.find(([, ms]) => ms === timeoutMs)![0]);
+    });
+    const error = await ask(channelTo(await addressOf(server)), '', { timeoutMs });
+    expect(error).toMatchObject({ code: 'NOT_FOUND' });
+  });
+
   test('a name is looked up, and the failure of a lookup is explained', async () => {
     const address = await serve(ECHO);
     expect(await ask(channelTo(address.replace('127.0.0.1', 'localhost')), 'a')).toBe('a');
@@ -198,6 +231,15 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     expect(await open).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: false });
     await until(() => (connect.mock.contexts[0] as Socket).destroyed);
   });
+});
+
+test('metadata that grpc-js rejects fails the call, and the error does not show it', async () => {
+  const channel = new GrpcJsChannel(await serve(ECHO));
+  undo.push(() => channel.close());
+  const error = await ask(channel, '', { fields: [['token', 'secret\n']] });
+  expect(error).toMatchObject({ code: 'INVALID_ARGUMENT', isSent: false });
+  expect(String(error)).not.toContain('secret');
+  expect(await ask(channel, 'a')).toBe('a');
 });
 
 test('a channel that has failed opens no socket when the backoff of grpc-js ends', async () => {
