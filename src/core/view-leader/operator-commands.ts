@@ -32,7 +32,7 @@ interface CommandContext extends RemovalContext {
   forgetPlan(): boolean;
   /** Takes the replicas that are to leave out of the targets: see `LeavingReplicas`. */
   restoreTargets(): void;
-  /** Replicas that are to move once their logs are divided. */
+  /** Replicas that are to move once their logs are split. */
   deferred(): number;
 }
 

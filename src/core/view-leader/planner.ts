@@ -45,7 +45,7 @@ export class Planner {
     this.homes = new HomeTables(draft);
   }
 
-  /** True while a plan is to come, or waits until logs are divided. */
+  /** True while a plan is to come, or waits until logs are split. */
   get isWaiting(): boolean {
     return this.dueMs !== Infinity || this.regrouping.deferred > 0;
   }

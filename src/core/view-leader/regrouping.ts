@@ -24,7 +24,7 @@ export class Regrouping {
     this.leaving = new LeavingReplicas(draft);
   }
 
-  /** Number of replicas that will have to move once their logs are divided. */
+  /** Number of replicas that will have to move once their logs are split. */
   get deferred(): number {
     const { table } = this;
     const parting = this.draft.rows().filter((row) => this.parts(row));
@@ -34,7 +34,7 @@ export class Regrouping {
     }, 0);
   }
 
-  /** True if servers will lose copies once their logs are divided. */
+  /** True if servers will lose copies once their logs are split. */
   get defersDrops(): boolean {
     const { table } = this;
     const parting = this.draft.rows().filter((row) => this.parts(row));
@@ -72,7 +72,7 @@ export class Regrouping {
       return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
     });
     for (const rows of groups.values()) {
-      this.draft.replaceLogs(rows, this.successorsOf(rows), 'a log is divided');
+      this.draft.replaceLogs(rows, this.successorsOf(rows), 'a log is split');
     }
     return parting.length > 0;
   }

@@ -124,7 +124,7 @@ export interface StatusInputs {
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
   readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
-  /** True if servers will lose copies once their logs are divided. */
+  /** True if servers will lose copies once their logs are split. */
   readonly defersDrops: boolean;
   /** Size of each bucket, as its primary has last reported it. */
   readonly census: ReadonlyMap<BucketId, BucketCount>;

@@ -1,4 +1,4 @@
-// Buckets that the same servers hold share a log: logs are divided before a plan parts their
+// Buckets that the same servers hold share a log: logs are split before a plan parts their
 // buckets, and joined when they have come to the same servers.
 import { describe, expect, test } from '@jest/globals';
 

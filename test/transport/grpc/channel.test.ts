@@ -116,7 +116,7 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
       answer = () => done(null, request);
       server.tryShutdown(() => undefined);
     };
-    const channel = channelTo(await serve({ one }, server));
+    const channel = channelTo(await serve({ one }, server), 3_600_000);
     const open = ask(channel, 'first');
     await until(() => !channel.isUsable);
     expect(await ask(channel)).toMatchObject({ mayHaveEffect: false });

@@ -22,7 +22,7 @@ function strike(world: World, random: Prng): void {
   }
 }
 
-/** Moves buckets, and strikes once or twice while their logs are divided or joined. */
+/** Moves buckets, and strikes once or twice while their logs are split or joined. */
 export const disturbRegrouping: Injector = (world, random, defer) => {
   const onHappened = defer();
   const { clock, leader, settings } = world;

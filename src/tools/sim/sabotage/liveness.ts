@@ -7,7 +7,7 @@ import { wrap, wrapGetter } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 import { type Settings, twoReplicas } from '../settings.js';
 
-/** Four servers, whose logs are divided when one leaves. The phase of random faults is short. */
+/** Four servers, whose logs are split when one leaves. The phase of random faults is short. */
 function fourServers(drawn: Settings): Settings {
   const { view, leader, ...rest } = twoReplicas(drawn);
   const sizes = { servers: 4, joinsLater: 0, keys: 6, clients: 2, chaosMs: 1_000 };

@@ -18,7 +18,7 @@ export const SHARING: readonly Sabotage[] = [
   {
     name: 'regroup-forgetful',
     breaks: 'D4: new logs do not know the requests that were answered in the former ones',
-    // Many requests are open when the log is divided, and answers are lost.
+    // Many requests are open when the log is split, and answers are lost.
     settings: (drawn) => ({
       ...drawn,
       servers: 3,
@@ -43,7 +43,7 @@ export const SHARING: readonly Sabotage[] = [
   {
     name: 'replay-over-copies',
     breaks: 'D2: after a crash, old entries of a former log overwrite what was copied since',
-    // A log is divided, buckets move, and the crash comes before a checkpoint. With many keys,
+    // A log is split, buckets move, and the crash comes before a checkpoint. With many keys,
     // no later write hides the old value.
     settings: (drawn) => ({
       ...drawn,
