@@ -2,7 +2,7 @@ import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key, Sequence } from '../common/ids.js';
 import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
-import { isOfBucket, OperationKind } from '../common/operation-kinds.js';
+import { isOfBucket, isRead, OperationKind } from '../common/operation-kinds.js';
 import {
   answerAt,
   type Change,
@@ -161,10 +161,9 @@ export class OrderedSpaces implements SpaceWriter {
       return;
     }
     this.skipLostRevisions(space);
-    const isGet = kind === OperationKind.Get || kind === OperationKind.ConfirmedGet;
-    if (isGet) this.keys.get(request, operation, space);
-    else if (ordered === null) this.keys.write(request, operation, space);
-    else this.carryOut(request, operation, space, ordered);
+    if (ordered !== null) this.carryOut(request, operation, space, ordered);
+    else if (isRead(kind)) this.keys.get(request, operation, space);
+    else this.keys.write(request, operation, space);
   }
 
   private firstRevisionOf(prefix: Key): Revision {
@@ -249,8 +248,9 @@ export class OrderedSpaces implements SpaceWriter {
       const keys = (asked.type === 'read' ? [asked.range] : rangesOf(asked)).map(onlyKeyOf);
       if (!keys.every((key) => key !== null)) return null;
       // A read sees the committed version, whose end may be logged already.
-      const isRead = operation.kind === OperationKind.OrderedRead;
-      if (isRead && keys.some((key) => this.rows.pendingAt(space, newestRow(key)) > 0)) return null;
+      const onlyReads = operation.kind === OperationKind.OrderedRead;
+      if (onlyReads && keys.some((key) => this.rows.pendingAt(space, newestRow(key)) > 0))
+        return null;
       return keys.map((key) => this.rows.formerOf(space, newestRow(key))?.lease ?? 0);
     });
   }
