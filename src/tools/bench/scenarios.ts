@@ -191,11 +191,8 @@ so that they contend as those of many processes do. It has the default timeout.
       { name: '`callOrder: false`', clientOptions: { callOrder: false } },
     ],
     loads: [
-      ...at(READ, 1000),
-      ...at(WRITE, 1000),
-      ...at(MIXED, 1000),
       ...YCSB.slice(0, 2).flatMap((mix) => at({ ...mix, about: `Zipf, ${mix.about}` }, 64)),
-      ...at(transactions(64), 16),
+      ...at({ ...MIXED, about: `uniform, ${YCSB[0]!.about}` }, 64),
     ],
   },
   tls: {
