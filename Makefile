@@ -81,12 +81,8 @@ soak: ## Real size, real time and fresh seeds, for hours (PART=list: name the pa
 	@.ci/soak $(PART)
 
 .PHONY: bench
-bench: build ## Measure real clusters (BENCH=peers, values, failover, weather, …; BENCH=help lists all; ARGS: options)
+bench: build $(if $(filter all page --save,$(BENCH) $(ARGS)),$(TYPEDOC)) ## Measure real clusters (BENCH=all: everything in docs/benchmarks.md; BENCH=help lists the scenarios; ARGS: options)
 	node dist/tools/bench/main.js $(or $(BENCH),failover) $(ARGS)
-
-.PHONY: bench-peers
-bench-peers: build ## Measure kvs beside etcd and Redis, and write docs/benchmarks.md (ARGS: options)
-	node dist/tools/bench/main.js peers --save $(ARGS)
 
 .PHONY: check
 check: $(INSTALLED) $(TYPEDOC) ## Format, lint, types, generated code up to date, no breaking change in proto

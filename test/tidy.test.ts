@@ -469,7 +469,7 @@ function projectFiles(): string[] {
 /** Targets of links and images, from the root. */
 function linksOf(page: string): string[] {
   const links = read(page).matchAll(
-    /\]\(<?([^)\s>]+)|^\[[^\]]+\]:\s*(\S+)|(?:src|href)="([^"]+)"/gm,
+    /\]\(<?([^)\s>]+)|^\[[^\]]+\]:\s*(\S+)|(?:src|srcset|href)="([^"]+)"/gm,
   );
   return [...links]
     .map((link) => (link[1] ?? link[2] ?? link[3] ?? '').replace(/[#?].*$/, ''))

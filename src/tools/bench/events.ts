@@ -1,5 +1,5 @@
 import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
-import type { ClusterEvent } from './scenario.js';
+import type { ClusterEvent } from './system.js';
 
 const KEY = 'key';
 const MOVE_MS = 1_800_000;

@@ -7,17 +7,41 @@ import { type LatencyCounts, Latencies } from '../../cli/workload/latencies.js';
 export const FIGURES = {
   perSecond: 'ops/s',
   seconds: 'duration, s',
+  megabytesPerSecond: 'MB/s',
   p50Ms: 'p50, ms',
   p99Ms: 'p99, ms',
+  writeP50Ms: 'write p50, ms',
+  writeP99Ms: 'write p99, ms',
+  readP99Ms: 'read p99, ms',
+  renewalP99Ms: 'renewal p99, ms',
+  eventP99Ms: 'event p99, ms',
   longestMs: 'longest, ms',
-  serverMicroseconds: 'server CPU, µs',
-  clientMicroseconds: 'client CPU, µs',
-  idleMsPerSecond: 'idle CPU of a server, ms/s',
+  withoutEtcdLeaderMs: "longest if etcd's leader stays, ms",
+  withEtcdLeaderMs: "longest if etcd's leader is lost, ms",
+  serverMicroseconds: 'server CPU, µs/op',
+  clientMicroseconds: 'client CPU, µs/op',
+  idleMsPerSecond: 'CPU of a server, ms/s',
+  cpuSeconds: 'CPU, s',
+  memoryMiB: 'peak memory, MiB',
+  diskMiB: 'disk, MiB',
+  writtenPerByte: 'bytes written per byte',
+  diskPerByte: 'disk in use per live byte',
+  leftPercent: 'disk in use, % of the peak',
+  probeP50Ms: 'probe p50, ms',
+  probeP99Ms: 'probe p99, ms',
+  probeLongestMs: 'longest probe, ms',
+  epochs: 'epochs',
+  wrongEpochs: 'lost or repeated epochs',
+  failedReads: 'failed reads',
   failed: 'failed',
 } as const;
 export type Figure = keyof typeof FIGURES;
 
-/** What one turn measured. CPU times are per operation, of all servers or all clients together. */
+export function isMoreBetter(figure: Figure): boolean {
+  return figure === 'perSecond' || figure === 'megabytesPerSecond';
+}
+
+/** What one turn measured. CPU times are those of all servers or all clients together. */
 export type Figures = Readonly<Partial<Record<Figure, number>>>;
 
 /** The counts of one load process. Sent between processes as JSON. */
@@ -65,25 +89,11 @@ export function threeDigits(value: number): string {
   return value >= 100 ? count(Math.round(value)) : String(Number(value.toPrecision(3)));
 }
 
-/** Formats the median of the ratios of the rounds, with their range. */
+/** Formats the median of the ratios of the rounds, with their range. Empty without any. */
 export function ratiosText(ratios: readonly number[]): string {
+  if (ratios.length === 0) return '';
   const [least, median, most] = [0, 0.5, 1].map((share) => threeDigits(quantile(ratios, share)));
   return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
-}
-
-/** For `JSON.stringify`: keeps five digits of a fraction. */
-export function rounded(_: string, value: unknown): unknown {
-  return typeof value === 'number' && !Number.isInteger(value)
-    ? Number(value.toPrecision(5))
-    : value;
-}
-
-export type Bound = readonly [is: 'at most' | 'at least', limit: number];
-
-/** Formats a goal, and whether the value meets it. */
-export function verdictOf(value: number, [is, limit]: Bound, unit: string): string {
-  const isMet = is === 'at most' ? value <= limit : value >= limit;
-  return `${is} ${limit}${unit}: ${isMet ? 'met' : '**missed**'}`;
 }
 
 /** Unit of CPU times in `/proc`. */

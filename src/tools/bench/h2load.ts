@@ -10,7 +10,7 @@ import { RequestKind } from '../../cli/workload/mix.js';
 import { GetRequest, SetRequest } from '../../wire/gen/kvs/v1/kv.js';
 import { output } from '../harness/spawned.js';
 import { childrenCpuMs, cpuMs, type Report } from './figures.js';
-import type { Turn } from './scenario.js';
+import type { Turn } from './system.js';
 
 export const UNARY_KEY = 'key0000000000042';
 const CONNECTIONS = 4;

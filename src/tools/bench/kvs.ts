@@ -10,7 +10,8 @@ import { connectWith } from './library.js';
 import type { Target, Task } from './load-process.js';
 import { contests, etcdContests } from './locks.js';
 import { ROOT } from './machine.js';
-import type { DiskSystem, Side, Surroundings } from './scenario.js';
+import type { DiskSystem, Side, Surroundings } from './system.js';
+import { untilIdle } from './usage.js';
 
 export const LOAD_PROCESS = new URL('load-process.js', import.meta.url);
 const HISTORY = { ms: 3_600_000, bytes: 2 ** 30 };
@@ -53,6 +54,7 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
     directories: cluster.servers.map((server) => join(server.directory, 'data')),
     overwrite: (load) => processAt(0).ask({ type: 'overwrite', target, ...load }),
     clear: async () => void (await client.clear({ all: true })),
+    rest: () => untilIdle({ pids: () => pids }),
     async load(turn) {
       if (turn.lock === 'library') {
         return [await contests((lock) => client.withLock(lock, () => undefined), pids, turn)];

@@ -5,16 +5,17 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { parseSize } from '../../cli/options.js';
 import { count, size } from '../../cli/output.js';
 import { CallError } from '../../transport/grpc/call-error.js';
 import type { Callable } from '../../transport/grpc/channel.js';
 import { LibraryChannel } from '../../transport/grpc/library-channel.js';
 import { KVService, PutRequest, RangeRequest } from '../../wire/gen/etcd/rpc.js';
 import { type Daemon, waitFor } from '../harness/local-cluster.js';
-import { cpuMs, quantile, threeDigits } from './figures.js';
-import { occasionOf } from './machine.js';
-import { withSurroundings } from './runner.js';
-import { bytesAt } from './values/usage.js';
+import { cpuMs, type Figures, quantile } from './figures.js';
+import { option, type Scenario } from './runner.js';
+import type { Surroundings } from './system.js';
+import { bytesAt } from './usage.js';
 
 const VALUE_BYTES = 32 * 1024;
 const CALLERS = 64;
@@ -30,38 +31,46 @@ const PREFIX = { start: '/registry/', end: '/registry0' } as const;
 const PROBE = { key: Buffer.from('probe'), pauseMs: 20 } as const;
 const DEADLINE_MS = 600_000;
 const POLL_MS = 250;
-const HEAD =
-  '| step | duration, s | server CPU, s | peak memory | disk | ' +
-  'other client: p50, ms | p99 | longest |\n|---|--:|--:|--:|--:|--:|--:|--:|';
 
-export interface LargeOptions {
+interface Options {
   /** Bytes of all values. */
   readonly size: number;
   readonly memory?: string;
 }
 
-/**
- * Prints a row after each step. Throws if a call fails, a listing is wrong, or the space does not
- * come back.
- */
-export function measureLargeStore(options: LargeOptions, say: (line: string) => void) {
-  return withSurroundings(async ({ create }) => {
-    const { memory } = options;
-    const cluster = create({ serverOptions: memory === undefined ? [] : ['--memory', memory] });
-    await cluster.start(1);
-    const keys = Math.ceil(options.size / VALUE_BYTES);
-    const replaced = Math.ceil(keys * OVERWRITTEN);
-    const store = new LargeStore(cluster.servers[0]!, keys, say);
-    say(`${count(keys)} random values of ${size(VALUE_BYTES)} on one server\n\n${HEAD}`);
-    await store.served(`write, ${CALLERS} callers`, () => store.write(keys));
-    await store.served(`list in pages of ${PAGE_KEYS}`, () => store.list(false));
-    const mostBytes = store.diskBytes + replaced * (1 - FREED) * VALUE_BYTES;
-    await store.served(`overwrite ${count(replaced)} keys`, () => store.write(replaced));
-    await store.served('compact, until the space is free', () => store.compact(mostBytes));
-    await store.step('restart after a kill, until the first read', () => store.restart());
-    await store.served('list the keys without values', () => store.list(true));
-    say(`\n${occasionOf([])}`);
-  });
+type OnStep = (row: string, figures: Figures) => void;
+
+export const LARGE: Scenario<Options> = {
+  title: "A large store on one server, through etcd's API",
+  rounds: 1,
+  options: [
+    option('--size <size>', 'of all values', parseSize, parseSize('10GiB')),
+    option('--memory <size>', 'for the caches of the server; default: that of kvs-server', String),
+  ],
+  extentOf: (options) => `${size(options.size)} in random values of ${size(VALUE_BYTES)}`,
+  async measure(runner, options) {
+    for (const [round, side] of runner.inTurns(['kvs'])) {
+      const onStep: OnStep = (row, figures) => runner.add({ row, side, round, figures });
+      await runner.within((surroundings) => measureSteps(surroundings, options, onStep));
+    }
+  },
+};
+
+/** Throws if a call fails, a listing is wrong, or the space does not come back. */
+async function measureSteps({ create }: Surroundings, options: Options, onStep: OnStep) {
+  const { memory } = options;
+  const cluster = create({ serverOptions: memory === undefined ? [] : ['--memory', memory] });
+  await cluster.start(1);
+  const keys = Math.ceil(options.size / VALUE_BYTES);
+  const replaced = Math.ceil(keys * OVERWRITTEN);
+  const store = new LargeStore(cluster.servers[0]!, keys, onStep);
+  await store.served(`write, ${CALLERS} callers`, () => store.write(keys));
+  await store.served(`list in pages of ${PAGE_KEYS}`, () => store.list(false));
+  const mostBytes = store.diskBytes + replaced * (1 - FREED) * VALUE_BYTES;
+  await store.served(`overwrite ${count(replaced)} keys`, () => store.write(replaced));
+  await store.served('compact, until the space is free', () => store.compact(mostBytes));
+  await store.step('restart after a kill, until the first read', () => store.restart());
+  await store.served('list the keys without values', () => store.list(true));
 }
 
 class LargeStore {
@@ -76,7 +85,7 @@ class LargeStore {
   constructor(
     private readonly server: Daemon,
     private readonly keys: number,
-    private readonly say: (line: string) => void,
+    private readonly onStep: OnStep,
   ) {
     this.writes = new Uint8Array(keys);
     this.client = new Client(server);
@@ -114,14 +123,15 @@ class LargeStore {
     const timer = setInterval(sample, POLL_MS);
     await work().finally(() => clearInterval(timer));
     sample();
-    const cells = [
-      threeDigits((performance.now() - startMs) / 1000),
-      threeDigits((cpuMs([server.pid]) - (server.pid === pid ? usedMs : 0)) / 1000),
-      size(peakBytes),
-      size(this.diskBytes),
-      ...[0.5, 0.99, 1].map((at) => (timesMs.length > 0 ? threeDigits(quantile(timesMs, at)) : '')),
-    ];
-    this.say(`| ${name} | ${cells.join(' | ')} |`);
+    this.onStep(name, {
+      seconds: (performance.now() - startMs) / 1000,
+      cpuSeconds: (cpuMs([server.pid]) - (server.pid === pid ? usedMs : 0)) / 1000,
+      memoryMiB: peakBytes / 2 ** 20,
+      diskMiB: this.diskBytes / 2 ** 20,
+      probeP50Ms: quantile(timesMs, 0.5),
+      probeP99Ms: quantile(timesMs, 0.99),
+      probeLongestMs: quantile(timesMs, 1),
+    });
   }
 
   /** Writes the first keys of the order of writing. */

@@ -8,7 +8,7 @@ import type { ConnectOptions } from '../../client/index.js';
 import { serveTasks } from '../harness/client-process.js';
 import { cpuMs, type Report } from './figures.js';
 import { connectWith } from './library.js';
-import type { Side, Turn } from './scenario.js';
+import type { Side, Turn } from './system.js';
 import { valkeyStore } from './valkey-client/store.js';
 
 /** The cluster under load. It is the same in all tasks of a process. */

@@ -7,7 +7,7 @@ import { LockService } from '../../wire/gen/etcd/lock.js';
 import { LeaseService } from '../../wire/gen/etcd/rpc.js';
 import { EtcdConnection } from '../chaos/etcd/client.js';
 import { cpuMs, type Report } from './figures.js';
-import type { Turn } from './scenario.js';
+import type { Turn } from './system.js';
 
 /** Outlasts a turn, so that no lease needs renewal. */
 const LEASE_SECONDS = 120;

@@ -18,16 +18,22 @@ const FILE_SYSTEMS: Readonly<Record<number, string>> = {
   0x794c7630: 'overlayfs',
 };
 
-/** Describes a measurement: date, commit, the `versions` of other programs, and the machine. */
-export function occasionOf(versions: readonly string[]): string {
+export const NODE_VERSION = `Node.js ${process.versions.node}`;
+
+/** When, with which build and where a result was measured. */
+export interface Occasion {
+  readonly date: string;
+  readonly commit: string;
+  readonly machine: string;
+}
+
+export function occasion(): Occasion {
   const { type } = statfsSync(tmpdir());
-  return (
-    `${new Date().toISOString().slice(0, 10)}, commit ${commit()}; ` +
-    `${[`Node.js ${process.versions.node}`, ...versions].join(', ')}; ` +
+  const machine =
     `${cpus()[0]?.model}, ${cpus().length} cores for all processes, ` +
     `${size(totalmem())} of memory, ${distribution()}, Linux ${release()}, ` +
-    `data on ${FILE_SYSTEMS[type] ?? type.toString(16)}`
-  );
+    `data on ${FILE_SYSTEMS[type] ?? type.toString(16)}`;
+  return { date: new Date().toISOString().slice(0, 10), commit: commit(), machine };
 }
 
 /** Returns the version that a program prints. Throws if the program is not installed. */

@@ -1,15 +1,14 @@
 // What the packages cost: the import, the installed bytes, and the start of a test cluster.
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, mkdtempSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 
-import { size, table } from '../../cli/output.js';
 import { Daemon } from '../harness/local-cluster.js';
-import { quantile, threeDigits } from './figures.js';
+import type { Figure } from './figures.js';
 import { ROOT } from './machine.js';
+import type { Runner, Scenario } from './runner.js';
 
 const IOREDIS = 'ioredis@6.1.0';
 
@@ -27,44 +26,49 @@ const TEST_CLUSTER = `const began = performance.now();
   console.log(performance.now() - began);
   await cluster.close();`;
 
-/** Packs and installs the packages, which needs the registry. Returns a table of medians. */
-export async function measurePackages(rounds: number): Promise<string> {
-  const directory = mkdtempSync(join(tmpdir(), 'kvs-bench-'));
-  try {
-    const pack = [join(ROOT, 'scripts/pack/main.mjs'), directory];
-    const tarballs = execFileSync(process.execPath, pack, { encoding: 'utf8' }).trim().split('\n');
-    const client = install(join(directory, 'client'), [tarballs[0]!]);
-    const both = install(join(directory, 'both'), tarballs);
-    const redis = install(join(directory, 'ioredis'), [IOREDIS]);
-    const rows = [];
-    for (const [type, load] of [
-      ['module', 'await import'],
-      ['commonjs', 'require'],
-    ] as const) {
-      const figures = await inTurns(rounds, [
-        () => run(client, type, cpuOf(`${load}('@kvsdb/client')`)),
-        () => run(redis, type, cpuOf(`${load}('ioredis')`)),
-      ]);
-      rows.push(rowOf(`CPU time of ${load}, ms`, IOREDIS, figures));
+export const PACKAGES: Scenario = {
+  title: 'Import time and size of the client beside ioredis, and the start of testCluster()',
+  rounds: 9,
+  options: [],
+  measure: (runner) => runner.within(({ directory }) => measurePackages(runner, directory)),
+};
+
+/** Packs and installs the packages, which needs the registry. */
+async function measurePackages(runner: Runner, directory: string): Promise<void> {
+  const pack = [join(ROOT, 'scripts/pack/main.mjs'), directory];
+  const tarballs = execFileSync(process.execPath, pack, { encoding: 'utf8' }).trim().split('\n');
+  const client = install(join(directory, 'client'), [tarballs[0]!]);
+  const both = install(join(directory, 'both'), tarballs);
+  const redis = install(join(directory, 'ioredis'), [IOREDIS]);
+  const timed = async (row: string, figure: Figure, sides: Record<string, Timing>) => {
+    for (const [round, [side, timing]] of runner.inTurns(Object.entries(sides))) {
+      runner.add({ row, side, round, figures: { [figure]: (await timing()) / 1000 } });
     }
-    const bytes = [bytesIn(client), bytesIn(redis)];
-    rows.push(rowOf('installed client', IOREDIS, bytes, size));
-    rows.push(['installed client and server', size(bytesIn(both)), '', '', '']);
-    const starts = await inTurns(rounds, [
-      () => run(both, 'module', TEST_CLUSTER),
-      () => startAlone(both),
-    ]);
-    rows.push(rowOf('testCluster() until ready, ms', 'kvs-server', starts));
-    return table(['WHAT', 'KVS', 'BESIDE', 'ITS FIGURE', 'RATIO'], rows);
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
+  };
+  for (const [type, load] of [
+    ['module', 'await import'],
+    ['commonjs', 'require'],
+  ] as const) {
+    await timed(load, 'cpuSeconds', {
+      kvs: () => run(client, type, cpuOf(`${load}('@kvsdb/client')`)),
+      [IOREDIS]: () => run(redis, type, cpuOf(`${load}('ioredis')`)),
+    });
   }
+  for (const [row, side, project] of [
+    ['installed client', 'kvs', client],
+    ['installed client', IOREDIS, redis],
+    ['installed client and server', 'kvs', both],
+  ] as const) {
+    runner.add({ row, side, round: 1, figures: { diskMiB: bytesIn(project) / 2 ** 20 } });
+  }
+  await timed('testCluster() until ready', 'seconds', {
+    kvs: () => run(both, 'module', TEST_CLUSTER),
+    'kvs-server alone': () => startAlone(both),
+  });
 }
 
-function rowOf(what: string, other: string, figures: number[], format = threeDigits): string[] {
-  const [own = 0, its = 0] = figures;
-  return [what, format(own), other, format(its), (own / its).toFixed(2)];
-}
+/** Resolves to a time in ms. */
+type Timing = () => Promise<number>;
 
 function install(project: string, packages: readonly string[]): string {
   mkdirSync(project);
@@ -78,15 +82,6 @@ function bytesIn(project: string): number {
   return readdirSync(join(project, 'node_modules'), { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .reduce((sum, { parentPath, name }) => sum + statSync(join(parentPath, name)).size, 0);
-}
-
-/** Returns the median of each side. */
-async function inTurns(rounds: number, sides: (() => Promise<number>)[]): Promise<number[]> {
-  const samples = sides.map((): number[] => []);
-  for (let round = 0; round < rounds; round += 1) {
-    for (const [at, side] of sides.entries()) samples[at]!.push(await side());
-  }
-  return samples.map((values) => quantile(values, 0.5));
 }
 
 /** Runs a program from a file, because `--eval` loads modules of Node.js beforehand. */

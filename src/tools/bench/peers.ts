@@ -14,7 +14,8 @@ import { LOAD_PROCESS } from './kvs.js';
 import type { Task } from './load-process.js';
 import { etcdContests } from './locks.js';
 import { etcdVersion, ROOT, versionOf } from './machine.js';
-import type { DiskSystem, Load, Surroundings, System, Turn } from './scenario.js';
+import type { DiskSystem, Load, Surroundings, System, Turn } from './system.js';
+import { untilIdle } from './usage.js';
 import { installValkeyClient, REPLICAS } from './valkey-client/store.js';
 
 const START_MS = 20_000;
@@ -31,12 +32,8 @@ const ETCD_WORK = new Map<RequestKind | null, string>([
 /** Bounds of a transaction that fills etcd, within its default limits. */
 const FILL = { puts: 128, bytes: 2 ** 20, inFlight: 8 } as const;
 
-export interface EtcdSystem extends DiskSystem {
-  readonly cluster: EtcdCluster;
-}
-
 /** Starts three members with default settings. */
-export async function startEtcd({ directory, defer }: Surroundings): Promise<EtcdSystem> {
+export async function startEtcd({ directory, defer }: Surroundings): Promise<DiskSystem> {
   const versions = [`etcd ${etcdVersion()}`, await buildPeerLoad()];
   const etcd = await EtcdCluster.start({ directory });
   defer(() => etcd.stop());
@@ -44,7 +41,6 @@ export async function startEtcd({ directory, defer }: Surroundings): Promise<Etc
     await peerLoad({ ...flags, endpoints: (await etcd.leader()).address });
   };
   return {
-    cluster: etcd,
     versions,
     pids: () => etcd.pids,
     servers: () => etcd.pids,
@@ -60,6 +56,14 @@ export async function startEtcd({ directory, defer }: Surroundings): Promise<Etc
       return write({ work: 'overwrite', ...flags });
     },
     clear: () => write({ work: 'clear' }),
+    // After many writes, the reads of etcd cost more until it is restarted.
+    async rest() {
+      await untilIdle({ pids: () => etcd.pids });
+      await etcd.stop();
+      for (const member of etcd.members) member.start();
+      await etcd.leader();
+      await untilIdle({ pids: () => etcd.pids });
+    },
     async load(turn) {
       const [{ address }, servers] = [await etcd.leader(), etcd.pids];
       if (turn.lock !== undefined) {

@@ -1,16 +1,22 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync } from 'node:fs';
 
 import { expect, test } from '@jest/globals';
 
 import { Latencies } from '../../../src/cli/workload/latencies.js';
 import { READS, UPDATES } from '../../../src/cli/workload/mix.js';
+import { measureLoads, type Started } from '../../../src/tools/bench/comparison.js';
 import { figuresOf, type Report } from '../../../src/tools/bench/figures.js';
-import { ROOT } from '../../../src/tools/bench/machine.js';
-import { pageOf, tableOf, tablesOf } from '../../../src/tools/bench/page.js';
-import { measureLoads, type Started } from '../../../src/tools/bench/runner.js';
-import type { Turn } from '../../../src/tools/bench/scenario.js';
-import { SCENARIOS } from '../../../src/tools/bench/scenarios.js';
+import { run, Runner, type Scenario } from '../../../src/tools/bench/runner.js';
+import type { Turn } from '../../../src/tools/bench/system.js';
+import { tableByFigure } from '../../../src/tools/bench/tables.js';
+
+const SAMPLE = { row: 'writes', side: 'kvs', round: 1, figures: { perSecond: 1 } };
+
+function ignore(): void {}
+
+function runOnce(measure: Scenario['measure']): ReturnType<typeof run> {
+  return run({ title: 'all', options: [], measure }, { rounds: 1 }, ignore);
+}
 
 /** Returns the report of 100 operations in 2 s. */
 function report(ms: number, more: Partial<Report> = {}): Report {
@@ -58,7 +64,8 @@ test('sides take turns in alternating order, and are filled again for another va
     { name: 'write', mix: { ...UPDATES, valueBytes: 9 }, inFlight: 1 },
   ];
   const settings = { rounds: 2, seconds: 1, warmUp: 0 };
-  await measureLoads([started('a', true), started('b', false)], loads, settings, () => undefined);
+  const all = [started('a', true), started('b', false)];
+  await measureLoads(new Runner(settings, ignore), all, loads, settings);
   expect(calls.join(', ')).toBe(
     'fill a 128, read a, read a, fill a 9, fill b 9, write a, write b, write b, write a',
   );
@@ -80,24 +87,45 @@ test('a load adds the records that it needs on its own sides, and fails in its w
   }));
   const small = { name: 'small', mix: READS, inFlight: 1 };
   const loads = [small, { ...small, name: 'large', records: 99, sides: ['b'] }];
-  const measured = measureLoads(all, loads, { rounds: 1, seconds: 1, warmUp: 1 }, () => undefined);
+  const settings = { rounds: 1, seconds: 1, warmUp: 1 };
+  const measured = measureLoads(new Runner(settings, ignore), all, loads, settings);
   await expect(measured).rejects.toThrow('warm-up of large; b: late');
   expect(fills).toEqual(['a 10', 'b 10', 'b 99']);
 });
 
-test('a goal compares the rounds of two rows or sides, and is left out if one is missing', () => {
-  const cpu = [
-    ['`set`', '4 servers', [10, 20, 30]],
-    ['`setr` of two keys', '4 servers', [40, 40, 180]],
-    ['`setr` of two keys', 'etcd', [20, 20, 20]],
-  ] as const;
-  const samples = cpu.flatMap(([row, side, all]) =>
-    all.map((serverMicroseconds, round) => ({ row, side, round, figures: { serverMicroseconds } })),
+test('a fault fails the run unless its side may fail, and stays in the result', async () => {
+  const { result, failures } = await runOnce(async (runner) => {
+    runner.add({ ...SAMPLE, faults: ['found slow'] });
+    runner.add({ ...SAMPLE, side: 'etcd', faults: ['no answer'] }, { mayFail: true });
+  });
+  expect(failures).toEqual(['writes; kvs: found slow']);
+  expect(result?.samples.map(({ faults }) => faults)).toEqual([['found slow'], ['no answer']]);
+});
+
+test('a part that throws fails the run and leaves no samples, and the others continue', async () => {
+  const { result, failures } = await runOnce(async (runner) => {
+    await runner.attempt('reads', async () => {
+      runner.add({ ...SAMPLE, row: 'reads' });
+      throw new Error('stale');
+    });
+    runner.add(SAMPLE);
+  });
+  expect([result?.samples, failures]).toEqual([[SAMPLE], ['reads: stale']]);
+});
+
+test('a scenario that throws or measures nothing has no result, and is cleaned up', async () => {
+  let used = '';
+  const thrown = await runOnce((runner) =>
+    runner.within(async ({ directory, defer }) => {
+      defer(() => (used = directory));
+      runner.add(SAMPLE);
+      throw new Error('lost');
+    }),
   );
-  expect(tablesOf(SCENARIOS['growth']!, samples).split('\n').slice(8)).toEqual([
-    '| CPU of a `setr` ÷ two `set`, µs | 4 servers | 40 | 40 | **2×** (1–3) | at most 2.5×: met |',
-    '| CPU of a `setr` ÷ etcd, µs | 4 servers | 40 | 20 | **2×** (2–9) | at most 1×: **missed** |',
-  ]);
+  expect(thrown).toEqual({ result: null, failures: ['all: lost'] });
+  expect(used !== '' && !existsSync(used)).toBe(true);
+  const empty = await runOnce(async () => undefined);
+  expect(empty).toEqual({ result: null, failures: ['all: no row was measured'] });
 });
 
 test('a table has medians, the ratios of the rounds, and the sum of the failures', () => {
@@ -107,15 +135,10 @@ test('a table has medians, the ratios of the rounds, and the sum of the failures
       return { row: 'writes', side, round, figures: { perSecond, failed: round === 0 ? 2 : 0 } };
     }),
   );
-  expect(tableOf(samples).split('\n')).toEqual([
+  expect(tableByFigure(samples).split('\n')).toEqual([
     '|  |  | kvs ÷ this | ops/s | failed |',
     '| --- | --- | --: | --: | --: |',
     '| writes | kvs |  | 500 | 2 |',
     '|  | etcd | **5×** (1.5–8) | 200 | 2 |',
   ]);
-});
-
-test('docs/benchmarks.md is what `make bench BENCH=page` writes from the saved results', () => {
-  const docs = join(ROOT, 'docs');
-  expect(readFileSync(join(docs, 'benchmarks.md'), 'utf8')).toBe(pageOf(docs));
 });

@@ -2,87 +2,84 @@
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { Option } from 'commander';
+
+import { parseSize, wholeNumber } from '../../../cli/options.js';
 import { plural, size } from '../../../cli/output.js';
 import { MemoryCells } from '../../chaos/fuzz.js';
 import { makeCertificates } from '../../harness/certificates.js';
 import { ClientProcess } from '../../harness/client-process.js';
-import { quantile } from '../figures.js';
-import { etcdVersion, occasionOf } from '../machine.js';
-import { withSurroundings } from '../runner.js';
-import { rowText } from './page.js';
+import { type Figure, type Figures, quantile } from '../figures.js';
+import { etcdVersion } from '../machine.js';
+import { ONLY, option, type Runner, type Scenario, type Settings } from '../runner.js';
+import type { Probed, ProbeKind, ProbeTask } from './probe.js';
 import { CountingWatch } from './requests.js';
-import {
-  type MeasuredProduction,
-  PROBE_KINDS,
-  type Probed,
-  type ProbeTask,
-  type Round,
-  type RowResult,
-} from './results.js';
 import { type MeasureOptions, type Row, type Scene, Workload } from './rows.js';
-import { type Member, Store, type SystemName } from './stores.js';
+import { type Member, Store, type SystemName, SYSTEMS, systemsOf } from './stores.js';
 
 const SAMPLE_MS = 100;
 const AFTER_MS = 200;
 /** Ends a row that hangs. Each of its calls has a shorter deadline. */
 const ROW_MS = 900_000;
 
-export interface ProductionOptions {
+interface Options extends Settings {
   readonly keys: number;
-  readonly rounds: number;
   readonly systems: readonly SystemName[];
-  readonly only?: RegExp;
   /** Memory limit of each server of kvs, bytes. */
   readonly memory: number;
   readonly tls: boolean;
   /** Separated by spaces. */
   readonly nodeOptions?: string;
-  readonly keep?: boolean;
 }
 
-/** Measures the systems in turns, and prints a line after each row. */
-export async function measureProduction(
-  options: ProductionOptions,
-  say: (line: string) => void,
-): Promise<MeasuredProduction> {
-  const { keys, tls, memory, systems } = options;
-  const occasion = occasionOf(systems.includes('etcd') ? [`etcd ${etcdVersion()}`] : []);
-  const rounds: Round[] = [];
-  for (let round = 1; round <= options.rounds; round += 1) {
-    for (const system of systems) {
-      rounds.push(
-        await measureRound(system, options, (line) => say(`${system} ${round}, ${line}`)),
-      );
+/** A figure is missing if the row has failed before it was measured, or has no probe. */
+interface RowResult {
+  readonly figures: Partial<Record<Figure, number>>;
+  /** Errors, failed probes, and healthy servers that were found slow. */
+  readonly faults: string[];
+}
+
+export const PRODUCTION: Scenario<Options> = {
+  title: 'The data of a large Kubernetes cluster',
+  options: [
+    ONLY,
+    option('--keys <n>', 'number of pods; other sizes follow', wholeNumber(1000, 10 ** 7), 100_000),
+    option('--systems <names>', 'separated by commas', systemsOf, SYSTEMS),
+    option('--memory <size>', 'limit of each server of kvs', parseSize, parseSize('2GiB')),
+    new Option('--no-tls', 'without certificates').default(true),
+    new Option('--node-options <options>', "of the servers, as '--cpu-prof --cpu-prof-dir=/tmp/p'"),
+  ],
+  extentOf: ({ memory }) =>
+    `new clusters, ${new MemoryCells(memory).isHere ? 'with' : 'without'} a control group`,
+  async measure(runner, options) {
+    if (options.systems.includes('etcd')) runner.uses(`etcd ${etcdVersion()}`);
+    for (const [round, side] of runner.inTurns(options.systems)) {
+      await measureRound(runner, { side, round }, options);
     }
-  }
-  return { keys, tls, memory, isEnforced: new MemoryCells(memory).isHere, rounds, occasion };
-}
+  },
+};
 
+/** Runs the selected rows, and those that they need, on a new cluster. */
 function measureRound(
-  system: SystemName,
-  { keys, only, memory, tls, nodeOptions = '', keep = false }: ProductionOptions,
-  say: (line: string) => void,
-): Promise<Round> {
-  const onKept = (directory: string): void => say(`logs and data are in ${directory}`);
-  return withSurroundings(
-    async (around) => {
-      const store = await Store.start(system, around, {
-        certsDir: tls ? makeCertificates(join(around.directory, 'certs')) : undefined,
-        memory,
-        nodeOptions: nodeOptions.split(' ').filter((word) => word !== ''),
-      });
-      const meter = new Meter(store, system === 'kvs' ? memory : Infinity);
-      around.defer(() => meter.probe.kill());
-      const rows: RowResult[] = [];
-      for (const row of new Workload(keys).rows()) {
-        if (row.isNeeded !== true && only?.test(row.name) === false) continue;
-        rows.push(await meter.run(row));
-        say(rowText(rows.at(-1)!));
-      }
-      return { system, rows, p99Ms: meter.p99Ms() };
-    },
-    keep ? onKept : undefined,
-  );
+  runner: Runner,
+  turn: { side: SystemName; round: number },
+  { keys, only, memory, tls, nodeOptions = '' }: Options,
+): Promise<void> {
+  return runner.within(async (around) => {
+    const store = await Store.start(turn.side, around, {
+      certsDir: tls ? makeCertificates(join(around.directory, 'certs')) : undefined,
+      memory,
+      nodeOptions: nodeOptions.split(' ').filter((word) => word !== ''),
+    });
+    const isKvs = turn.side === 'kvs';
+    const meter = new Meter(store, isKvs ? memory : Infinity);
+    around.defer(() => meter.probe.kill());
+    for (const row of new Workload(keys).rows()) {
+      if (row.isNeeded !== true && !runner.selects(row.name)) continue;
+      runner.add({ ...turn, row: row.name, ...(await meter.run(row)) }, { mayFail: !isKvs });
+    }
+    if (only === undefined) runner.add({ ...turn, row: 'all probes', figures: meter.allProbes() });
+  });
 }
 
 /** Runs rows on one cluster. */
@@ -99,7 +96,7 @@ class Meter {
 
   async run(row: Row): Promise<RowResult> {
     const { store } = this;
-    const result: RowResult = { row: row.name, faults: [] };
+    const result: RowResult = { figures: {}, faults: [] };
     const note = (error: unknown): void => void result.faults.push((error as Error).message);
     const members = await store.byRole();
     const client = store.connect(members[1]!);
@@ -123,12 +120,18 @@ class Meter {
     return result;
   }
 
-  p99Ms(): Round['p99Ms'] {
-    const entries = PROBE_KINDS.map((kind) => {
+  /** Covers the rows that kill no member. */
+  allProbes(): Figures {
+    const p99Of = (kind: ProbeKind): number => {
       const all = this.probed.flatMap(({ timesMs }) => timesMs[kind]);
-      return [kind, quantile(all, 0.99)];
-    });
-    return Object.fromEntries(entries) as Round['p99Ms'];
+      return quantile(all, 0.99);
+    };
+    return {
+      writeP99Ms: p99Of('update'),
+      readP99Ms: p99Of('read'),
+      renewalP99Ms: p99Of('renewal'),
+      eventP99Ms: p99Of('event'),
+    };
   }
 
   private async measure(
@@ -154,11 +157,11 @@ class Meter {
       throw new Error(`no end after ${ROW_MS / 1000} s`);
     });
     await Promise.race([work(), late]).catch(({ message }: Error) => result.faults.push(message));
-    result.seconds = (performance.now() - startMs) / 1000;
+    result.figures.seconds = (performance.now() - startMs) / 1000;
     await pause(afterMs);
     clearInterval(sampler);
-    result.cpuSeconds = (store.cpuMs() - usedMs) / 1000;
-    result.memoryMiB = peakBytes / 2 ** 20;
+    result.figures.cpuSeconds = (store.cpuMs() - usedMs) / 1000;
+    result.figures.memoryMiB = peakBytes / 2 ** 20;
     if (peakBytes > this.limitBytes) result.faults.push(`a server has used ${size(peakBytes)}`);
     if (addresses.length > 0) this.note(result, await probe.ask<Probed>({ type: 'stop' }));
   }
@@ -168,8 +171,8 @@ class Meter {
     if (this.killed.length === 0) this.probed.push(probed);
     const { timesMs, failures } = probed;
     const all = Object.values(timesMs).flat();
-    result.p99Ms = quantile(all, 0.99);
-    result.longestMs = quantile(all, 1);
+    result.figures.probeP99Ms = quantile(all, 0.99);
+    result.figures.probeLongestMs = quantile(all, 1);
     if (failures.length === 0) return;
     result.faults.push(`${plural(failures.length, 'failed probe')}, first ${failures[0]}`);
   }

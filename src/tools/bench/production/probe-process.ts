@@ -19,7 +19,7 @@ import {
 import { EtcdConnection } from '../../chaos/etcd/client.js';
 import { serveTasks } from '../../harness/client-process.js';
 import { bytes, createWatcher, prefix, putOp, rangeOp } from '../../harness/etcd-requests.js';
-import { PROBE, type ProbeKind, type Probed, type ProbeTask } from './results.js';
+import { PROBE, type ProbeKind, type Probed, type ProbeTask } from './probe.js';
 import { CALL_MS, credentialsIn } from './stores.js';
 
 const KEYS = { start: '/registry/leases/', count: 200 } as const;

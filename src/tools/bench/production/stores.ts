@@ -11,7 +11,7 @@ import { EtcdCluster } from '../../harness/etcd-cluster.js';
 import { bytes } from '../../harness/etcd-requests.js';
 import { type Daemon, waitFor } from '../../harness/local-cluster.js';
 import { cpuMs } from '../figures.js';
-import type { Surroundings } from '../scenario.js';
+import type { Surroundings } from '../system.js';
 
 export const SYSTEMS = ['kvs', 'etcd'] as const;
 export type SystemName = (typeof SYSTEMS)[number];

@@ -5,7 +5,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { connect } from '../../../client/index.js';
 import { AdvertisedRelay } from '../../harness/relay.js';
 import { Spawned } from '../../harness/spawned.js';
-import { clock, type Figures, finish, need, noteEpochs, type Trial, warmLoad } from './trial.js';
+import type { Figures } from '../figures.js';
+import { clock, finish, need, noteEpochs, type Trial, warmLoad } from './trial.js';
 import type { Third, Trio, Victim } from './trios.js';
 
 /** The load runs before the fault begins, so that the fault meets operations in flight. */
@@ -38,9 +39,12 @@ const stutter: Condition['begin'] = (victim, { trial }) => throttle(trial, victi
 
 export const CONDITIONS = {
   calm: { role: 'primary', begin: () => undefined },
-  stutter: { role: 'secondary', begin: stutter },
-  slow: { role: 'secondary', begin: (victim, { trial }) => throttle(trial, victim, 45, 5) },
-  disk: {
+  'stutter: a secondary pauses 300 ms of each second': { role: 'secondary', begin: stutter },
+  'slow: a secondary runs 5 ms of every 50': {
+    role: 'secondary',
+    begin: (victim, { trial }) => throttle(trial, victim, 45, 5),
+  },
+  'disk: a secondary flushes only every 100 ms': {
     role: 'secondary',
     prepare: () => {
       need('strace');
@@ -48,7 +52,7 @@ export const CONDITIONS = {
     },
     begin: (victim, { trial }) => throttle(trial, tracerOf(victim), 100, 1),
   },
-  link: {
+  'link: the link of a secondary has 750 ms of delay': {
     role: 'secondary',
     prepare: async ({ defer }) => {
       const relay = await AdvertisedRelay.open();
@@ -57,9 +61,9 @@ export const CONDITIONS = {
     },
     begin: (_, { trio, third }) => void (third.relay!.delayMs[trio.way] = LINK_DELAY_MS),
   },
-  kill: { role: 'secondary', begin: kill },
-  'primary-kill': { role: 'primary', begin: kill },
-  'primary-stutter': { role: 'primary', begin: stutter },
+  'kill: a secondary is killed': { role: 'secondary', begin: kill },
+  'primary-kill: the primary is killed': { role: 'primary', begin: kill },
+  'primary-stutter: it pauses 300 ms of each second': { role: 'primary', begin: stutter },
 } satisfies Record<string, Condition>;
 
 /** Measures the steady load on a new cluster of either system under one condition. */
@@ -67,6 +71,7 @@ export async function underCondition(
   trial: Trial,
   start: (trial: Trial, third: Third) => Promise<Trio>,
   { prepare, role, begin }: Condition,
+  seconds: number,
 ): Promise<Figures> {
   const third = (await prepare?.(trial)) ?? {};
   const trio = await start(trial, third);
@@ -76,13 +81,18 @@ export async function underCondition(
   await pause(LEAD_MS);
   trial.note(`${clock()} the condition begins`);
   begin(victim, { trial, trio, third });
-  await pause(trial.options.seconds * 1000);
+  await pause(seconds * 1000);
   return finish(trial, load);
 }
 
+export interface Busy {
+  /** Number of processes. */
+  readonly busy: number;
+  readonly minutes: number;
+}
+
 /** Measures full load on kvs beside processes that want all of the CPU. */
-export async function besideBusy(trial: Trial): Promise<Figures> {
-  const { busy, minutes } = trial.options;
+export async function besideBusy(trial: Trial, { busy, minutes }: Busy): Promise<Figures> {
   const cluster = trial.create();
   await cluster.start(3);
   noteEpochs(trial, [cluster.leader]);

@@ -1,131 +1,103 @@
-import { InvalidArgumentError } from 'commander';
+import { availableParallelism } from 'node:os';
 
-import { withClusters } from '../../harness/temporary-clusters.js';
-import { quantile } from '../figures.js';
-import { etcdVersion, occasionOf, versionOf } from '../machine.js';
-import { besideBusy, CONDITIONS, underCondition } from './conditions.js';
-import {
-  figureTexts,
-  type Measured,
-  ROW_NAMES,
-  type RowName,
-  ROWS,
-  verdictsOf,
-  verdictText,
-} from './goals.js';
+import { wholeNumber } from '../../../cli/options.js';
+import type { Figures } from '../figures.js';
+import { etcdVersion, versionOf } from '../machine.js';
+import type { Sample } from '../results.js';
+import { ONLY, option, type Runner, type Scenario } from '../runner.js';
+import { besideBusy, type Busy, CONDITIONS, underCondition } from './conditions.js';
 import { loseMachines, loseStore } from './outages.js';
-import { keepWeatherRow, weatherRows } from './page.js';
-import type { Figures, Trial, WeatherOptions } from './trial.js';
+import type { Trial } from './trial.js';
 import { startEtcd, startKvs } from './trios.js';
 
 const API = 'kube-apiserver';
+/** More epochs beside busy processes mean that healthy servers are evicted. */
+const MOST_EPOCHS = 20;
 
-/** Measures one system in a trial of its own. */
-type Run = (system: string, measure: (trial: Trial) => Promise<Figures>) => Promise<Figures>;
-
-/** Parses a list such as `kill,calm`. Returns the names in the order of the table. */
-export function rowsOf(list: string): string[] {
-  const wanted = list.split(',');
-  const unknown = wanted.find((name) => !Object.hasOwn(ROWS, name));
-  if (unknown !== undefined) throw new InvalidArgumentError(`There is no row ${unknown}.`);
-  return ROW_NAMES.filter((name) => wanted.includes(name));
-}
-
-/**
- * Measures the chosen rows, and prints and keeps each at once. The others continue if one cannot be
- * measured. Returns true if all were measured and no goal was missed.
- */
-export async function measureWeather(
-  options: WeatherOptions,
-  say: (line: string) => void,
-): Promise<boolean> {
-  const { docs, untimed } = options;
-  const run: Run = (system, measure) => {
-    return inTrial(options, (line) => say(`    ${system}: ${line}`), measure);
-  };
-  let isWell = true;
-  for (const name of options.only as readonly RowName[]) {
-    say(`${name}: ${ROWS[name][0]}`);
-    try {
-      const row = await measureRow(name, options, run);
-      say(`  kvs:  ${figureTexts(row.kvs).join(', ')}`);
-      if (row.etcd !== undefined) say(`  etcd: ${figureTexts(row.etcd).join(', ')}`);
-      if (untimed) {
-        isWell &&= row.kvs['failed'] === 0 && !row.kvs['wrongEpochs'];
-        continue;
-      }
-      keepWeatherRow(docs, name, { ...row, occasion: occasionOf(versionsFor(name)) });
-      const verdicts = verdictsOf(name, row, weatherRows(docs).calm?.kvs);
-      for (const verdict of verdicts) say(`  ${verdictText(verdict)}`);
-      isWell &&= verdicts.every(({ isMet }) => isMet !== false);
-    } catch (error) {
-      isWell = false;
-      say(`  FAILED: ${(error as Error).message}`);
+export const WEATHER: Scenario<{ seconds: number }> = {
+  title: 'When one machine is slow or gone',
+  options: [ONLY, option('--seconds <n>', 'of each condition', Number, 10)],
+  extentOf: ({ seconds }) => `${seconds} s`,
+  async measure(runner, { seconds }) {
+    runner.uses(`etcd ${etcdVersion()}`);
+    const sides = Object.entries({ kvs: startKvs, etcd: startEtcd });
+    for (const [row, condition] of Object.entries(CONDITIONS)) {
+      if (!runner.selects(row)) continue;
+      await runner.attempt(row, async () => {
+        for (const [round, [side, start]] of runner.inTurns(sides)) {
+          await inTrial(runner, { row, side, round }, (trial) => {
+            return underCondition(trial, start, condition, seconds);
+          });
+        }
+      });
     }
-  }
-  return isWell;
-}
+  },
+};
 
-async function measureRow(
-  name: RowName,
-  { seconds, rounds, kills, minutes, busy, untimed }: WeatherOptions,
-  run: Run,
-): Promise<Measured & { extent: string }> {
-  switch (name) {
-    case 'machines':
-    case 'kubernetes': {
-      const store = name === 'machines' ? 'etcd' : name;
-      const kvs = await run('kvs', (trial) => loseMachines(trial, store));
-      return { kvs, extent: `${kills} times` };
+export const OUTAGES: Scenario<{ kills: number; seconds: number }> = {
+  title: 'When a machine or the view store is lost',
+  // A round has many faults, and shows the worst.
+  rounds: 1,
+  options: [
+    ONLY,
+    // Each combination of roles meets both kinds of fault.
+    option('--kills <n>', 'machines that are killed or cut off', wholeNumber(1, 1000), 14),
+    option('--seconds <n>', 'for which the view store is away', Number, 60),
+  ],
+  extentOf: ({ kills, seconds }) => `${kills} faults, or ${seconds} s without the store`,
+  async measure(runner, { kills, seconds }) {
+    runner.uses(`etcd ${etcdVersion()}`);
+    const rows: Record<string, (trial: Trial) => Promise<Figures>> = {
+      'machines: the view is in etcd': (trial) => loseMachines(trial, 'etcd', kills),
+      'kubernetes: the view is in its API': (trial) => {
+        runner.uses(`${API} ${versionOf(API)}`);
+        return loseMachines(trial, 'kubernetes', kills);
+      },
+      'away: all of the view store is paused': (trial) => loseStore(trial, seconds),
+    };
+    for (const [row, measure] of Object.entries(rows)) {
+      if (!runner.selects(row)) continue;
+      await runner.attempt(row, async () => {
+        for (const [round, side] of runner.inTurns(['kvs'])) {
+          await inTrial(runner, { row, side, round }, measure);
+        }
+      });
     }
-    case 'away': {
-      const kvs = await run('kvs', (trial) => loseStore(trial, 2 * seconds));
-      return { kvs, extent: `${2 * seconds} s` };
-    }
-    case 'busy':
-      return { kvs: await run('kvs', besideBusy), extent: `${busy} of them, ${minutes} min` };
-    default: {
-      if (!untimed) etcdVersion();
-      const [kvs, etcd, condition] = [[] as Figures[], [] as Figures[], CONDITIONS[name]];
-      for (let round = 0; round < rounds; round += 1) {
-        kvs.push(await run('kvs', (trial) => underCondition(trial, startKvs, condition)));
-        if (untimed) continue;
-        etcd.push(await run('etcd', (trial) => underCondition(trial, startEtcd, condition)));
-      }
-      const extent = rounds === 1 ? `${seconds} s` : `median of ${rounds} rounds of ${seconds} s`;
-      return { kvs: combined(kvs), etcd: untimed ? undefined : combined(etcd), extent };
-    }
-  }
-}
+  },
+};
 
-function inTrial(
-  options: WeatherOptions,
-  note: (line: string) => void,
+export const BUSY: Scenario<Busy> = {
+  title: 'Full load beside busy processes',
+  rounds: 1,
+  options: [
+    option('--minutes <n>', 'of the load', Number, 10),
+    option('--busy <n>', 'busy processes', wholeNumber(0, 10_000), 4 * availableParallelism()),
+  ],
+  extentOf: ({ minutes, busy }) => `${minutes} min beside ${busy} processes`,
+  async measure(runner, settings) {
+    for (const [round, side] of runner.inTurns(['kvs'])) {
+      await inTrial(runner, { row: 'busy', side, round }, (trial) => besideBusy(trial, settings));
+    }
+  },
+};
+
+/** Measures one sample on a new cluster. */
+async function inTrial(
+  runner: Runner,
+  place: Omit<Sample, 'figures'>,
   measure: (trial: Trial) => Promise<Figures>,
-): Promise<Figures> {
-  return withClusters(
-    async (create, directory) => {
-      const cleanups: (() => unknown)[] = [];
-      const defer: Trial['defer'] = (cleanup) => void cleanups.unshift(cleanup);
-      try {
-        return await measure({ options, create, directory, note, defer });
-      } finally {
-        for (const cleanup of cleanups) await cleanup();
-      }
-    },
-    options.keep ? (directory) => note(`logs and data are in ${directory}`) : undefined,
-    options.keep,
-  );
+): Promise<void> {
+  const note = (line: string): void => runner.note(`    ${place.side}: ${line}`);
+  const figures = await runner.within((surroundings) => measure({ ...surroundings, note }));
+  runner.add({ ...place, figures, faults: faultsOf(figures) }, { mayFail: place.side === 'etcd' });
 }
 
-/** Returns the medians of the times, and the sum of the failures. */
-function combined(rounds: readonly Figures[]): Figures {
-  const of = (figure: string): number[] => rounds.map((round) => round[figure]!);
-  const medians = Object.keys(rounds[0]!).map((figure) => [figure, quantile(of(figure), 0.5)]);
-  return { ...Object.fromEntries(medians), failed: of('failed').reduce((a, b) => a + b) };
-}
-
-function versionsFor(name: RowName): string[] {
-  const programs = name === 'busy' ? [] : ['etcd', ...(name === 'kubernetes' ? [API] : [])];
-  return programs.map((program) => `${program} ${versionOf(program)}`);
+/** Only the load beside busy processes counts failed reads apart, because its writes may fail. */
+export function faultsOf(figures: Figures): string[] {
+  const { failed = 0, failedReads = failed, wrongEpochs = 0, epochs = 0 } = figures;
+  return [
+    ...(failedReads > 0 ? [`${failedReads} failed operations`] : []),
+    ...(wrongEpochs > 0 ? [`${wrongEpochs} lost or repeated epochs`] : []),
+    ...(epochs > MOST_EPOCHS ? [`${epochs} epochs`] : []),
+  ];
 }

@@ -2,10 +2,11 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import type { View } from '../../../core/view/view.js';
 import { waitFor } from '../../harness/local-cluster.js';
+import type { Figures } from '../figures.js';
 import type { SteadyLoad } from '../steady-load.js';
 import { moveLeader } from './etcd-client.js';
 import { type Machine, Machines, type Roles, type StoreKind, viewAt } from './machines.js';
-import { clock, type Figures, finish, loggedEpochs, longestOf, type Trial } from './trial.js';
+import { clock, finish, loggedEpochs, longestOf, type Trial } from './trial.js';
 import { START_MS } from './trios.js';
 
 type Role = keyof Roles;
@@ -25,18 +26,18 @@ const COMBINATIONS: readonly (readonly Role[])[] = [
   ['primary', 'etcd'],
   ['etcd'],
 ];
-/** A machine stays away for the longest goal, so that its return cannot help to meet it. */
+/** A machine stays away longer than a failover takes, so that its return cannot shorten one. */
 const AWAY_MS = 4000;
 const FOURTH_PORT = 7411;
 const SAMPLE_MS = 500;
 
 /** Kills and cuts off one of three machines in turns, under the steady load. */
-export async function loseMachines(trial: Trial, kind: StoreKind): Promise<Figures> {
+export async function loseMachines(trial: Trial, kind: StoreKind, kills: number): Promise<Figures> {
   const [machines, load] = await Machines.start(trial, kind);
   const combinations = COMBINATIONS.filter((some) => kind === 'etcd' || !some.includes('etcd'));
   const longest: Record<string, number> = {};
   load.start();
-  for (let fault = 0; fault < trial.options.kills; fault += 1) {
+  for (let fault = 0; fault < kills; fault += 1) {
     const [first, failedBefore] = [load.samples.length, load.failures.length];
     const victim = await arrange(machines, combinations[fault % combinations.length]!);
     const roles = await machines.whole();
@@ -51,7 +52,7 @@ export async function loseMachines(trial: Trial, kind: StoreKind): Promise<Figur
     await machines.whole();
     await progress(load);
     const ms = longestOf(load.samples.slice(first));
-    const figure = had.includes('etcd') ? 'withEtcdLeader' : 'withoutEtcdLeader';
+    const figure = had.includes('etcd') ? 'withEtcdLeaderMs' : 'withoutEtcdLeaderMs';
     longest[figure] = Math.max(longest[figure] ?? 0, ms);
     trial.note(
       `${at} machine ${victim.number} ${isKill ? 'killed' : 'cut off'} until ${back}, with ` +

@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { Daemon } from '../../harness/local-cluster.js';
-import type { NewCluster } from '../../harness/temporary-clusters.js';
 import { programPath } from '../../harness/spawned.js';
-import { quantile } from '../figures.js';
+import { type Figures, quantile } from '../figures.js';
 import { type LoadClient, type Sample, SteadyLoad } from '../steady-load.js';
+import type { Surroundings } from '../system.js';
 
 /** Writes and reads together. */
 const PER_SECOND = 400;
@@ -14,31 +14,11 @@ const RECORDS = 2000;
 const WARM = { callers: 16, ms: 3000 } as const;
 const SHOWN = { operations: 5, epochs: 12 } as const;
 
-export interface WeatherOptions {
-  readonly only: readonly string[];
-  readonly seconds: number;
-  readonly rounds: number;
-  readonly kills: number;
-  readonly minutes: number;
-  readonly busy: number;
-  readonly keep: boolean;
-  readonly untimed: boolean;
-  readonly docs: string;
-}
-
 /** What one measurement of one system runs in. */
-export interface Trial {
-  readonly options: WeatherOptions;
-  readonly create: NewCluster;
-  readonly directory: string;
+export interface Trial extends Surroundings {
   /** Prints a line for diagnosis. */
   readonly note: (line: string) => void;
-  /** Registers work for the end of the trial, whatever its outcome. The last one runs first. */
-  readonly defer: (cleanup: () => unknown) => void;
 }
-
-/** The measured numbers of one system, by name. Times are in ms. */
-export type Figures = Readonly<Record<string, number>>;
 
 /** Throws unless the programs are installed. */
 export function need(...programs: readonly string[]): void {
@@ -51,7 +31,7 @@ export async function warmLoad(trial: Trial, client: LoadClient): Promise<Steady
   const load = new SteadyLoad(client, RECORDS, PER_SECOND);
   trial.defer(() => load.stop());
   await load.fill();
-  if (!trial.options.untimed) await load.saturate(WARM.callers, WARM.ms);
+  await load.saturate(WARM.callers, WARM.ms);
   if (load.failures.length > 0) throw new Error(`the warm-up failed: ${load.failures[0]}`);
   load.samples.length = 0;
   return load;
@@ -70,10 +50,10 @@ export async function finish({ note }: Trial, load: SteadyLoad): Promise<Figures
     return quantile(times, share);
   };
   return {
-    writeP50: of(true, 0.5),
-    writeP99: of(true, 0.99),
-    readP99: of(false, 0.99),
-    longest: longestOf(samples),
+    writeP50Ms: of(true, 0.5),
+    writeP99Ms: of(true, 0.99),
+    readP99Ms: of(false, 0.99),
+    longestMs: longestOf(samples),
     failed: failures.length,
   };
 }

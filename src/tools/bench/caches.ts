@@ -2,8 +2,8 @@
 // large scale analysis of hundreds of in-memory cache clusters at Twitter" (OSDI 2020),
 // https://github.com/twitter/cache-trace, licence CC BY 4.0. They span the value sizes of the
 // clusters that have only `get` and `set`.
-import { count } from '../../../cli/output.js';
-import { type Mix, RequestKind } from '../../../cli/workload/mix.js';
+import { count } from '../../cli/output.js';
+import { type Mix, RequestKind } from '../../cli/workload/mix.js';
 
 const [HOUR, DAY] = [3600, 86_400];
 

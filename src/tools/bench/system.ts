@@ -1,39 +1,9 @@
-// What the table in scenarios.ts consists of, and what the runner needs of a system.
+// The sides, loads and events of a comparison, and what it needs of a system.
 import type { Mix } from '../../cli/workload/mix.js';
 import type { ConnectOptions, KvsClient } from '../../client/index.js';
 import type { LocalCluster } from '../harness/local-cluster.js';
 import type { NewCluster } from '../harness/temporary-clusters.js';
-import type { Bound, Figure, Report } from './figures.js';
-
-/** One table of the page: each load or event is measured on each side. */
-export interface Scenario {
-  readonly title: string;
-  /** What a reader must know to judge the table, in Markdown. */
-  readonly notes?: string;
-  /** The first side is compared with the others. */
-  readonly sides: readonly Side[];
-  /** Measured in this order, each with all of its rounds before the next one. */
-  readonly loads?: readonly Load[];
-  /** Happen in this order in each round, and leave the cluster with the servers that it had. */
-  readonly events?: readonly ClusterEvent[];
-  /** True if the row `IDLE` is measured before the loads. Only goals show it. */
-  readonly hasIdleRow?: boolean;
-  /** The default of `--seconds`. Default 2. */
-  readonly seconds?: number;
-  /** A second table. */
-  readonly goals?: readonly Goal[];
-}
-
-/** A bound for the ratio of one figure in two places, on each of `sides`. */
-export interface Goal {
-  readonly about: string;
-  readonly figure: Figure;
-  readonly sides: readonly string[];
-  readonly row: string;
-  /** The divisor. Default: the same row and the same side, once. */
-  readonly over: { readonly row?: string; readonly side?: string; readonly times?: number };
-  readonly bound: Bound;
-}
+import type { Report } from './figures.js';
 
 /** A cluster that is measured. */
 export interface Side {
@@ -73,6 +43,10 @@ export interface Load {
   readonly sides?: readonly string[];
   /** Multiplies the time of the warm-up. Default 1. */
   readonly warmUps?: number;
+  /** True if the records of earlier loads are deleted first, on the systems that have `clear`. */
+  readonly startsEmpty?: boolean;
+  /** True if the systems `rest` after the fill. */
+  readonly startsRested?: boolean;
 }
 
 /** Something that happens to a kvs cluster under a steady, checked load. */
@@ -102,6 +76,10 @@ export interface System {
   fill(mix: Mix, records: number): Promise<void>;
   /** Returns the report of each client process. */
   load(turn: Turn): Promise<Report[]>;
+  /** Deletes all records, and their history. */
+  clear?(): Promise<void>;
+  /** Resolves when earlier writes no longer slow the reads. */
+  rest?(): Promise<void>;
 }
 
 /** A system whose use of the disk can be measured. */
@@ -112,7 +90,6 @@ export interface DiskSystem extends System {
   readonly directories: readonly string[];
   /** Writes `records` times, each time to a random record. Drops the history, if there is any. */
   overwrite(load: Load & { readonly records: number }): Promise<void>;
-  /** Deletes all records, and their history. */
   clear(): Promise<void>;
 }
 
@@ -121,6 +98,6 @@ export interface Surroundings {
   readonly create: NewCluster;
   /** A temporary directory for this system alone. */
   readonly directory: string;
-  /** Registers work for the end of the scenario, whatever its outcome. */
+  /** Registers work for the end, whatever the outcome. The last one runs first. */
   readonly defer: (cleanup: () => unknown) => void;
 }

@@ -3,8 +3,8 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { cpuMs } from '../figures.js';
-import type { DiskSystem } from '../scenario.js';
+import { cpuMs } from './figures.js';
+import type { DiskSystem } from './system.js';
 
 /** The directories of the write-ahead logs of kvs and etcd. */
 const LOGS = new Set(['log', 'wal']);
@@ -35,7 +35,7 @@ export function bytesAt(path: string): number {
 }
 
 /** Resolves when the background work of a system has ended, or after 30 s. */
-export async function untilIdle(system: DiskSystem): Promise<void> {
+export async function untilIdle(system: Pick<DiskSystem, 'pids'>): Promise<void> {
   for (let waitedMs = 0; waitedMs < IDLE.deadlineMs; waitedMs += IDLE.forMs) {
     const before = cpuMs(system.pids());
     await pause(IDLE.forMs);

@@ -1,0 +1,157 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { describe, expect, test } from '@jest/globals';
+
+import {
+  type Figure,
+  type Figures,
+  quantile,
+  threeDigits,
+} from '../../../src/tools/bench/figures.js';
+import { ROOT } from '../../../src/tools/bench/machine.js';
+import { fileOf } from '../../../src/tools/bench/page/charts.js';
+import { lossesOf } from '../../../src/tools/bench/page/losses.js';
+import { allCharts, pageOf } from '../../../src/tools/bench/page/page.js';
+import {
+  namesIn,
+  ratiosOf,
+  readResults,
+  type Result,
+  type Sample,
+  samplesOf,
+  valueOf,
+  withRowsOf,
+} from '../../../src/tools/bench/results.js';
+
+const SAVED = readResults(join(ROOT, 'docs/benchmarks/results.json'));
+
+function read(path: string): string {
+  return readFileSync(join(ROOT, path), 'utf8');
+}
+
+function rowOf(row: string, sides: Record<string, Figures>): Sample[] {
+  return Object.entries(sides).map(([side, figures]) => ({ row, side, round: 1, figures }));
+}
+
+function resultOf(commit: string, ...rows: string[]): Result {
+  const sides = { default: { perSecond: 60 }, '`callOrder: false`': { perSecond: 90 } };
+  const samples = rows.flatMap((row) => rowOf(row, sides));
+  return { date: '2026-01-02', commit, machine: 'm', programs: ['p'], extent: '1 round', samples };
+}
+
+describe('`make bench BENCH=page` has written', () => {
+  test('docs/benchmarks.md from the saved results', () => {
+    expect(read('docs/benchmarks.md')).toBe(pageOf(SAVED));
+  });
+
+  test.each(['light', 'dark'] as const)('the %s charts from the saved results', (theme) => {
+    for (const chart of allCharts(SAVED)) {
+      const svg = read(`docs/${fileOf(chart, theme)}`);
+      expect(Array.from(svg.matchAll(/>([^<]+)<\/text>/g), ([, text]) => text)).toEqual([
+        ...chart.rows,
+        ...chart.sides.flatMap(({ values }) => values.flatMap((one) => one ?? []).map(threeDigits)),
+        ...chart.sides.map(({ name }) => name),
+        chart.title,
+      ]);
+    }
+  });
+});
+
+test('a new result replaces only its rows, and the page names the source of each row', () => {
+  const former = [resultOf('aaa', 'one', 'two'), resultOf('bbb', 'three')];
+  const page = pageOf({ order: withRowsOf(resultOf('ccc', 'two', 'three'), former) });
+  expect(page.match(/^## .*|2026.*\)/gm)).toEqual([
+    '## Where kvs loses',
+    '## The order of calls',
+    '2026-01-02, commit aaa, machine 1; 1 round; p (one)',
+    '2026-01-02, commit ccc, machine 1; 1 round; p (two, three)',
+    '## Machines',
+  ]);
+  expect(page).toContain('| two | 60 | 90 | **0.667×** |');
+});
+
+test('a loss is a lower throughput or a higher cost, by more than the noise', () => {
+  const etcd = { perSecond: 100, p99Ms: 10, memoryMiB: 10 };
+  const samples = [
+    ...rowOf('a', { kvs: { perSecond: 80, p99Ms: 10.5, memoryMiB: 1 }, etcd }),
+    ...rowOf('b', { kvs: { perSecond: 50, p99Ms: 1, memoryMiB: 1 }, etcd }),
+    ...rowOf('c', { kvs: { perSecond: 900, p99Ms: 30, memoryMiB: 1 }, etcd }),
+    ...rowOf('d', { kvs: { perSecond: 1 } }),
+  ];
+  const table = ['perSecond', 'p99Ms', 'memoryMiB'] as const;
+  expect(lossesOf({ notes: '', table, others: ['etcd'] }, samples)).toEqual([
+    ['ops/s', 'to etcd in 2 of 3', 'b', '50', '100', '**2×**'],
+    ['p99, ms', 'to etcd in 1 of 3', 'c', '30', '10', '**3×**'],
+  ]);
+});
+
+describe('the README', () => {
+  /** A ratio, a share, a rate or a duration, in digits or in words. */
+  const FIGURE =
+    /(?:\d[\d,.]*|\b(?:an?|one|two|three|four|five|ten|half a))[ -]?(?:%|×|(?:x|times|fold|percent|[mµ]?s|(?:milli|micro)?seconds?|minutes?|\w+\/s|\w+ per second)\b)(?! terminal)|\btwice as\b/g;
+  /** Figures that are no measurements. */
+  const LIMITS = ['differ by at most 15 %'];
+
+  /** Returns the throughput of the first side ÷ that of `other`, for each row that matches. */
+  function ratios(scenario: string, other: string, rows: RegExp): number[] {
+    const samples = samplesOf(SAVED, scenario);
+    return namesIn(samples, 'row')
+      .filter((row) => rows.test(row))
+      .map((row) => ({ row, side: samples[0]!.side, figure: 'perSecond' as const }))
+      .map((cell) => quantile(ratiosOf(samples, cell, other), 0.5));
+  }
+
+  function secondsOf(scenario: string, name: string, figure: Figure): number {
+    const samples = samplesOf(SAVED, scenario);
+    const { row } = samples.find((sample) => sample.row.startsWith(`${name}:`))!;
+    return valueOf(samples, { row, side: 'kvs', figure })! / 1000;
+  }
+
+  /** Returns the words with which the README may state the saved results. */
+  function claims(): string[] {
+    const times = (row: RegExp, what: string): string[] => {
+      const ratio = ratios('peers', 'etcd', row)[0]!;
+      return [Math.round(ratio), Math.floor(ratio)].map((whole) => ` ${whole} times the ${what}`);
+    };
+    const failover = Math.max(
+      secondsOf('weather', 'primary-kill', 'longestMs'),
+      secondsOf('outages', 'machines', 'withoutEtcdLeaderMs'),
+    );
+    const seconds = Math.round(failover) === 1 ? 'a second' : `${failover.toFixed(1)} s`;
+    const order = ratios('order', '`callOrder: false`', /^Zipf/);
+    const lost = Math.round(100 * (1 - Math.min(...order)));
+    return [
+      ...times(/^writes, 64 in flight/, 'durable writes'),
+      ...times(/^reads, 64 in flight/, 'linearizable reads of etcd'),
+      `unavailable for about ${seconds}`,
+      ...(order.length > 0 ? [`costs up to ${lost} % of throughput`] : []),
+    ];
+  }
+
+  function otherFigures(text: string): string[] {
+    const rest = [...claims(), ...LIMITS].reduce(
+      (left, words) => left.replaceAll(words, ' '),
+      text.replace(/```[^]*?```/g, ''),
+    );
+    return rest.match(FIGURE) ?? [];
+  }
+
+  test('has only performance figures that come from the saved results', () => {
+    const advice = `the saved results support only: ${claims().join('; ')}`;
+    expect(otherFigures(read('README.md')).map((figure) => `${figure}, but ${advice}`)).toEqual([]);
+  });
+
+  test.each(['up to 14 % of it', '99 times the', 'in 3 ms', '9,000 ops/s', 'within a minute'])(
+    'could not say "%s"',
+    (words) => {
+      expect(otherFigures(words)).toHaveLength(1);
+    },
+  );
+
+  test('is right that Valkey is faster as a cache, above all with large values', () => {
+    const bySize = ratios('caches', 'Valkey', /./);
+    expect(quantile(bySize, 0.5)).toBeLessThan(1);
+    expect(bySize.at(-1)).toBeLessThan(bySize[0]!);
+  });
+});
