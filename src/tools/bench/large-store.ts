@@ -185,7 +185,7 @@ class LargeStore {
     if (kvs[0]?.value.equals(this.valueAt(0)) !== true) throw new Error('the first key is wrong');
   }
 
-  /** Without the write-ahead log. */
+  /** Without the write-ahead log and the reserve. */
   get diskBytes(): number {
     return bytesAt(join(this.server.directory, 'data'));
   }

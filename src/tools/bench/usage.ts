@@ -6,8 +6,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { cpuMs } from './figures.js';
 import type { DiskSystem } from './system.js';
 
-/** The directories of the write-ahead logs of kvs and etcd. */
-const LOGS = new Set(['log', 'wal']);
+/** The write-ahead logs of kvs and etcd, and the space that kvs reserves for a full disk. */
+const LEFT_OUT = new Set(['log', 'wal', 'reserve']);
 const BLOCK_BYTES = 512;
 /** A system is idle if it uses at most `cpuMs` in `forMs`. */
 const IDLE = { cpuMs: 30, forMs: 250, deadlineMs: 30_000 } as const;
@@ -20,17 +20,17 @@ export function usedBy(system: DiskSystem): { cpuMs: number; writtenBytes: numbe
   return { cpuMs: cpuMs(system.pids()), writtenBytes };
 }
 
-/** Returns the space that the fullest replica takes, without its write-ahead log. */
+/** Returns the space that the fullest replica takes, without `LEFT_OUT`. */
 export function diskBytes(system: DiskSystem): number {
   return Math.max(...system.directories.map(bytesAt));
 }
 
-/** Returns the space that a file or directory takes, without write-ahead logs. */
+/** Returns the space that a file or directory takes, without `LEFT_OUT`. */
 export function bytesAt(path: string): number {
   // The server may have removed the file meanwhile.
   const found = statSync(path, { throwIfNoEntry: false });
   if (found?.isDirectory() !== true) return (found?.blocks ?? 0) * BLOCK_BYTES;
-  const names = readdirSync(path).filter((name) => !LOGS.has(name));
+  const names = readdirSync(path).filter((name) => !LEFT_OUT.has(name));
   return names.reduce((sum, name) => sum + bytesAt(join(path, name)), 0);
 }
 

@@ -47,7 +47,8 @@ can return a write that no replica has yet.`,
   values: {
     notes: `32 callers overwrite up to 64 MiB of random values. CPU time includes compaction and
 the idle time between turns. Disk figures are those of the fullest replica, and the space in use
-leaves out the write-ahead log. The file of etcd shrinks only when an operator defragments it.`,
+leaves out the write-ahead log and the file \`reserve\` of kvs. The file of etcd shrinks only when
+an operator defragments it.`,
     table: ['serverMicroseconds', 'writtenPerByte', 'diskPerByte', 'leftPercent'],
     others: ['etcd'],
   },
