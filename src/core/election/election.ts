@@ -76,7 +76,7 @@ export class Election {
   private recovers: boolean;
   private recovered: View | null = null;
   /** True while the wanted record is a claim that `succession` has advised. */
-  private isChallenging = false;
+  private isClaiming = false;
   private isHalted = false;
 
   constructor(
@@ -158,14 +158,16 @@ export class Election {
     const needsCall = tenure?.flush(link.calls, now, wallMs) === true;
     if (needsCall || this.isWriting) this.activeMs = ranMs;
     const leaders = this.standbys.addresses(ranMs);
+    const answersChallenge = link.challengedMs < Infinity && tenure?.hasServers === true;
     if (tenure?.next && !tenure.awaitsServers(this.settings.storeMs, ranMs)) {
       const follows = tenure.next.delta.fromEpoch === (record.view?.epoch ?? 0);
       assert(follows, 'a stored view is replaced only by the next one');
       link.write(withView({ ...record, leaders }, tenure.next.view), ranMs);
     } else if (this.recovered !== null) {
       link.write(withView({ ...record, loss: '' }, this.recovered), ranMs);
-    } else if (leaders.join() !== record.leaders.join()) link.write({ ...record, leaders }, ranMs);
-    else if (needsCall) link.read(ranMs);
+    } else if (leaders.join() !== record.leaders.join() || answersChallenge) {
+      link.write({ ...record, leaders }, ranMs);
+    } else if (needsCall) link.read(ranMs);
   }
 
   /**
@@ -291,18 +293,24 @@ export class Election {
     if (probe !== null) this.outbox.probe(probe);
     const why = this.isLongAway ? '' : succession.verdict(rank, link.answeredMs, ranMs);
     if (why !== '' && link.wanted === null) {
+      // The address of this process cannot belong to another live one.
+      const mayLive = !this.recovers && record.active?.address !== self.address;
+      if (mayLive && succession.needsChallenge(link.answeredMs - link.challengedMs)) {
+        link.challenge(ranMs);
+        return;
+      }
       const reason = this.recovers ? 'this view leader is to recover the view' : why;
       this.outbox.note(`claiming the active role, because ${reason}`);
       this.claim(record);
-      this.isChallenging = true;
-    } else if (why === '' && this.isChallenging) {
+      this.isClaiming = true;
+    } else if (why === '' && this.isClaiming) {
       link.withdraw();
-      this.isChallenging = false;
+      this.isClaiming = false;
     }
   }
 
   private claim(record: StoreRecord): void {
-    this.isChallenging = false;
+    this.isClaiming = false;
     const { self, isShared } = this.settings;
     const claim = Math.max(record.claim + 1, this.wallMs);
     const others = isShared ? record.leaders.filter((address) => address !== self.address) : [];
@@ -315,7 +323,7 @@ export class Election {
     const { tenure, record, settings } = this;
     if (tenure?.isStale === false) tenure.onConfirmed(call, record.view);
     if (learned !== 'stored' || tenure?.isStale === false) return;
-    this.isChallenging = false;
+    this.isClaiming = false;
     this.succession.follow(record.active, this.ranMs);
     if (record.active?.id !== settings.self.id) return;
     if (!this.holds) this.standbys.reset(settings.isShared ? record.leaders : [], this.ranMs);
@@ -333,7 +341,7 @@ export class Election {
   private onReplaced(former: StoreRecord, wasKnown: boolean): void {
     const { record, succession, settings } = this;
     const { active, view } = record;
-    this.isChallenging = false;
+    this.isClaiming = false;
     const isOwn = active?.id === settings.self.id;
     if (this.holds && !isOwn) succession.onDeposed();
     if (this.holds) this.resign(active && !isOwn ? describe(active) : 'the store was changed');

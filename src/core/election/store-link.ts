@@ -5,6 +5,8 @@ import { NO_RECORD, type StoreRecord } from './record.js';
 const MOST_CALLS = 32;
 /** Times as multiples of `storeMs`. */
 const AFTER = { retry: 0.25, refresh: 0.5, away: 2.5 } as const;
+/** A challenge is the same record with this after its stamp. */
+const CHALLENGE = '?';
 
 /** A record as it was read. */
 export interface Found {
@@ -43,6 +45,8 @@ export class StoreLink {
   calls = 0;
   /** When the store last answered. */
   answeredMs = -Infinity;
+  /** Since when the store is known to have a challenge of `record`; Infinity if it has none. */
+  challengedMs = Infinity;
   private version: string | null = null;
   /** Calls up to this number began before `record` was known, and may return an older one. */
   private knownAt = 0;
@@ -100,6 +104,12 @@ export class StoreLink {
     this.send(this.wanted, now);
   }
 
+  /** Asks the active view leader to write the record again. Call it until a read shows that. */
+  challenge(now: number): void {
+    if (this.challengedMs < Infinity || now - this.wroteMs < this.storeMs) return;
+    this.send({ ...this.record, stamp: this.record.stamp + CHALLENGE }, now);
+  }
+
   /** Stops repeating the wanted write. It may still take effect. */
   withdraw(): void {
     this.wanted = null;
@@ -109,10 +119,14 @@ export class StoreLink {
     this.open -= 1;
     if (call <= this.knownAt) return 'nothing';
     const { wanted } = this;
+    if (record.stamp === this.record.stamp + CHALLENGE) {
+      this.adopt(version, { ...this.record, stamp: record.stamp }, now);
+    }
     // A restored store may use a version again, so the stamp is compared, too.
     if (!this.isKnown || version !== this.version || record.stamp !== this.record.stamp) {
-      const isWanted = record.stamp === wanted?.stamp;
-      this.learn(version, isWanted ? wanted : record, now);
+      const { stamp } = record;
+      const isWanted = wanted !== null && [wanted.stamp, wanted.stamp + CHALLENGE].includes(stamp);
+      this.learn(version, isWanted ? { ...wanted, stamp } : record, now);
       return isWanted ? 'stored' : 'replaced';
     }
     if (wanted === null) {
@@ -161,12 +175,17 @@ export class StoreLink {
   }
 
   private learn(version: string | null, record: StoreRecord, now: number): void {
+    this.adopt(version, record, now);
+    this.wanted = null;
+    this.settle(now);
+  }
+
+  private adopt(version: string | null, record: StoreRecord, now: number): void {
     this.isKnown = true;
     this.version = version;
     this.record = record;
     this.knownAt = this.calls;
-    this.wanted = null;
-    this.settle(now);
+    this.challengedMs = record.stamp.endsWith(CHALLENGE) ? now : Infinity;
   }
 
   private settle(now: number): void {

@@ -32,13 +32,18 @@ export interface Probe {
  * a store that keeps its history.
  *
  * A standby that gets no answer may be the one that is cut off. So it first waits for an answer of
- * the store, and then sends one more probe, the check. It claims only if that fails, too.
+ * the store, and then sends one more probe, the check. It claims only if that fails, too. If it
+ * has never reached the active view leader, it also challenges that one through the store.
  */
 export class Succession {
   /** True once this process has led, or an active view leader has answered it. */
   hasSeenLeader = false;
   private active: Candidate | null = null;
   private hasAnswered = false;
+  /** Like `hasAnswered`, but it outlasts an outage of the store. */
+  private wasReached = false;
+  /** Number of times that the active view leader has written while it was suspected. */
+  private refutations = 0;
   private heardMs = 0;
   private probedMs = -Infinity;
   /** Times of the first refusal and of the check since the last answer; Infinity for none. */
@@ -59,10 +64,13 @@ export class Succession {
   follow(active: Candidate | null, now: number): void {
     if (active?.id === this.active?.id) {
       // Its writes show that it lives, although this process cannot reach it.
+      if (!this.wasReached && this.checkedMs < Infinity) this.refutations += 1;
       if (!this.hasAnswered) this.forgetSilence(now);
       return;
     }
     this.active = active;
+    this.wasReached = false;
+    this.refutations = 0;
     this.hasAnswered = false;
     this.forgetSilence(now);
     this.calmMs = now;
@@ -71,7 +79,7 @@ export class Succession {
     this.slowestMs = 0;
   }
 
-  /** Two view leaders that reach the store but not each other must not take turns quickly. */
+  /** View leaders that reach the store, but neither each other nor servers, must not take turns quickly. */
   onDeposed(): void {
     this.defeats = Math.min(MOST_DOUBLINGS + 1, this.defeats + 1);
   }
@@ -107,6 +115,8 @@ export class Succession {
     if (this.hasAnswered) this.slowestMs = Math.max(this.slowestMs * DECAY, now - sentMs);
     this.hasSeenLeader = true;
     this.hasAnswered = true;
+    this.wasReached = true;
+    this.refutations = 0;
     this.forgetSilence(now);
     this.storelessMs = result === 'healthy' ? Infinity : Math.min(this.storelessMs, now);
     if (now - this.calmMs < CALM * this.silenceMs) return;
@@ -131,7 +141,7 @@ export class Succession {
   verdict(rank: number, storeAnsweredMs: number, now: number): string {
     if (this.active === null) return 'no view leader is active';
     const who = `the view leader at ${this.active.address}`;
-    if (this.isCheckRefused && (this.hasAnswered || this.defeats === 0))
+    if (this.isCheckRefused && (this.hasAnswered || this.defeats + this.refutations === 0))
       return `${who} has stopped`;
     const patienceMs = this.patienceMs(rank);
     const isChecked = now - this.checkedMs >= CHECK * this.silenceMs;
@@ -139,11 +149,18 @@ export class Succession {
     return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
   }
 
+  /** True if a verdict must wait for a challenge. `unansweredMs`: how long the store has had one. */
+  needsChallenge(unansweredMs: number): boolean {
+    const limitMs = FIRST_CONTACT * this.silenceMs * 2 ** Math.max(0, this.defeats - 1);
+    return this.active !== null && !this.wasReached && unansweredMs < limitMs;
+  }
+
   private patienceMs(rank: number): number {
     const { silenceMs, hasAnswered, defeats } = this;
     const usualMs = hasAnswered ? silenceMs + 2 * this.slowestMs : FIRST_CONTACT * silenceMs;
     const staggerMs = (Math.min(rank, PROBES) * silenceMs) / (2 * PROBES);
-    return usualMs * 2 ** Math.max(0, defeats - 1) + staggerMs;
+    const doublings = Math.min(MOST_DOUBLINGS, Math.max(this.refutations, defeats - 1));
+    return usualMs * 2 ** doublings + staggerMs;
   }
 
   /** Infinity if the check has been sent. */

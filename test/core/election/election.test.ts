@@ -22,6 +22,7 @@ class Group {
   private found: Found = { version: null, record: NO_RECORD };
   private readonly due = new Map<Election, (() => void)[]>();
   now = 0;
+  writes = 0;
 
   /** The view leader that the store names. */
   get active(): Election | undefined {
@@ -40,6 +41,7 @@ class Group {
         use(call, () => {
           const version = expected === this.found.version ? record.stamp : null;
           if (version !== null) this.found = { version, record };
+          this.writes += 1;
           election.onWritten(call, version, this.now);
         }),
       probe: (probe) =>
@@ -167,6 +169,28 @@ test.each([
   group.pass(3000);
   expect(group.active?.record.active?.id).toBe('a');
 });
+
+test.each(['are lost', 'fail'])(
+  'the role stays if all probes %s, until its holder stops',
+  (how) => {
+    const group = new Group();
+    for (const id of ['a', 'b', 'c']) {
+      group.unheard.add(id);
+      if (how === 'fail') group.unplugged.add(id);
+      group.start(id);
+    }
+    group.pass(500);
+    const { tenure } = group.active!;
+    group.pass(600_000);
+    expect(tenure).not.toBeNull();
+    expect(group.active!.tenure === tenure).toBe(true);
+    // Challenges become rare, because a store may keep every version.
+    expect(group.writes).toBeLessThan(50);
+    group.running.delete('a');
+    group.pass(75_000);
+    expect(group.active?.isActive).toBe(true);
+  },
+);
 
 test('a server is not down while the answer to its registration waits for the store', () => {
   const group = groupOf('a');

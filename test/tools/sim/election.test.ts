@@ -99,18 +99,53 @@ test('a standby that stands still takes nothing over', () => {
   expect(claimOf(weather)).toBe(claim);
 });
 
-test('two view leaders that do not reach each other take turns less and less often', () => {
+test('two view leaders that do not reach each other change roles once', () => {
   const weather = threeMachines(2);
   weather.writeEveryMs = 1000;
   weather.readEveryMs = 1000;
   cut(weather, [0], [-1]);
+  weather.pass(2000);
   const claims = new Set<number>();
   for (let second = 0; second < 60; second += 1) {
     weather.pass(1000);
     claims.add(claimOf(weather));
   }
-  expect(claims.size).toBeLessThanOrEqual(10);
+  expect(claims.size).toBe(1);
   expect(weather.world.watch.violations).toEqual([]);
+});
+
+test('a view leader that reaches only its store does not keep the role', () => {
+  const weather = threeMachines(2);
+  weather.writeEveryMs = 1000;
+  weather.readEveryMs = 1000;
+  const { leader, leaders, hosts } = weather.world;
+  const alone = leaders.all.find((one) => one !== leader)!;
+  cut(weather, [alone.node], [leader.node, ...hosts.map(({ node }) => node)]);
+  weather.pass(8000);
+  const claim = claimOf(weather);
+  weather.pass(30_000);
+  expect([weather.world.leader.node, claimOf(weather)]).toEqual([leader.node, claim]);
+});
+
+test('challenges between the writes of epochs lose none, and end no tenure', () => {
+  const weather = threeMachines();
+  const { world } = weather;
+  const { leader, leaders } = world;
+  const { tenure } = leader;
+  const standby = leaders.all.find((one) => one !== leader)!;
+  leaders.store.weather = { ...HEALTHY, delayMs: 40, lostAnswer: 0.2, late: 0.1 };
+  for (let round = 1; round <= 100; round += 1) {
+    const { version, record } = leaders.store.found;
+    const challenge = { ...record, stamp: record.stamp.replace(/\??$/, '?') };
+    if (challenge.stamp !== record.stamp) {
+      leaders.store.write(standby.node, { version, record: challenge }, String, String);
+    }
+    leader.steer({ rateBytes: 1000 + round });
+    weather.pass(100);
+  }
+  weather.pass(2000);
+  expect([leader.tenure === tenure, leader.election.isWriting]).toEqual([true, false]);
+  expect(world.watch.violations).toEqual([]);
 });
 
 test('a store that is away for 60 s delays nothing, and old verdicts are not published', () => {
