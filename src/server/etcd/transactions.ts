@@ -273,7 +273,7 @@ class Lists {
       const before = (key: Key, keysOnly: boolean) => versionAt(call, key, revision, keysOnly);
       const writes = EarlierWrites.of(
         steps.slice(0, at),
-        { range, revision: revision + 1 },
+        { range, revision: this.revision },
         before,
       );
       read.writes = await writes.catch((error: unknown) => Promise.reject(this.errorOf(error)));

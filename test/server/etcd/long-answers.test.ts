@@ -253,6 +253,21 @@ test('a transaction that has written waits for memory, also through a compaction
   expect(long.memory.used).toBe(0);
 });
 
+test('a read between writes has their revision, also if another write has overtaken them', async () => {
+  const store = new Store(300_000);
+  const { cluster } = store;
+  const submit = cluster.submit.bind(cluster);
+  jest.spyOn(cluster, 'submit').mockImplementationOnce((at, operation) => {
+    const request = submit(at, operation);
+    submit(at, asked(transaction([put('other', '')])));
+    return request;
+  });
+  const success = [write('k10'), read(), write('k11')];
+  const { header, responses } = await store.call(KV.txn, rpc.TxnRequest.create({ success }));
+  const { kvs } = responses[1]!.response!.value as rpc.RangeResponse;
+  expect([header!.revision, kvs[0]!.modRevision]).toEqual([KEYS + 3, KEYS + 3]);
+});
+
 test('a sorted range is ranked once, and not for each page of values', async () => {
   const store = new Store(300_000);
   await store.call(KV.range, rpc.RangeRequest.create({ ...ALL, sortTarget: By.MOD }));
