@@ -61,11 +61,12 @@ export class EarlierWrites {
   /** Returns a page of stored versions with the writes that belong between its bounds. */
   over(
     stored: readonly KeyVersion[],
-    options: ReadOptions,
+    { range, options }: { readonly range: KeyRange; readonly options: ReadOptions },
     { after, hasMore }: { readonly after: KeyVersion | undefined; readonly hasMore: boolean },
   ): KeyVersion[] {
     const order = orderOf(options);
     const own = Array.from(this.puts.values()).filter((put) => {
+      if (!isInRange(put.key, range)) return false;
       if (options.filter !== undefined && !passes(put, options.filter)) return false;
       return (!after || order(put, after) > 0) && (!hasMore || order(put, stored.at(-1)!) <= 0);
     });

@@ -11,11 +11,13 @@ import {
   type OrderedRequest,
   PLAIN_READ,
   type ReadOptions,
+  type Revision,
+  type Step,
 } from '../../core/common/ordered.js';
 import { HOLD_MS } from '../../core/ordered/history-trimmer.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import type { EarlierWrites } from './earlier-writes.js';
+import { EarlierWrites } from './earlier-writes.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
 import { encodeKeyValues, keyValueBytes } from './key-values.js';
 import type { ListPage, ListPages } from './long-answer.js';
@@ -61,15 +63,38 @@ export function holdHistory(call: EtcdCall, { start }: KeyRange, revision: numbe
 /** A read of any number of pages. */
 export interface LongRead {
   readonly call: EtcdCall;
-  readonly range: KeyRange;
+  range: KeyRange;
   /** With the revision of all pages. */
-  readonly options: ReadOptions;
+  options: ReadOptions;
   /** Tag of the list in the answer. */
   readonly tag: number;
   /** Steps of its transaction that the read sees, and that revision lacks. */
   writes?: EarlierWrites;
   /** Set at its end: true if the limit has left keys out. */
   more: boolean;
+}
+
+/** Lets a read see the steps before it. `revision`: that of their transaction. */
+export async function includeWrites(
+  read: LongRead,
+  steps: readonly Step[],
+  revision: Revision,
+): Promise<void> {
+  const { call, range } = read;
+  const { sortedKeys, ...options } = read.options;
+  read.writes = await EarlierWrites.of(steps, { range, revision }, (key, keysOnly) =>
+    versionAt(call, key, options.revision, keysOnly),
+  );
+  if (sortedKeys === undefined) return;
+  // The store would count these keys without the writes, so the range ends after them instead.
+  const first = { ...PLAIN_READ, revision: options.revision, limit: sortedKeys, keysOnly: true };
+  let pages: RangePages | null = new RangePages({ ...read, options: first });
+  while (pages !== null) {
+    const { versions, rest }: Found = await pages.find(false);
+    if (versions.length > 0) read.range = { ...range, end: only(versions.at(-1)!.key).end };
+    pages = rest;
+  }
+  read.options = options;
 }
 
 interface Found {
@@ -132,7 +157,7 @@ export class RangePages implements ListPages {
       if (withLengths) return { ...version, value: lengthAsValue(version.value!.length) };
       return options.keysOnly ? { ...version, value: NO_BYTES } : version;
     };
-    const merged = writes.over(stored, options, { after: last, hasMore: more });
+    const merged = writes.over(stored, whole, { after: last, hasMore: more });
     const versions = merged.map((one) => (isMergedByValue || writes.has(one) ? shown(one) : one));
     // At the limit, only a further key that the writes have not deleted shows that there are more.
     whole.more = versions.length > left;
@@ -204,7 +229,7 @@ class RankedPages implements ListPages {
   }
 }
 
-export async function versionAt(
+async function versionAt(
   call: EtcdCall,
   key: string,
   revision: number,

@@ -35,14 +35,14 @@ import type {
   TxnRequest,
 } from '../../wire/gen/etcd/rpc.js';
 import { keyValueOf, rangeOf } from './convert.js';
-import { EarlierWrites, writesIn } from './earlier-writes.js';
+import { writesIn } from './earlier-writes.js';
 import { type Answer, piecesOf } from './encoders.js';
 import { ERRORS, type EtcdError, etcdErrorOf, ownError } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
 import type { Encoded } from './handlers.js';
 import { TAGS } from './key-values.js';
 import { type List, LongAnswer } from './long-answer.js';
-import { type LongRead, readPatiently, versionAt } from './range-pages.js';
+import { includeWrites, type LongRead, readPatiently } from './range-pages.js';
 import { areFew, listOf, optionsOf } from './ranges.js';
 
 /** Most comparisons, and most operations in a branch. Nested transactions share what is left. */
@@ -264,19 +264,11 @@ class Lists {
   }
 
   async finish(answer: Answer): Promise<Encoded> {
-    const { call, steps, lists } = this;
+    const { steps, lists, revision } = this;
     for (const { read, at } of this.merged) {
-      const {
-        range,
-        options: { revision },
-      } = read;
-      const before = (key: Key, keysOnly: boolean) => versionAt(call, key, revision, keysOnly);
-      const writes = EarlierWrites.of(
-        steps.slice(0, at),
-        { range, revision: this.revision },
-        before,
-      );
-      read.writes = await writes.catch((error: unknown) => Promise.reject(this.errorOf(error)));
+      await includeWrites(read, steps.slice(0, at), revision).catch((error: unknown) => {
+        throw this.errorOf(error);
+      });
     }
     return this.answer.finish(() => {
       for (const [response, { read }] of lists) if ('more' in response) response.more = read.more;

@@ -148,6 +148,7 @@ const READS: rpc.DeepPartial<rpc.RangeRequest>[] = [
   { sortTarget: By.CREATE, sortOrder: Order.DESCEND, limit: 35 },
   { sortTarget: By.VALUE, sortOrder: Order.ASCEND, limit: 37 },
   { sortTarget: By.VALUE, sortOrder: Order.DESCEND, keysOnly: true },
+  { sortTarget: By.MOD, limit: 15 },
   { minModRevision: 9 },
   { revision: 35, sortTarget: By.MOD, sortOrder: Order.DESCEND },
 ];
