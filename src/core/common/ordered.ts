@@ -328,10 +328,11 @@ export interface StepResult {
   /** In a transaction: further keys follow. The answer to a read has `Result.more` instead. */
   readonly hasMore?: boolean;
   /**
-   * Set if the result ends before its limit, or if a paged transaction that has written returns
-   * more than 256 KiB: a read at this revision has the whole result. If the range was changed both
-   * before the step and from it on, this is the revision before the transaction, and the caller
-   * must apply the earlier steps to what it reads.
+   * Set for each result that has or omits keys, if one of them ends before its limit, or if a paged
+   * transaction that has written returns more than 256 KiB: a read at this revision has the whole
+   * result. If the range was changed both before the step and from it on, this is a revision that
+   * has the range as it was before the transaction, and the caller must apply the earlier steps to
+   * what it reads.
    */
   readonly restAt?: Revision;
   /** True if the conditions of a nested transaction held. The results of its steps follow. */

@@ -131,7 +131,7 @@ export class Evaluation {
       LIMITS.getrBytes - this.room.bytes > KEPT_BYTES &&
       this.transaction.isPaged === true &&
       this.writers.length > 0;
-    if (hasShort || isLarge) this.placeRests(isLarge);
+    if (hasShort || isLarge) this.placeRests();
     this.unreadable = unreadable;
     if (unreadable > 0) this.refuse(Code.Compacted, `revision ${unreadable} cannot be read`);
     return this;
@@ -345,13 +345,13 @@ export class Evaluation {
     return page.resultWith(count);
   }
 
-  /** Names, for each short result or for all with keys, a revision to read it at: see `restAt`. */
-  private placeRests(isForAll: boolean): void {
+  /** Names, for each result that is short or has keys, a revision to read it at: see `restAt`. */
+  private placeRests(): void {
     const { steps, results, writers, base } = this;
     const rangeAt = (at: number): KeyRange => rangeOfStep(steps[at] as KeyStep);
     for (const [at, step] of steps.entries()) {
       const result = results[at]!;
-      if (!isShort(step, result) && !(isForAll && result.versions.length > 0)) continue;
+      if (!isShort(step, result) && result.versions.length === 0) continue;
       const range = rangeAt(at);
       const others = writers.filter((writer) => meet(range, rangeAt(writer)));
       let restAt: Revision = step.type === 'read' ? (step.options?.revision ?? 0) : 0;

@@ -213,8 +213,7 @@ export class LongAnswer {
   }
 
   private takeSpare(bytes: number): boolean {
-    if (!this.call.memory.takeSpare(bytes)) return false;
-    this.call.memory.add(-bytes);
+    if (!this.call.memory.hasSpare(bytes)) return false;
     this.count(bytes);
     return true;
   }

@@ -241,7 +241,10 @@ class Lists {
       type === 'put' || (type === 'delete' && results[at]!.count > 0) ? [at] : [],
     );
     this.answer = new LongAnswer(call, (error) => this.errorOf(error));
-    this.hasRoom = call.memory.hasRoom(sizeOf(results.flatMap((one) => one.versions)), true);
+    const bytes = sizeOf(results.flatMap((one) => one.versions));
+    // A call that may wait for further pages holds only spare memory: see `LongAnswer`.
+    const mayWait = steps.some((step, at) => isShort(step, results[at]!));
+    this.hasRoom = mayWait ? call.memory.hasSpare(bytes) : call.memory.hasRoom(bytes, true);
   }
 
   /** Adds the keys of the result with this index to its response. */

@@ -180,11 +180,14 @@ export class MemoryShare {
 
   /** Takes `bytes` for work that can wait, if half of the memory is left to other requests. */
   takeSpare(bytes: number): boolean {
-    const { account, memory } = this;
-    const hasRoom =
-      memory.used + bytes <= memory.bytes / 2 && account.used + bytes <= account.mostBytes / 2;
+    const hasRoom = this.hasSpare(bytes);
     if (hasRoom) this.add(bytes);
     return hasRoom;
+  }
+
+  hasSpare(bytes: number): boolean {
+    const { account, memory } = this;
+    return memory.used + bytes <= memory.bytes / 2 && account.used + bytes <= account.mostBytes / 2;
   }
 
   /**

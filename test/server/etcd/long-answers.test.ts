@@ -269,6 +269,24 @@ test('a read between writes has their revision, also if another write has overta
   expect([header!.revision, kvs[0]!.modRevision]).toEqual([KEYS + 3, KEYS + 3]);
 });
 
+test('transactions that wait for memory do not block each other with their whole results', async () => {
+  const store = new Store(2);
+  for (const key of ['a1', 'a2', 'a3']) store.ask(transaction([put(key, 'v'.repeat(1_100_000))]));
+  store.ask(transaction([put('b', 'v'.repeat(900_000))]));
+  const success = [
+    read({ key: Buffer.from('a'), rangeEnd: Buffer.from('b') }),
+    read({ key: Buffer.from('b'), rangeEnd: Buffer.from('c') }),
+  ];
+  const keysIn = async (): Promise<number[]> => {
+    const { responses } = await store.call(KV.txn, rpc.TxnRequest.create({ success }));
+    return responses.map(({ response }) => (response!.value as rpc.RangeResponse).kvs.length);
+  };
+  for (const keys of await Promise.all(Array.from({ length: 24 }, keysIn))) {
+    expect(keys).toEqual([3, 1]);
+  }
+  expect(store.memory.used).toBe(0);
+});
+
 test('a sorted range is ranked once, and not for each page of values', async () => {
   const store = new Store(300_000);
   await store.call(KV.range, rpc.RangeRequest.create({ ...ALL, sortTarget: By.MOD }));

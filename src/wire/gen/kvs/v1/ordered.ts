@@ -373,10 +373,11 @@ export interface StepResult {
   /** In a transaction: further keys follow. */
   more: boolean;
   /**
-   * Not 0 if the result ends before its limit, or if a paged transaction that has written returns
-   * more than 256 KiB: a read at this revision has the whole result. If the range was changed both
-   * before the step and from it on, this is the revision before the transaction, and the client
-   * must apply the earlier steps to what it reads.
+   * Not 0 for each result that has or omits keys, if one of them ends before its limit, or if a
+   * paged transaction that has written returns more than 256 KiB: a read at this revision has the
+   * whole result. If the range was changed both before the step and from it on, this is a revision
+   * that has the range as it was before the transaction, and the client must apply the earlier
+   * steps to what it reads.
    */
   restAt: number;
   /** The conditions of a nested transaction held. The results of its steps follow this one. */
