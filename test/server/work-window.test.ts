@@ -6,7 +6,7 @@ import { afterEach, expect, jest, test } from '@jest/globals';
 import { Code } from '../../src/core/common/codes.js';
 import { Operation, Result } from '../../src/core/common/operation.js';
 import { OperationKind } from '../../src/core/common/operation-kinds.js';
-import { only } from '../../src/core/common/ordered.js';
+import { only, PLAIN_READ } from '../../src/core/common/ordered.js';
 import { clock } from '../../src/runtime/clock.js';
 import { GatewayCall } from '../../src/server/gateway/gateway-call.js';
 import { Gateway } from '../../src/server/gateway/gateway.js';
@@ -79,6 +79,18 @@ test('reads wait for a slow client beyond their timeout, and its writes pass the
   await until(() => underWay.length === 5);
   await answerAll(LARGE);
   expect(outcomes).toEqual(Array.from({ length: 9 }, () => 'OK'));
+});
+
+test('a hold of the history is renewed while reads wait for a slow client', async () => {
+  const { underWay, call, send, answerAll } = open();
+  const kind = OperationKind.OrderedRead;
+  const ordered = { type: 'read', range: only('k'), options: PLAIN_READ } as const;
+  send(1, { kind, ordered });
+  call.memory.unsentBytes = WINDOW_BYTES;
+  await answerAll(LARGE);
+  const options = { ...PLAIN_READ, keysOnly: true, holdsHistory: true };
+  send(1, { kind, ordered: { ...ordered, options } });
+  expect(underWay).toHaveLength(1);
 });
 
 test('the waiting operations of a client that is gone are not carried out', async () => {

@@ -51,7 +51,10 @@ const userBytes = new Map<string, number>();
  */
 export function windowFor(connection: Connection, { kind, ordered }: Operation): WorkWindow {
   const isRange = ordered?.type === 'read' && onlyKeyOf(ordered.range) === null;
-  const name = isRange ? 'range' : (ordered?.type ?? kind);
+  // A hold of the history would end if its renewal waited for a slow client, as large reads do.
+  const isHold =
+    ordered?.type === 'read' && ordered.options.keysOnly && ordered.options.holdsHistory === true;
+  const name = isRange ? 'range' : isHold ? 'hold' : (ordered?.type ?? kind);
   let own = windows.get(connection);
   if (own === undefined) windows.set(connection, (own = new Map()));
   let window = own.get(name);
