@@ -18,7 +18,7 @@ import { type EtcdCall, OPERATION } from './etcd-call.js';
 import type { Encoded, EtcdHandlers } from './handlers.js';
 import { TAGS } from './key-values.js';
 import { LongAnswer } from './long-answer.js';
-import { readPatiently } from './range-pages.js';
+import { holdHistory, readPatiently } from './range-pages.js';
 import { areFew, listOf, optionsOf } from './ranges.js';
 import { transact } from './transactions.js';
 
@@ -87,6 +87,7 @@ function answerOf(
   const answer = new LongAnswer(call);
   const whole = { call, range, options: { ...options, revision }, tag: TAGS.rangeKvs, more: false };
   const list = listOf(answer, whole, versions, more);
+  if (list.rest !== null) holdHistory(call, range, revision);
   return answer.finish(() => {
     const value = { header, kvs: [], more: whole.more, count };
     return piecesOf({ $case: 'responseRange', value }, () => list);

@@ -9,7 +9,7 @@ import { type RangeRequest, RangeRequest_SortOrder as SortOrder } from '../../wi
 import { ERRORS } from './errors.js';
 import { encodeKeyValues } from './key-values.js';
 import { ANSWER_BYTES, type List, type LongAnswer } from './long-answer.js';
-import { holdHistory, type LongRead, RangePages } from './range-pages.js';
+import { type LongRead, RangePages } from './range-pages.js';
 
 /** By `RangeRequest.SortTarget`. The first is the key. */
 const SORTED_BY = [undefined, Field.Writes, Field.Created, Field.Modified, Field.Value] as const;
@@ -75,6 +75,5 @@ export function listOf(
 ): List {
   const all = new RangePages(read);
   const { rest } = all.after(versions, hasMore);
-  if (rest !== null) holdHistory(read.call, read.range, read.options.revision);
   return answer.add({ bytes: encodeKeyValues(read.tag, versions), rest }, all);
 }

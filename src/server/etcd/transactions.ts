@@ -42,7 +42,7 @@ import type { EtcdCall } from './etcd-call.js';
 import type { Encoded } from './handlers.js';
 import { TAGS } from './key-values.js';
 import { type List, LongAnswer } from './long-answer.js';
-import { includeWrites, type LongRead, readPatiently } from './range-pages.js';
+import { holdHistory, includeWrites, type LongRead, readPatiently } from './range-pages.js';
 import { areFew, listOf, optionsOf } from './ranges.js';
 
 /** Most comparisons, and most operations in a branch. Nested transactions share what is left. */
@@ -267,7 +267,11 @@ class Lists {
   }
 
   async finish(answer: Answer): Promise<Encoded> {
-    const { steps, lists, revision } = this;
+    const { call, steps, lists, revision } = this;
+    const [oldest] = Array.from(lists.values())
+      .flatMap(({ list, read }) => (list.rest === null ? [] : read))
+      .toSorted((one, other) => one.options.revision - other.options.revision);
+    if (oldest !== undefined) holdHistory(call, oldest.range, oldest.options.revision);
     for (const { read, at } of this.merged) {
       await includeWrites(read, steps.slice(0, at), revision).catch((error: unknown) => {
         throw this.errorOf(error);

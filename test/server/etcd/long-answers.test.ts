@@ -8,6 +8,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { refused } from '../../../src/core/common/operation.js';
 import type { OrderedRequest } from '../../../src/core/common/ordered.js';
 import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
+import { clock } from '../../../src/runtime/clock.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { ENCODERS } from '../../../src/server/etcd/encoders.js';
 import { ERRORS } from '../../../src/server/etcd/errors.js';
@@ -285,6 +286,18 @@ test('transactions that wait for memory do not block each other with their whole
     expect(keys).toEqual([3, 1]);
   }
   expect(store.memory.used).toBe(0);
+});
+
+test('a transaction renews one hold, at the oldest revision of its results', async () => {
+  const store = new Store(300_000);
+  const timers = jest.spyOn(clock, 'setInterval');
+  undo.push(() => timers.mockRestore());
+  const success = [read(), read({ revision: 30 }), read({ revision: 35 })];
+  await store.call(KV.txn, rpc.TxnRequest.create({ success }));
+  store.requests.length = 0;
+  for (const [renew] of timers.mock.calls) renew();
+  await nextTurn();
+  expect(store.requests).toMatchObject([{ options: { revision: 30, holdsHistory: true } }]);
 });
 
 test('a sorted range is ranked once, and not for each page of values', async () => {
