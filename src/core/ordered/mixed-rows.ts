@@ -4,18 +4,22 @@ import type { LeaseId, Revision } from '../common/ordered.js';
 import { versionAfterLoss } from '../view/version-floor.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
+import { covers } from '../records/range-lists.js';
 import { bare } from '../records/stored-value.js';
 import { isUserKey } from '../view/namespace.js';
 import {
+  EMPTY_ROW,
   keyOfNewest,
   type LeaseRow,
   leaseRow,
+  newerRow,
   newestRow,
   NO_STATE,
   packLease,
   packState,
   Row,
   spareRow,
+  type Sweep,
   sweepRowsOf,
   unpackDoubt,
   unpackFormer,
@@ -38,6 +42,7 @@ export class MixedRows {
   private modified: Revision = 0;
   /** Revision in the row of the state. */
   private stored: Revision = 0;
+  private sweep: Sweep | null = null;
 
   constructor(
     private readonly store: StateStore,
@@ -55,7 +60,7 @@ export class MixedRows {
     if (isUserKey(record.key)) this.visitKey(name, row, record.version);
     else if (name === Row.state) this.stored = unpackState(row).revision;
     else if (name === Row.sweep || (name === Row.openSweep && this.read(Row.sweep) === 'damaged')) {
-      const sweep = unpackSweep(row);
+      const sweep = (this.sweep = unpackSweep(row));
       this.modified = Math.max(this.modified, sweep.revision);
       for (const write of sweepRowsOf(sweep)) this.write(write, record.version);
     } else if (name === Row.doubt || name === spareRow(Row.doubt)) {
@@ -86,6 +91,10 @@ export class MixedRows {
     if (apartBytes > 0 && this.read(valueRow(key, revision)) === null) {
       this.write({ key: name, value: null }, version);
       return;
+    }
+    const { sweep } = this;
+    if (sweep !== null && revision >= sweep.revision && covers(sweep.ranges, key)) {
+      this.write({ key: newerRow(key, sweep.revision), value: EMPTY_ROW }, version);
     }
     const moved = [{ key, from: 0, to: lease }];
     for (const write of leaseRowsOf(moved, (one) => this.leaseOf(one))) this.write(write, version);

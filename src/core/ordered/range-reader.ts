@@ -1,5 +1,11 @@
 import { LIMITS } from '../common/limits.js';
-import { type KeyRange, type KeyVersion, type Revision, type Space } from '../common/ordered.js';
+import {
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+  type Revision,
+  type Space,
+} from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import {
@@ -9,6 +15,7 @@ import {
   type PageRequest,
 } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
+import { inside, outside } from '../records/range-lists.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import { isLostVersion, lostVersion } from './page.js';
@@ -20,6 +27,7 @@ import {
   isHidden,
   keyOfNewest,
   nameIn,
+  newerRow,
   newestRow,
   Row,
   type SpaceState,
@@ -58,6 +66,9 @@ interface PageOfKeys {
   readonly limit: number;
   readonly isReverse: boolean;
 }
+
+/** `page`: null if it cannot be read. `last`: the name that the next page begins after. */
+type OnKeys = (page: { rows: readonly NamedRow[]; last: string | null } | null) => void;
 
 interface DeletedPage {
   readonly deleted: readonly NamedRow[];
@@ -178,7 +189,7 @@ export class RangeReader {
    */
   read(
     space: Space,
-    { start, end }: KeyRange,
+    range: KeyRange,
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
@@ -189,7 +200,6 @@ export class RangeReader {
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
-      if (key < start || (end !== '' && key >= end)) return true;
       // A write or the sweep may have replaced the row since the page was read.
       const isLost = damage !== undefined && this.host.isLost(damage.key!);
       if (isLost && !this.rows.hidesLost(space, key, true)) {
@@ -202,22 +212,60 @@ export class RangeReader {
       const stored = isLostVersion(version) ? !damage && unpackVersion(key, bytes) : version;
       return (stored !== false && isHidden(sweep, stored, revision)) || visit(version);
     };
-    const isBeyond = ({ name }: NamedRow): boolean => {
-      const key = keyOfNewest(name);
-      return isReverse ? key < start : end !== '' && key >= end;
-    };
-    const until = newestRow(isReverse ? start : end);
-    const next = (from: string, limit: number): void => {
-      this.keys(space, revision, { from, until, limit, isReverse }, (page) => {
-        const ends = () => page!.rows.some((row) => isBeyond(row) || !visitRow(row));
+    const isSwept =
+      sweep !== null && sweep.revision <= revision && sweep.ranges[0]!.lease === undefined;
+    const hidden = isSwept ? inside(sweep.ranges, range) : [];
+    const parts = [...hidden, ...outside(hidden, range)].toSorted((one, other) =>
+      one.start < other.start === isReverse ? 1 : -1,
+    );
+    const next = (at: number, last: string | null, limit: number): void => {
+      const part = parts[at];
+      if (part === undefined) return done(true);
+      const onPage: OnKeys = (page) => {
+        const ends = () =>
+          page!.rows.some((row) => isInRange(keyOfNewest(row.name), part) && !visitRow(row));
         const isEnd = page && this.unlessDamaged(ends);
-        if (page === null || isEnd === null) done(false);
-        else if (isEnd || page.last === null) done(true);
-        else next(page.last, Math.min(4 * limit, mostRows));
-      });
+        if (page === null || isEnd !== false) done(isEnd === true);
+        else next(page.last === null ? at + 1 : at, page.last, Math.min(4 * limit, mostRows));
+      };
+      const from = last ?? (isReverse ? newestRow(part.end) : beforeNewest(part.start));
+      const until = newestRow(isReverse ? part.start : part.end);
+      const readAll = () => this.keys(space, revision, { from, until, limit, isReverse }, onPage);
+      if (!hidden.includes(part)) return readAll();
+      const rest = last === null ? part : restOf(part, keyOfNewest(last), isReverse);
+      this.newerKeys(space, sweep!.revision, { ...rest, limit, isReverse }, (page) =>
+        page === null ? readAll() : onPage(page),
+      );
     };
-    if (isReverse) next(end === '' ? '' : newestRow(end), FIRST_ROWS);
-    else next(beforeNewest(start), FIRST_ROWS);
+    next(0, null, FIRST_ROWS);
+  }
+
+  /**
+   * Reads the rows of the keys that were created in a range since its tombstone, so that a read
+   * does not pass the hidden rows. `done` gets null if that sweep has ended, or rows are damaged.
+   */
+  private newerKeys(
+    space: Space,
+    sweep: Revision,
+    { start, end, limit, isReverse }: KeyRange & Pick<PageOfKeys, 'limit' | 'isReverse'>,
+    done: OnKeys,
+  ): void {
+    const head = newerRow('', sweep);
+    const first = space.prefix + head;
+    const range = { start: first + start, end: end === '' ? justAfter(first) : first + end };
+    const records = Math.min(limit, MOST_ROWS);
+    this.scan(space, { ...range, isReverse, records, passesDamage: true }, (found, hasMore) => {
+      const page = this.unlessDamaged(() => {
+        if (found === null || this.rows.stateOf(space, true).sweep?.revision !== sweep) return null;
+        const names = found.map(({ name }) => newestRow(name.slice(head.length)));
+        const rows = names.flatMap((name) => {
+          const bytes = this.rows.rowOf(space, name);
+          return bytes === null ? [] : { name, bytes };
+        });
+        return { rows, last: hasMore ? names.at(-1)! : null };
+      });
+      done(page);
+    });
   }
 
   /** Returns null if the work meets damage. Nothing else would answer the request of a page. */
@@ -240,7 +288,7 @@ export class RangeReader {
     space: Space,
     revision: Revision,
     { from, until, limit, isReverse }: PageOfKeys,
-    done: (page: { rows: readonly NamedRow[]; last: string | null } | null) => void,
+    done: OnKeys,
   ): void {
     const before = this.rows.stateOf(space, true);
     const readDeleted = (then: (page: DeletedPage) => void): void => {

@@ -373,7 +373,8 @@ export function valueRow(key: Key, revision: Revision): string {
 
 /**
  * Name of the empty row that a key gets if it is created in the ranges of an open sweep. A lost row
- * has no revision, so only this shows whether the sweep must delete it (D7).
+ * has no revision, so only this shows whether the sweep must delete it (D7). Reads find the
+ * keys of those ranges by these rows.
  */
 export function newerRow(key: Key, sweep: Revision): string {
   return Row.newer + ascending(sweep) + key;

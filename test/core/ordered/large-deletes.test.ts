@@ -5,7 +5,9 @@ import { deletedKeysOf } from '../../../src/client/ordered/deleted-keys.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { type KeyRange, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
-import { Row } from '../../../src/core/ordered/rows.js';
+import { FormerVersions } from '../../../src/core/ordered/former-versions.js';
+import { MixedRows } from '../../../src/core/ordered/mixed-rows.js';
+import { newerRow, Row } from '../../../src/core/ordered/rows.js';
 import { entryBytes } from '../../../src/core/protocol/entry.js';
 import { changesIn, isTransaction } from '../../../src/core/records/history-block.js';
 import { type Cluster, entriesIn, text } from '../cluster.js';
@@ -156,6 +158,36 @@ test('a range that a large delete has emptied is read without its hidden rows', 
   expect(starts.filter((start) => start.startsWith(`${PREFIX}k0`))).toEqual([]);
   settled(cluster, asked(transaction([put(nameOf(7), 'new')])));
   expect(keysOf(settled(cluster, asked(read(RANGE))))).toEqual([nameOf(7)]);
+});
+
+test.each([false, true])(
+  'new keys are found without the hidden rows, in reverse: %s',
+  (isReverse) => {
+    const cluster = filled();
+    holdSweeps();
+    const added = Array.from({ length: 50 }, (_, at) => nameOf(60 * at));
+    const steps = [removal(), ...added.map((key) => put(key, 'new'))];
+    const { revision } = settled(cluster, asked(transaction(steps)))!.ordered!;
+    settled(cluster, asked(transaction([removal(only(nameOf(60))), put(nameOf(61), 'later')])));
+    const lookups = jest.spyOn(FormerVersions.prototype, 'at');
+    const options = { ...PLAIN_READ, revision, isReverse };
+    const keys = keysOf(settled(cluster, asked({ type: 'read', range: ALL, options })));
+    expect(isReverse ? keys.toReversed() : keys).toEqual(['a', ...added, 'z']);
+    expect(lookups.mock.calls.length).toBeLessThan(100);
+  },
+);
+
+test('an unfinished copy gets the rows by which new keys are found (D6)', () => {
+  const cluster = filled();
+  holdSweeps();
+  const steps = [removal(), put(nameOf(7), 'new')];
+  const { revision } = settled(cluster, asked(transaction(steps)))!.ordered!;
+  const { store } = cluster.node(1);
+  const name = newerRow(nameOf(7), revision);
+  store.remove(0, PREFIX + name);
+  const mixed = new MixedRows(store, 0, PREFIX);
+  for (const record of store.page(0, PREFIX, Infinity).records) mixed.visit(record);
+  expect([rowsIn(cluster, name), rowsIn(cluster, Row.newer)]).toEqual([1, 1]);
 });
 
 test('a second large delete waits for the sweep, while leases are renewed and end', () => {

@@ -21,8 +21,8 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   const fetched: number[] = [];
   let complete: (completion: Completion) => void;
   const outbox = {
-    scan: (...[token, { start, records: limit }]: Parameters<Outbox['scan']>): void => {
-      const rest = records.filter(({ key }) => key >= start);
+    scan: (...[token, { start, end, records: limit }]: Parameters<Outbox['scan']>): void => {
+      const rest = records.filter(({ key }) => key >= start && key < end);
       const page = rest.slice(0, limit);
       fetched.push(page.length);
       complete({ type: 'scanned', token, records: page, more: rest.length > limit });
@@ -55,7 +55,7 @@ test('a read of one key fetches few rows, and one of all keys large pages', () =
   const visit = ({ key }: { key: string }): boolean => found.push(key) > 0;
   one.read(SPACE, only('2500'), KEYS, visit, () => undefined);
   expect(found).toEqual(['2500']);
-  expect(fetched).toEqual([32]);
+  expect(fetched).toEqual([1]);
   one.read(SPACE, { start: '', end: '' }, KEYS, visit, () => undefined);
   expect(found).toHaveLength(1 + KEYS);
   expect(Math.max(...fetched)).toBe(256);
