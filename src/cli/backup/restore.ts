@@ -427,7 +427,9 @@ function nullIf(code: KvsError['code']): (error: unknown) => null {
 
 const nullIfDamaged = nullIf('DAMAGED');
 
-const ADD_EXISTING = 'add `--existing keep` to write only what is missing, or `--existing replace`';
+const ADD_EXISTING =
+  'add `--existing keep` to write only what is missing, or `--existing replace`; ' +
+  '`--namespace NAME --as OTHER` restores one namespace beside the present one';
 
 function notEmpty(use: string): CommandError {
   return new CommandError('NOT_EMPTY', `${use}; nothing was written`, ADD_EXISTING, Exit.Refused);

@@ -143,7 +143,9 @@ export class Demo {
     const ordinal = this.cluster.servers.indexOf(victim) + 1;
     const lost = before.rows.filter(({ target }) => target.includes(ordinal)).length;
     if (moved.replicas !== lost) throw new Error(`V5: the repair had to make ${lost} copies`);
-    say(`The other servers rebuilt its ${count(lost)} bucket copies.`);
+    say(
+      `The other servers rebuilt its ${count(lost)} bucket copies. Three servers share one log and its primary.`,
+    );
     await this.members();
     await this.readBack(client);
   }
