@@ -414,7 +414,8 @@ function writtenBy(transaction: TransactRequest): KeyRange[] {
   return stepsIn(transaction).flatMap((step) => (step.type === 'read' ? [] : rangeOfStep(step)));
 }
 
-function hasRange(transaction: TransactRequest): boolean {
+/** True if a step or a condition names more than one key, so its work grows with the data. */
+export function hasRange(transaction: TransactRequest): boolean {
   return rangesOf(transaction).some((range) => onlyKeyOf(range) === null);
 }
 

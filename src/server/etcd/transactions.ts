@@ -8,8 +8,6 @@ import {
   Field,
   isInRange,
   type KeyRange,
-  type KeyStep,
-  onlyKeyOf,
   type OrderedAnswer,
   PLAIN_READ,
   rangeOfStep,
@@ -20,6 +18,7 @@ import {
   stepsIn,
   stepsThatRan,
 } from '../../core/common/ordered.js';
+import { hasRange } from '../../core/ordered/transactions.js';
 import { isShort } from '../../core/ordered/evaluation.js';
 import { commonStart, mayRead } from '../../core/view/access.js';
 import { keyIn } from '../../core/view/namespace.js';
@@ -85,9 +84,8 @@ export async function transact(
     isStepwise: true,
   } as const;
   // Counting a million keys takes longer than an operation may. The client's deadline still holds.
-  const isLong = success.some(deletesRange) || failure.some(deletesRange);
-  const steps = stepsIn(asked);
-  const { ordered } = await (steps.every(readsOnly) && steps.some(hasRange)
+  const isLong = hasRange(asked);
+  const { ordered } = await (isLong && stepsIn(asked).every(readsOnly)
     ? readPatiently(call, asked, () => call.served.findLeader())
     : call.ask(asked, isLong ? LONG : undefined));
   const { succeeded, revision } = ordered;
@@ -104,15 +102,6 @@ export async function transact(
 
 function readsOnly({ type }: Step): boolean {
   return type === 'read' || type === 'transact';
-}
-
-function hasRange(step: KeyStep): boolean {
-  return onlyKeyOf(rangeOfStep(step)) === null;
-}
-
-function deletesRange(step: Step): boolean {
-  if (step.type === 'transact') return stepsIn(step).some(deletesRange);
-  return step.type === 'delete' && onlyKeyOf(step.range) === null;
 }
 
 function branchesOf({ compare, success, failure }: TxnRequest, most: number): Branches {

@@ -50,6 +50,8 @@ class Store {
   peakBytes = 0;
   /** Number of the next requests that fail as they do in a failover. */
   failures = 0;
+  /** Requests with a shorter timeout fail. */
+  neededMs = 0;
   /** Called after each request of a handler. */
   onAnswer = (_call: EtcdCall): unknown => 0;
 
@@ -84,11 +86,12 @@ class Store {
       ...caller,
       getDeadline: () => Infinity,
     });
-    const ask = async (request: OrderedRequest) => {
+    const ask = async (request: OrderedRequest, { timeoutMs }: { timeoutMs: number }) => {
       await nextTurn();
       this.requests.push(request);
       this.peakBytes = Math.max(this.peakBytes, this.memory.used);
       if (this.failures-- > 0) throw KvsError.ofResult(refused(Code.Unavailable, 'no primary'));
+      if (timeoutMs < this.neededMs) throw KvsError.ofResult(refused(Code.Unavailable, 'late'));
       const result = this.ask(request);
       this.onAnswer(call);
       return result;
@@ -375,4 +378,20 @@ test('an answer beyond 2 GiB is refused as by etcd', async () => {
     code: 8,
     details: 'grpc: trying to send message larger than max (2147483648 vs. 2147483647)',
   });
+});
+
+test.each([
+  ['compares', false],
+  ['compares', true],
+  ['reads', true],
+])('a transaction that %s a range has time for it; it writes: %s', async (how, writes) => {
+  const store = new Store(2);
+  store.neededMs = 20_000;
+  const request = rpc.TxnRequest.create({
+    compare: how === 'compares' ? [{ ...ALL, result: 1 }] : [],
+    success: [...(writes ? [write('k')] : []), ...(how === 'reads' ? [read({})] : [])],
+  });
+  const before = store.ask(transaction([])).ordered!.revision;
+  await store.call(KV.txn, request);
+  expect(store.ask(transaction([])).ordered!.revision).toBe(before + Number(writes));
 });
