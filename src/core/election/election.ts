@@ -229,8 +229,10 @@ export class Election {
 
   onRead(call: number, found: Found, now: number): void {
     if (!this.advance(now)) return;
-    const { record, isKnown } = this.link;
+    const { record, isKnown, challengedMs } = this.link;
     const learned = this.link.onRead(call, found, this.ranMs);
+    const isRewritten = learned === 'replaced' && this.record.active?.id === record.active?.id;
+    if (isRewritten && challengedMs < Infinity) this.succession.onRefuted();
     if (learned === 'replaced') this.onReplaced(record, isKnown);
     else this.onLearned(call, learned);
   }

@@ -121,6 +121,8 @@ export class StoreLink {
     const { wanted } = this;
     if (record.stamp === this.record.stamp + CHALLENGE) {
       this.adopt(version, { ...this.record, stamp: record.stamp }, now);
+      // The wanted write cannot take effect any more, so it is repeated at once.
+      this.wroteMs = -Infinity;
     }
     // A restored store may use a version again, so the stamp is compared, too.
     if (!this.isKnown || version !== this.version || record.stamp !== this.record.stamp) {

@@ -6,6 +6,8 @@ const PROBES = 5;
 const FIRST_CONTACT = 3;
 /** Share of `silenceMs` that the check has for its answer. */
 const CHECK = 1 / 3;
+/** The last part of that patience, which a challenge has for its answer. */
+const CHALLENGE = 2;
 /** The patience doubles at most this many times. */
 const MOST_DOUBLINGS = 5;
 /** One doubling is undone after this many times `silenceMs` with answers. */
@@ -42,7 +44,7 @@ export class Succession {
   private hasAnswered = false;
   /** Like `hasAnswered`, but it outlasts an outage of the store. */
   private wasReached = false;
-  /** Number of times that the active view leader has written while it was suspected. */
+  /** Number of challenges that the active view leader has answered, until it is reached. */
   private refutations = 0;
   private heardMs = 0;
   private probedMs = -Infinity;
@@ -64,7 +66,6 @@ export class Succession {
   follow(active: Candidate | null, now: number): void {
     if (active?.id === this.active?.id) {
       // Its writes show that it lives, although this process cannot reach it.
-      if (!this.wasReached && this.checkedMs < Infinity) this.refutations += 1;
       if (!this.hasAnswered) this.forgetSilence(now);
       return;
     }
@@ -79,7 +80,13 @@ export class Succession {
     this.slowestMs = 0;
   }
 
-  /** View leaders that reach the store, but neither each other nor servers, must not take turns quickly. */
+  /** The active view leader has answered a challenge. */
+  onRefuted(): void {
+    this.hasSeenLeader = true;
+    if (!this.wasReached) this.refutations += 1;
+  }
+
+  /** View leaders that reach nothing but the store must not take turns quickly. */
   onDeposed(): void {
     this.defeats = Math.min(MOST_DOUBLINGS + 1, this.defeats + 1);
   }
@@ -149,10 +156,13 @@ export class Succession {
     return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
   }
 
-  /** True if a verdict must wait for a challenge. `unansweredMs`: how long the store has had one. */
+  /** True if a verdict must wait for a challenge. `unansweredMs`: the age of the stored one. */
   needsChallenge(unansweredMs: number): boolean {
-    const limitMs = FIRST_CONTACT * this.silenceMs * 2 ** Math.max(0, this.defeats - 1);
-    return this.active !== null && !this.wasReached && unansweredMs < limitMs;
+    return this.active !== null && !this.wasReached && unansweredMs < this.challengeMs;
+  }
+
+  private get challengeMs(): number {
+    return this.wasReached ? 0 : CHALLENGE * this.silenceMs * 2 ** Math.max(0, this.defeats - 1);
   }
 
   private patienceMs(rank: number): number {
@@ -160,7 +170,7 @@ export class Succession {
     const usualMs = hasAnswered ? silenceMs + 2 * this.slowestMs : FIRST_CONTACT * silenceMs;
     const staggerMs = (Math.min(rank, PROBES) * silenceMs) / (2 * PROBES);
     const doublings = Math.min(MOST_DOUBLINGS, Math.max(this.refutations, defeats - 1));
-    return usualMs * 2 ** doublings + staggerMs;
+    return usualMs * 2 ** doublings + staggerMs - this.challengeMs;
   }
 
   /** Infinity if the check has been sent. */

@@ -89,12 +89,15 @@ export class Tenure {
     return this.awaited.size * 2 > this.servers && now - this.sinceMs < mostMs;
   }
 
-  /** False if most servers send no heartbeats, so that another view leader may serve them better. */
+  /** False if most servers send no heartbeats, so another view leader may serve them better. */
   get hasServers(): boolean {
     const servers = [...this.view.members].filter(
       ([, { state }]) => state !== MemberState.Replaced,
     );
-    return servers.filter(([server]) => this.leader.isLive(server)).length * 2 >= servers.length;
+    const live = servers.filter(
+      ([server, { id }]) => this.leader.isLive(server) && !this.awaited.has(id),
+    );
+    return live.length * 2 >= servers.length;
   }
 
   wait(done: OnStored, isPatient: boolean, server: Ordinal | null = null): void {

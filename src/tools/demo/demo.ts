@@ -143,9 +143,7 @@ export class Demo {
     const ordinal = this.cluster.servers.indexOf(victim) + 1;
     const lost = before.rows.filter(({ target }) => target.includes(ordinal)).length;
     if (moved.replicas !== lost) throw new Error(`V5: the repair had to make ${lost} copies`);
-    say(
-      `The other servers rebuilt its ${count(lost)} bucket copies. Three servers share one log and its primary.`,
-    );
+    say(`The other servers rebuilt its ${count(lost)} bucket copies. All three share one log.`);
     await this.members();
     await this.readBack(client);
   }

@@ -192,6 +192,14 @@ test.each(['are lost', 'fail'])(
   },
 );
 
+test('a challenge adds at most one read to the wait for a first answer', () => {
+  const group = groupOf('a');
+  group.running.delete('a');
+  const standby = group.start('b');
+  group.pass(2900);
+  expect(standby.isActive).toBe(true);
+});
+
 test('a server is not down while the answer to its registration waits for the store', () => {
   const group = groupOf('a');
   const election = group.active!;
