@@ -1,5 +1,5 @@
 import type { NextView } from './next-view.js';
-import type { Ordinal } from '../common/ids.js';
+import type { Epoch, Ordinal } from '../common/ids.js';
 import type { Heartbeat, Reconfigure, TransferCount } from '../protocol/messages.js';
 import { learns } from '../view/replica-set-changes.js';
 import { awaitedLearners, isHeldBack, isMoveTo } from '../view/slow-members.js';
@@ -19,6 +19,14 @@ export interface HandedOver {
   recordsTaken: number;
 }
 
+/** A learner's admission with `buckets` new buckets, which `epoch` is to publish. */
+interface Admission {
+  readonly epoch: Epoch;
+  readonly donor: Ordinal;
+  readonly request: Reconfigure;
+  readonly buckets: number;
+}
+
 /**
  * The counted view change (V4). A plan *primes* the servers: each counts what it will send to each
  * other server, its row of the message vectors. Their sums *start* the change, and nothing that is
@@ -31,6 +39,7 @@ export class RebalanceProgress {
   private readonly handedOver = new Map<Ordinal, HandedOver>();
   /** The last `TransferCount.pages` of each log and learner. */
   private readonly pages = new Map<string, number>();
+  private readonly unpublished = new Set<Admission>();
   private hasAdvanced = true;
   private advancedMs = 0;
 
@@ -97,6 +106,7 @@ export class RebalanceProgress {
 
   /** Takes the change back: rows have their former targets again. Moves back are counted, too. */
   cancel(): void {
+    this.discountUndone();
     const { change } = this.draft;
     if (!this.runs) return;
     const cancelled = { ...change, cancelled: true, replicasPlanned: change.replicasMoved };
@@ -106,6 +116,7 @@ export class RebalanceProgress {
 
   /** Counts missing replicas that no plan moves: servers that come back catch up. */
   repair(): void {
+    this.discountUndone();
     if (!this.runs) this.extend(ChangePhase.Move, false);
     else if (
       this.moves().planned >
@@ -159,24 +170,46 @@ export class RebalanceProgress {
 
   /** Counts a learner's admission with `buckets` new buckets (V4). */
   moved(donor: Ordinal, request: Reconfigure, buckets: number, dueMs: number): void {
-    const { draft } = this;
     if (!this.runs) this.extend(ChangePhase.Move, false);
+    const admission = { epoch: this.draft.nextEpoch, donor, request, buckets };
+    this.unpublished.add(admission);
+    this.count(admission, 1, dueMs);
+  }
+
+  /**
+   * Call before an epoch is published. A learner may have left again within the epoch that admits
+   * it. Its primary then sees no admission, and reports the same copy again.
+   */
+  discountUndone(): void {
+    const { draft, unpublished } = this;
+    for (const admission of unpublished) {
+      const { log, admit } = admission.request;
+      if (admission.epoch === draft.nextEpoch) {
+        if (draft.row(log)?.replicas.includes(admit) !== false) continue;
+        this.count(admission, -1, -Infinity);
+      }
+      unpublished.delete(admission);
+    }
+  }
+
+  private count({ donor, request, buckets }: Admission, sign: 1 | -1, dueMs: number): void {
+    const { draft } = this;
     const { change } = draft;
     const { admit, recordsSent, recordsTaken, bytesSent } = request;
     draft.setChange(
       {
         ...change,
-        replicasMoved: change.replicasMoved + buckets,
-        recordsSent: change.recordsSent + recordsSent,
-        recordsTaken: change.recordsTaken + recordsTaken,
-        bytesSent: change.bytesSent + bytesSent,
+        replicasMoved: change.replicasMoved + sign * buckets,
+        recordsSent: change.recordsSent + sign * recordsSent,
+        recordsTaken: change.recordsTaken + sign * recordsTaken,
+        bytesSent: change.bytesSent + sign * bytesSent,
       },
       dueMs,
     );
     this.hasAdvanced = true;
-    this.of(donor).recordsSent += recordsSent;
-    this.of(donor).bytesSent += bytesSent;
-    this.of(admit).recordsTaken += recordsTaken;
+    this.of(donor).recordsSent += sign * recordsSent;
+    this.of(donor).bytesSent += sign * bytesSent;
+    this.of(admit).recordsTaken += sign * recordsTaken;
   }
 
   /** Ends the change when no replica is missing, and deletes the tables from before it. */
@@ -203,11 +236,15 @@ export class RebalanceProgress {
   }
 
   private extend(phase: ChangePhase, cancelled: boolean): void {
+    this.discountUndone();
     const { draft, runs } = this;
     if (this.missing() === 0) return;
     const { planned, least } = this.moves();
     this.hasAdvanced ||= phase === ChangePhase.Prime;
-    if (!runs) this.handedOver.clear();
+    if (!runs) {
+      this.handedOver.clear();
+      this.unpublished.clear();
+    }
     const before: ViewChange = runs ? draft.change : { ...NO_CHANGE, number: draft.nextEpoch };
     draft.setChange({
       ...before,

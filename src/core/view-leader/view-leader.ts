@@ -386,6 +386,7 @@ export class ViewLeader {
     for (const { ordinal, address } of [...this.deaths.due(now), ...this.reachability.due(now)]) {
       outbox.tryConnect(ordinal, address);
     }
+    this.change.discountUndone();
     const delta = this.draft.publish(now, wallMs);
     if (delta === null) return;
     this.lastDelta = delta;

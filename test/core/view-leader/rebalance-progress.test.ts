@@ -47,6 +47,26 @@ describe('a counted view change (V4)', () => {
     });
   });
 
+  test('counts a copy once if its server is slow before the admission is published', () => {
+    const harness = founded(3, { slowAfterMs: 40 });
+    harness.register(4);
+    harness.pass(2000);
+    const { replicasPlanned, replicasLeast } = harness.view.change;
+    harness.admit(harness.logs().find((row) => learnersOf(row).includes(4))!);
+    const report = (lagMs: number, keptUpMs: number): void => {
+      const pace = { server: 4, epoch: harness.view.epoch, lagMs, othersMs: 2, windows: 0 };
+      harness.leader.step(1, { type: 'paceReport', ...pace, keptUpMs }, harness.now, harness);
+      harness.pass(5000);
+    };
+    report(80, 0);
+    expect(harness.logs().filter(({ replicas }) => replicas.includes(4))).toEqual([]);
+    expect(harness.view.change).toMatchObject({ replicasMoved: 0, recordsSent: 0 });
+    report(0, 5000);
+    harness.finish();
+    const counts = { replicasPlanned, replicasLeast, replicasMoved: replicasPlanned };
+    expect(harness.view.change).toMatchObject({ phase: ChangePhase.Done, ...counts });
+  });
+
   test('has a warning after a minute without a page', () => {
     const harness = planned();
     start(harness);
