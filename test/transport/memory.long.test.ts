@@ -40,32 +40,46 @@ function set(bytes: number): Operation {
 }
 
 test('unanswered operations fill it up; others are refused, small ones continue', async () => {
-  // What is beyond it has room for a frame of each client that has begun to arrive.
-  const memory = new Memory(52 * MiB);
+  // A quarter of it has room for a frame of each client that has begun to arrive.
+  const memory = new Memory(56 * MiB);
   const held: (() => void)[] = [];
-  let isHolding = true;
   const serve = (operation: Operation, answer: (result: Result) => void): void => {
-    if (isHolding && operation.kind === OperationKind.Set) held.push(() => answer(resultOf(1)));
+    if (operation.kind === OperationKind.Set) held.push(() => answer(resultOf(1)));
     else answer(resultOf(2));
   };
   const address = await listenWith(memory, exchange(serve));
   const greedy = Array.from({ length: 8 }, () => clientOf(address));
   for (const client of greedy) expect(await ask(client, get('k'))).toMatchObject({ code: Code.Ok });
-  const answers = greedy.flatMap((client) =>
-    Array.from({ length: 100 }, () => ask(client, set(100_000))),
-  );
-  expect(await Promise.race(answers)).toMatchObject({ code: Code.Overloaded });
-  await until(() => memory.used > 32 * MiB);
-  expect(memory.used).toBeLessThan(66 * MiB);
+  const outcomes: (Code | string)[] = [];
+  let sent = 0;
+  /** Each client sends 12 MB. Resolves when each operation is held or has ended. */
+  const send = (clients: typeof greedy): Promise<void> => {
+    for (const client of clients) {
+      for (let count = 0; count < 120; count += 1) {
+        sent += 1;
+        void ask(client, set(100_000)).then((answer) =>
+          outcomes.push('code' in answer ? answer.code : answer.why),
+        );
+      }
+    }
+    return until(() => outcomes.length + held.length >= sent);
+  };
+  await send(greedy.slice(0, 5));
+  expect(new Set(outcomes)).toEqual(new Set([Code.Overloaded]));
+  // Late clients get their equal parts beyond the limit. That must not end the other streams.
+  await send(greedy.slice(5));
+  await send(greedy);
+  expect(new Set(outcomes)).toEqual(new Set([Code.Overloaded]));
+  expect(memory.used).toBeGreaterThan(1.25 * memory.bytes);
+  // At least four clients have filled it.
+  expect(memory.used).toBeLessThanOrEqual((1 + 4 / 8) * memory.bytes);
 
   const small = clientOf(address);
   expect(await ask(small, get('k'))).toMatchObject({ code: Code.Ok });
 
-  // Some operations may still be on their way.
-  isHolding = false;
   for (const answer of held) answer();
-  const codes = (await Promise.all(answers)).map((answer) => ('code' in answer ? answer.code : -1));
-  expect(new Set(codes)).toEqual(new Set([Code.Ok, Code.Overloaded]));
+  await until(() => outcomes.length === sent);
+  expect(new Set(outcomes)).toEqual(new Set([Code.Ok, Code.Overloaded]));
   await until(() => memory.used === 0);
 });
 

@@ -37,13 +37,13 @@ export class MessageReader {
   }
 
   private drop(): void {
-    if (this.message !== null) this.memory.add(-this.message.length);
+    if (this.message !== null) this.memory.addArriving(-this.message.length);
     this.message = null;
   }
 
   /** Allocates memory for a message that arrives in parts. Refuses the message if there is none. */
   private gather(bytes: number): Buffer | null {
-    if (this.memory.take(bytes, true)) return Buffer.allocUnsafeSlow(bytes);
+    if (this.memory.takeArriving(bytes)) return Buffer.allocUnsafeSlow(bytes);
     this.refuse(NO_MEMORY);
     this.stop();
     return null;

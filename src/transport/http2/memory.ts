@@ -5,7 +5,7 @@ import { clock } from '../../runtime/clock.js';
 import { STRANGERS, UNLIMITED } from '../security/identity.js';
 
 const MiB = 1024 * 1024;
-/** Part of the machine's memory for requests and answers. The worst case is twice that. */
+/** Part of the machine's memory for requests and answers. The worst case is 2.25 times that. */
 const PART = 1 / 8;
 const MOST_BYTES = 512 * MiB;
 /** Part of the memory that one user may use. */
@@ -16,6 +16,8 @@ const STRANGERS_PART = 1 / 64;
 const SMALL_FACTOR = 1.5;
 /** Limit for a message of an open stream, because other operations depend on the stream. */
 const BEGUN_FACTOR = 1.25;
+/** Part for messages that arrive in pieces. It is free for them, whatever else is in memory. */
+const ARRIVING_PART = BEGUN_FACTOR - 1;
 /** Limit for servers, because clients wait for operations that depend on their messages. */
 const PEER_FACTOR = 1.5;
 /** A connection that gave back no memory for this time is stuck, as no request takes longer, ms. */
@@ -36,6 +38,8 @@ function bytesHere(): number {
 /** What the connections of one owner (see `ownerOf`) use together. */
 class Account {
   used = 0;
+  /** Bytes of `used` in messages that have not arrived completely. */
+  arriving = 0;
   connections = 0;
 
   constructor(
@@ -51,6 +55,8 @@ class Account {
  */
 export class Memory {
   used = 0;
+  /** See `Account.arriving`. */
+  arriving = 0;
   private readonly shares = new Set<MemoryShare>();
   /** Accounts that have connections or use memory, by owner. */
   readonly accounts = new Map<string, Account>();
@@ -88,6 +94,7 @@ export class Memory {
 /** The memory that one connection uses. */
 export class MemoryShare {
   private used = 0;
+  private arriving = 0;
   /** When it began to use memory, or last gave some back. */
   private movedMs = 0;
   /** True if the other end is a server that sends its own messages. */
@@ -121,10 +128,12 @@ export class MemoryShare {
   assign(owner: string): void {
     if (!this.isOpen || owner === this.account.owner) return;
     this.account.used -= this.used;
+    this.account.arriving -= this.arriving;
     this.account.connections -= 1;
     this.forgetUnused();
     this.account = this.memory.accountOf(owner);
     this.account.used += this.used;
+    this.account.arriving += this.arriving;
     this.account.connections += 1;
   }
 
@@ -171,6 +180,29 @@ export class MemoryShare {
     }
     this.add(bytes);
     return true;
+  }
+
+  /**
+   * Takes `bytes` for a message that arrives in pieces; a refusal ends its stream. Such messages
+   * have a reserve, because the equal parts of late connections can exceed `BEGUN_FACTOR`.
+   */
+  takeArriving(bytes: number): boolean {
+    const { account, memory } = this;
+    const isReserved =
+      memory.arriving + bytes <= memory.bytes * ARRIVING_PART &&
+      account.arriving + bytes <= account.mostBytes * ARRIVING_PART;
+    const hasRoom = isReserved || this.hasRoom(bytes, true);
+    if (hasRoom) this.addArriving(bytes);
+    else memory.relieve();
+    return hasRoom;
+  }
+
+  /** Like `add`, for the bytes of `takeArriving`. */
+  addArriving(bytes: number): void {
+    this.arriving += bytes;
+    this.account.arriving += bytes;
+    this.memory.arriving += bytes;
+    this.add(bytes);
   }
 
   /** Bytes that `takeSpare` grants while the port is idle. */
