@@ -1,7 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import type { Operation, Result } from '../../core/common/operation.js';
-import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
+import { isRead, OperationKind, TRAITS } from '../../core/common/operation-kinds.js';
 import {
   conditionsIn,
   type KeyRange,
@@ -154,8 +154,7 @@ function keysIn(writes: readonly EntryWrite[]): Key[] {
 /** Returns stored keys of which a successful answer shows the value, or that there is none. */
 function revealedBy(operation: Operation, { records, ordered: answer }: Result): Key[] {
   const { kind, key, reads, ordered: request } = operation;
-  const { Add, ConfirmedGet, Get } = OperationKind;
-  if (kind === Get || kind === ConfirmedGet || kind === Add) return [key];
+  if ((isRead(kind) && TRAITS[kind].target === 'key') || kind === OperationKind.Add) return [key];
   if (reads !== null) return [...reads.keys];
   if (kind === OperationKind.ScanLog)
     return [operation.prefix, ...records.map((record) => record.key)];

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
-import { OperationKind } from '../../../src/core/common/operation-kinds.js';
+import { isRead, OperationKind, TRAITS } from '../../../src/core/common/operation-kinds.js';
 import {
   accessObjection,
   type Grant,
@@ -27,8 +27,10 @@ import {
 import { sweep } from '../../support/suite.js';
 import * as fc from '../../support/properties.js';
 
-const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, ScanLog, Count, Snapshot } = OperationKind;
-const { Follow } = OperationKind;
+const { Add, Get, GetR, Set, SetR, ScanLog, Count, Snapshot, Follow } = OperationKind;
+const OF_KEYS = Object.values(OperationKind).filter((kind) =>
+  ['key', 'keys'].includes(TRAITS[kind].target),
+);
 
 function usersWith(grants: readonly Grant[], more: Partial<User> = {}): Users {
   const user = { name: 'ann', isAdmin: false, grants, tokens: [], ...more };
@@ -119,13 +121,10 @@ describe('a key', () => {
         const users = usersWith(all);
         const mayRead = isCovered(all, Right.Read, stored);
         const mayWrite = isCovered(all, Right.Write, stored);
-        for (const kind of [Get, ConfirmedGet, GetR]) {
-          expect(mayCarryOut(users, 'ann', operation(kind, stored))).toBe(mayRead);
+        for (const kind of OF_KEYS) {
+          const may = isRead(kind) ? mayRead : mayWrite && (kind !== Add || mayRead);
+          expect(mayCarryOut(users, 'ann', operation(kind, stored))).toBe(may);
         }
-        for (const kind of [Set, Delete, SetR]) {
-          expect(mayCarryOut(users, 'ann', operation(kind, stored))).toBe(mayWrite);
-        }
-        expect(mayCarryOut(users, 'ann', operation(Add, stored))).toBe(mayRead && mayWrite);
         expect(mayCarryOut(users, 'bob', operation(Get, stored))).toBe(false);
       }),
       { numRuns: sweep(2000) },
