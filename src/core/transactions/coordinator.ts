@@ -24,6 +24,7 @@ import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Batches, isBlind } from './batches.js';
+import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
 import { stillQueued } from './waiting-votes.js';
 
@@ -85,8 +86,6 @@ interface Transaction {
 const SILENCE_MS = 5000;
 /** Before the decision, one query in this time is answered, well before it is a stall, ms. */
 const LONG_MS = 4000;
-/** Limit of the growing pause between two vote requests, in multiples of `resendMs`. */
-const MOST_RESENDS = 4;
 /** Most transactions of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED = 'its time ended in the queue of a key; no key was changed; allow more time';
@@ -356,6 +355,7 @@ export class Coordinator {
     const { now, settings, view } = this.host;
     this.forgetIfDue();
     this.batches.askIfOlder(now - MOST_RESENDS * settings.resendMs);
+    const leastMs = resendPauseMs(this.transactions.size, settings.resendMs);
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
@@ -366,14 +366,14 @@ export class Coordinator {
         this.decide(transaction, false);
       }
       const { phase, toldMs, askedEpoch } = transaction;
-      const askAgainMs = askedEpoch < view.epoch ? 0 : transaction.askAgainMs;
+      const askAgainMs = askedEpoch < view.epoch ? 0 : Math.max(leastMs, transaction.askAgainMs);
       if (phase === 'voting' && now - toldMs >= askAgainMs) {
         const pauseMs = Math.max(2 * askAgainMs, settings.resendMs);
         transaction.askAgainMs = Math.min(pauseMs, MOST_RESENDS * settings.resendMs);
         transaction.askedEpoch = view.epoch;
         this.askVotes(transaction);
       }
-      if (phase === 'decided' && now - toldMs >= settings.resendMs) this.tell(transaction);
+      if (phase === 'decided' && now - toldMs >= leastMs) this.tell(transaction);
     }
   }
 

@@ -19,6 +19,7 @@ import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { ownerOf, Shares } from '../common/shares.js';
+import { resendPauseMs } from './resend-pause.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
 import { type WaitingVote, WaitingVotes } from './waiting-votes.js';
 
@@ -276,8 +277,9 @@ export class Participant {
   hasten(transaction: string): void {
     const held = this.held.get(transaction);
     if (held === undefined || !held.durable || held.resolving) return;
-    if (this.host.now - held.askedMs < this.host.settings.resendMs) return;
-    held.askedMs = this.host.now;
+    const { now, settings } = this.host;
+    if (now - held.askedMs < resendPauseMs(this.held.size, settings.resendMs)) return;
+    held.askedMs = now;
     const { client, clientSequence, transaction: body } = held.intent;
     if (body === null) return;
     const { coordinatorBucket, participants } = body;

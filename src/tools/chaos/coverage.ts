@@ -3,6 +3,7 @@ import { Coverage } from '../checkers/coverage.js';
 /** The faults that must occur in each run, by the name of its command. */
 export const FAULTS = {
   pause: ['pause'],
+  burst: ['pause'],
   stall: ['kill', 'stall'],
   kill: ['kill of a server', 'kill of the view leader'],
   disk: ['old disk', 'power cut'],

@@ -24,6 +24,7 @@ import { lockQueue, type LockScenarioOptions } from './ordered/lock.js';
 import { watchUnderKills, type WatchOptions } from './ordered/watch.js';
 import { kills, pauses, stalls, underFaults } from './scenarios.js';
 import { cutPeers, deafServer, onIslands } from './unheard.js';
+import { burst } from './burst.js';
 import { coverage, FAULTS } from './coverage.js';
 
 type FuzzFlags = Omit<FuzzOptions, 'kinds'> & { kinds?: string[]; memory: number; tls: boolean };
@@ -76,6 +77,13 @@ program
   .action(({ times }: { times: number }) =>
     run((cluster) => underFaults(cluster, pauses(times), say)),
   );
+program
+  .command('burst')
+  .description('2,000 callers on six new servers, of which one is paused')
+  .option('--times <n>', 'how many clusters', Number, 10)
+  .action(async ({ times }: { times: number }) => {
+    for (let left = times; left > 0; left -= 1) await run((cluster) => burst(cluster, say));
+  });
 program
   .command('stall')
   .description('kill -9 of servers while all processes often stand still for half a second')

@@ -6,7 +6,7 @@ import { ConditionKind, readdressed } from '../../../src/core/common/operation.j
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { entriesIn, text } from '../cluster.js';
-import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
+import { LOG, rowOf, viewOf, viewOfTwo, withBuckets } from '../views.js';
 import { resolving, two, write } from './two-logs.js';
 
 const keys = Array.from({ length: 12 }, (_, index) => `key-${index}`);
@@ -79,6 +79,31 @@ describe('setr', () => {
     cluster.lost = () => false;
     cluster.pass(3000);
     expect(cluster.results.get(request)?.code).toBe(Code.Ok);
+  });
+
+  test.each([
+    ['voteRequest', 'vote'],
+    ['decisionQuery', 'vote'],
+    ['decide', 'decideAck'],
+  ])('200 open commits do not repeat a %s while a %s is 700 ms late', (type, late) => {
+    const cluster = two();
+    const view = viewOfTwo();
+    const all = Array.from({ length: 600 }, (_, index) => `many-${index}`);
+    const [near, far] = [0, 1].map((at) => all.filter((key) => bucketOf(key, view) === at));
+    let sent = 0;
+    cluster.lost = ({ message }) => {
+      if (message.type === type) sent += 1;
+      return message.type === late;
+    };
+    const requests = Array.from({ length: 200 }, (_, at) =>
+      cluster.submit(1, cluster.setr([write(near![at]!), write(far![at]!)])),
+    );
+    cluster.pass(700);
+    expect(sent).toBe(type === 'decisionQuery' ? 0 : 200);
+    cluster.lost = () => false;
+    cluster.pass(200);
+    const codes = requests.map((request) => cluster.results.get(request)?.code);
+    expect(new Set(codes)).toEqual(new Set([Code.Ok]));
   });
 
   test('a new coordinator gives up keys that it holds out of order, instead of waiting', () => {
