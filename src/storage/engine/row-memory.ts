@@ -57,6 +57,10 @@ const LEAST_CELLS = 32;
 const TABLES = 64;
 /** Most used rows that the hand spares during one search. */
 const MOST_SPARED = 32;
+/** Below the limit, the hand begins a round when this part of the memory was filled in the last. */
+const ROUND_PART = 1 / 4;
+/** Below the limit, a search leaves a segment after this number of rows, so that it is short. */
+const MOST_VISITED = 4096;
 
 /** Up to this number of words, a loop copies faster than a call. */
 const MOST_LOOPED_WORDS = 64;
@@ -91,7 +95,8 @@ class Segment {
  * newest write.
  *
  * For new rows, a hand goes round and removes old ones, except for those that were used since its
- * last round (the clock algorithm: Corbató, 1969) and those that the engine lacks.
+ * last round (the clock algorithm: Corbató, 1969) and those that the engine lacks. Below the limit
+ * it removes only rows without a record, whose space is then used before new memory.
  */
 export class RowMemory {
   private readonly segments: Segment[] = [];
@@ -102,6 +107,8 @@ export class RowMemory {
   private segment = 0;
   private hand = 0;
   private bytes = 0;
+  /** Bytes of the rows that were placed since the hand began its round. */
+  private roundBytes = 0;
   /** Counts layers and clearings. */
   private moment = 1;
   /** The next layer has all rows that were written from this moment on. */
@@ -123,7 +130,10 @@ export class RowMemory {
   touched = 0;
 
   /** `limitBytes` is exceeded only if the engine lacks more than that. */
-  constructor(private readonly limitBytes: number) {
+  constructor(
+    private readonly limitBytes: number,
+    private readonly segmentCells = SEGMENT_CELLS,
+  ) {
     this.addSegment(1);
   }
 
@@ -440,7 +450,9 @@ export class RowMemory {
   /** Returns the place of free cells for this number of bytes, and marks them as a row. */
   private makeRoom(bytes: number): RowPlace {
     const cells = Math.ceil(bytes / CELL_BYTES);
+    const isFull = this.bytes >= this.limitBytes;
     let spared = 0;
+    let visited = 0;
     let passed = 0;
     let free = 0;
     for (;;) {
@@ -451,19 +463,22 @@ export class RowMemory {
         this.hand = start + cells;
         if (free > cells) words[this.hand * 2] = free - cells;
         words[start * 2] = cells | ROW;
+        this.roundBytes += bytes;
         return (this.segment * SEGMENT_CELLS) | start;
       }
-      if (this.hand === segment.cells) {
+      if (this.hand === segment.cells || (!isFull && visited === MOST_VISITED)) {
         if (free > 0) words[(this.hand - free) * 2] = free;
         free = 0;
+        visited = 0;
         passed += 1;
         this.nextSegment(cells, passed);
         continue;
       }
       const place = (this.segment * SEGMENT_CELLS) | this.hand;
       const head = words[this.hand * 2]!;
-      const isSpared = (head & USED) !== 0 && spared < MOST_SPARED;
-      if ((head & ROW) === 0 || (!isSpared && this.evict(place, head))) free += head & COUNT;
+      const isSpared = isFull && (head & USED) !== 0 && spared < MOST_SPARED;
+      const isFree = (head & ROW) === 0 || (!isSpared && this.evict(place, head, isFull));
+      if (isFree) free += head & COUNT;
       else {
         if (isSpared) {
           spared += 1;
@@ -473,34 +488,38 @@ export class RowMemory {
         free = 0;
       }
       this.hand += head & COUNT;
+      visited += 1;
     }
   }
 
-  /** Removes a row. Returns false if the engine lacks it. */
-  private evict(place: RowPlace, head: number): boolean {
+  /** Removes a row. Returns false if the engine lacks it, or there is room for its record. */
+  private evict(place: RowPlace, head: number, isFull: boolean): boolean {
     if ((head & WRITTEN) !== 0 && this.wordAt(place, CHANGED) >= this.storedBefore) return false;
     if ((head & MOVED) !== 0) return true;
+    const hasRecord = this.wordAt(place, LENGTH) !== ABSENT && !this.isVoid(place);
+    if (hasRecord && !isFull) return false;
     const hash = this.wordAt(place, HASH);
     this.tableOf(hash).remove(hash, place);
-    const hasRecord = this.wordAt(place, LENGTH) !== ABSENT && !this.isVoid(place);
     if (hasRecord) this.lacks(this.wordAt(place, OWNER) >>> 16);
     return true;
   }
 
-  /** Moves the hand on. Adds memory up to the limit, or if no row could be removed. */
+  /** Moves the hand on. Adds memory after a round that found little room, or at the limit none. */
   private nextSegment(cells: number, passed: number): void {
     this.segment += 1;
     this.hand = 0;
     if (this.segment < this.segments.length) return;
     const isFull = this.bytes >= this.limitBytes;
-    if (isFull && passed <= this.segments.length) this.segment = 0;
-    else this.addSegment(cells);
+    if (isFull ? passed <= this.segments.length : this.roundBytes >= this.bytes * ROUND_PART) {
+      this.segment = 0;
+      this.roundBytes = 0;
+    } else this.addSegment(cells);
   }
 
   /** Adds memory up to the limit; beyond it, as much as there is already. */
   private addSegment(least: number): void {
     const cells = Math.floor(Math.max(this.limitBytes - this.bytes, this.bytes) / CELL_BYTES);
-    const segment = new Segment(Math.min(SEGMENT_CELLS, Math.max(cells, least, LEAST_CELLS)));
+    const segment = new Segment(Math.max(Math.min(this.segmentCells, cells), least, LEAST_CELLS));
     this.segments.push(segment);
     this.bytes += segment.cells * CELL_BYTES;
   }

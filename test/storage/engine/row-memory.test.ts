@@ -68,10 +68,14 @@ function held(memory: RowMemory): number {
 }
 
 describe('rows in memory', () => {
-  test('are as they were written last, or gone if the engine has them', () => {
+  // With small segments, the second memory reaches its limit after several rounds of the hand.
+  test.each([
+    [LIMIT_BYTES, undefined],
+    [3 * LIMIT_BYTES, 150],
+  ])('are as written last, or gone if the engine has them: limit %d', (limit, cells) => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 300, size: 'max' }), (steps) => {
-        const memory = new RowMemory(LIMIT_BYTES);
+        const memory = new RowMemory(limit, cells);
         const newest = new Map<string, string | null>();
         const unwritten = new Set<string>();
         for (const [version, each] of steps.entries()) {
@@ -181,5 +185,44 @@ describe('rows in memory', () => {
     const names = Array.from({ length: 50_000 }, (_, index) => `key ${index}`);
     for (const [version, name] of names.entries()) memory.add(1, name, null, version, null);
     expect(names.map((name) => memory.version(memory.find(1, name)))).toEqual([...names.keys()]);
+  });
+});
+
+describe('rows far below the limit', () => {
+  const MiB = 2 ** 20;
+  const value = new Uint8Array(100_000);
+  const ENDS: Record<string, (memory: RowMemory, name: string) => unknown> = {
+    'deleted keys': (memory, name) => write(memory, 1, name, null, 2),
+    'cleared buckets': (memory) => memory.clear(1),
+  };
+
+  test.each(Object.keys(ENDS))('reuse the memory of %s, and keep all records', (kind) => {
+    const memory = new RowMemory(1024 * MiB);
+    const names = Array.from({ length: 4000 }, (_, at) => `key${at}`);
+    const segments = new Set<ArrayBufferLike>();
+    // More than a search passes, so the first segment is never used again.
+    for (let at = 0; at < 5000; at += 1) write(memory, 2, `first${at}`, valueOf(8, 1), 1);
+    for (const [at, name] of names.entries()) {
+      write(memory, 1, name, value, 1);
+      segments.add(memory.keyBytes(memory.find(1, name)).buffer);
+      if (at % 10 === 0) write(memory, 0, name, valueOf(1, 7), at);
+      ENDS[kind]!(memory, name);
+      memory.beginLayer();
+      memory.release();
+    }
+    // Without reuse, the 400 MB would take six segments of 64 MiB.
+    expect(segments.size).toBe(2);
+    for (const [at, name] of names.entries()) {
+      expect(found(memory, 0, name)).toBe(at % 10 === 0 ? `${at}: 07` : undefined);
+      expect(found(memory, 1, name) ?? null).toBeNull();
+    }
+    expect([0, 1, 2].map((id) => memory.isWhole(id))).toEqual([true, true, true]);
+  });
+
+  test('keep a delete that the engine lacks', () => {
+    const memory = new RowMemory(1024 * MiB);
+    write(memory, 0, 'deleted', null, 1);
+    for (let at = 0; at < 1500; at += 1) write(memory, 0, `key${at}`, value, 1);
+    expect(found(memory, 0, 'deleted')).toBeNull();
   });
 });
