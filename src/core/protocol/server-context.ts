@@ -22,7 +22,7 @@ export interface ServerSettings {
    * woken for each write. The first one leaves at once. See docs/decisions/0011.
    */
   readonly gossipPaceMs: number;
-  /** A participant requests the decision for an intent that is older than this. */
+  /** A participant requests the decision for an older intent; see also `resendPauseMs`. */
   readonly intentAgeMs: number;
   /**
    * A lease gets a checkpoint this long after its grant or last renewal. Until then, the next

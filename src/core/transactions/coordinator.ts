@@ -107,6 +107,8 @@ export class Coordinator {
   /** Transactions that all participants have confirmed, for the next Forget entry. */
   private finished: string[] = [];
   private finishedMs = 0;
+  /** The newest epoch that a tick has seen, and when the first one did. */
+  private seen = { epoch: 0, ms: 0 };
   private readonly batches: Batches<Transaction>;
 
   constructor(
@@ -355,7 +357,7 @@ export class Coordinator {
     const { now, settings, view } = this.host;
     this.forgetIfDue();
     this.batches.askIfOlder(now - MOST_RESENDS * settings.resendMs);
-    const leastMs = resendPauseMs(this.transactions.size, settings.resendMs);
+    const leastMs = this.leastPauseMs();
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
       const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
@@ -375,6 +377,14 @@ export class Coordinator {
       }
       if (phase === 'decided' && now - toldMs >= leastMs) this.tell(transaction);
     }
+  }
+
+  /** The first repeat in a new view is early, because primaries drop messages until they serve. */
+  private leastPauseMs(): number {
+    const { now, settings, view } = this.host;
+    if (view.epoch > this.seen.epoch) this.seen = { epoch: view.epoch, ms: now };
+    if (now - this.seen.ms < 2 * settings.resendMs) return settings.resendMs;
+    return resendPauseMs(this.transactions.size, settings.resendMs);
   }
 
   /** Ends the role. The next primary finds the decision, or aborts the transaction. */

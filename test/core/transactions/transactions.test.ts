@@ -5,11 +5,23 @@ import type { VoteRequest } from '../../../src/core/protocol/messages.js';
 import { ConditionKind, readdressed } from '../../../src/core/common/operation.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { entriesIn, text } from '../cluster.js';
+import { type Cluster, entriesIn, text } from '../cluster.js';
 import { LOG, rowOf, viewOf, viewOfTwo, withBuckets } from '../views.js';
 import { resolving, two, write } from './two-logs.js';
 
 const keys = Array.from({ length: 12 }, (_, index) => `key-${index}`);
+
+/** Submits 200 commits over both logs, on different keys. Returns their requests. */
+function submitMany(cluster: Cluster): number[] {
+  // The view is no longer new.
+  cluster.pass(500);
+  const view = viewOfTwo();
+  const all = Array.from({ length: 600 }, (_, index) => `many-${index}`);
+  const [near, far] = [0, 1].map((at) => all.filter((key) => bucketOf(key, view) === at));
+  return Array.from({ length: 200 }, (_, at) =>
+    cluster.submit(1, cluster.setr([write(near![at]!), write(far![at]!)])),
+  );
+}
 
 describe('setr', () => {
   test('all keys get the same version, and the buckets that took part are reported (D3)', () => {
@@ -87,19 +99,28 @@ describe('setr', () => {
     ['decide', 'decideAck'],
   ])('200 open commits do not repeat a %s while a %s is 700 ms late', (type, late) => {
     const cluster = two();
-    const view = viewOfTwo();
-    const all = Array.from({ length: 600 }, (_, index) => `many-${index}`);
-    const [near, far] = [0, 1].map((at) => all.filter((key) => bucketOf(key, view) === at));
     let sent = 0;
     cluster.lost = ({ message }) => {
       if (message.type === type) sent += 1;
       return message.type === late;
     };
-    const requests = Array.from({ length: 200 }, (_, at) =>
-      cluster.submit(1, cluster.setr([write(near![at]!), write(far![at]!)])),
-    );
+    const requests = submitMany(cluster);
     cluster.pass(700);
     expect(sent).toBe(type === 'decisionQuery' ? 0 : 200);
+    cluster.lost = () => false;
+    cluster.pass(200);
+    const codes = requests.map((request) => cluster.results.get(request)?.code);
+    expect(new Set(codes)).toEqual(new Set([Code.Ok]));
+  });
+
+  test('200 open commits soon repeat the requests that were dropped in a new view', () => {
+    const cluster = two();
+    cluster.lost = ({ message }) => message.type === 'voteRequest';
+    const requests = submitMany(cluster);
+    cluster.pass(500);
+    const view = viewOfTwo();
+    cluster.adopt({ ...view, epoch: view.epoch + 1 });
+    cluster.pass(100);
     cluster.lost = () => false;
     cluster.pass(200);
     const codes = requests.map((request) => cluster.results.get(request)?.code);
