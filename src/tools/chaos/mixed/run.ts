@@ -50,10 +50,11 @@ export async function mixedLoad(
     const records = new Records(client.namespace('records'), sizes);
     await records.fill();
     const tenants = new Tenants(client);
+    const stage = { cluster, client, records, tenants, say };
     const samples: Sample[] = [];
     const rounds = async (): Promise<void> => {
       for (let round = 0; round < options.rounds; round += 1) {
-        samples.push(await runRound({ cluster, client, records, say }, round, options.seconds));
+        samples.push(await runRound(stage, round, options.seconds));
       }
     };
     await Promise.all([tenants.run(), rounds().finally(() => tenants.stop())]);
@@ -70,12 +71,13 @@ interface Stage {
   readonly cluster: LocalCluster;
   readonly client: KvsClient;
   readonly records: Records;
+  readonly tenants: Tenants;
   readonly say: (line: string) => void;
 }
 
 /** The first quarter of a round is calm, and gives its sample. */
 async function runRound(stage: Stage, round: number, seconds: number): Promise<Sample> {
-  const { cluster, client, records, say } = stage;
+  const { cluster, client, records, tenants, say } = stage;
   const endMs = performance.now() + 1000 * seconds;
   const event = EVENTS[round % EVENTS.length]!;
   const prefix = `round${round}/`;
@@ -88,8 +90,12 @@ async function runRound(stage: Stage, round: number, seconds: number): Promise<S
     const used = sampleOf(lasting, dirname(cluster.leader.directory));
     const sample = { ...used, 'writes: latency, ms': records.medianMs };
     const load = await records.during(WRITES_PER_SECOND, async () => {
-      await cause(event, stage);
-      await cluster.settled(cluster.servers.filter(({ alive }) => alive).length, SETTLE_MS);
+      const healed = cause(event, stage).then(() =>
+        cluster.settled(cluster.servers.filter(({ alive }) => alive).length, SETTLE_MS),
+      );
+      if (event === 'kill') tenants.restart = healed;
+      await healed;
+      tenants.restart = null;
       await pause(Math.max(0, endMs - performance.now()));
     });
     coverage.count(`fault ${event}`);

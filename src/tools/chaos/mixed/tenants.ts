@@ -10,12 +10,16 @@ const KEYS = 100;
 const HISTORY_MS = 120_000;
 const TTL_MS = 30_000;
 const CATCH_UP_MS = 30_000;
+const LACKS_WRITES = 'lacks what the session has seen';
 
 /**
  * Callers that use the same handles for a whole run: a watch, a lock, a counter, expiring values
- * and a causal session. Each checks its answers, and none of their calls may fail.
+ * and a causal session. Each checks its answers, and none of their calls may fail, except that
+ * the session has to wait for a killed server that alone has some of its writes (D5, H1).
  */
 export class Tenants {
+  /** Set while a killed server is away. Resolves when it is in sync again. */
+  restart: Promise<unknown> | null = null;
   private isStopping = false;
   private written = 0;
   private watched = 0;
@@ -59,13 +63,26 @@ export class Tenants {
       }),
       this.repeat('causal set and get', async (turn) => {
         await session.set(`${turn % KEYS}`, String(turn));
-        expect('D5', (await session.get(`${turn % KEYS}`))?.value, String(turn));
+        const entry = await this.acrossRestart(() => session.get(`${turn % KEYS}`));
+        expect('D5', entry?.value, String(turn));
       }),
     ]);
   }
 
   stop(): void {
     this.isStopping = true;
+  }
+
+  /** A causal read that lacks the writes of a killed server must succeed after its restart. */
+  private async acrossRestart<T>(read: () => Promise<T>): Promise<T> {
+    try {
+      return await read();
+    } catch (error) {
+      if (this.restart === null || !String(error).includes(LACKS_WRITES)) throw error;
+      coverage.count('causal get that waited for a restart');
+      await this.restart;
+      return read();
+    }
   }
 
   private async repeat(name: string, step: (turn: number) => Promise<void>): Promise<void> {
