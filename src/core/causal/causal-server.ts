@@ -29,7 +29,7 @@ import { hasCausal } from '../view/namespace.js';
 import { RecordComparison } from './record-comparison.js';
 import type { CausalWrites } from './writes.js';
 import type { PlaceId, ServerContext } from '../protocol/server-context.js';
-import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
 import {
@@ -214,6 +214,23 @@ export class CausalServer {
   get isNeeded(): boolean {
     if (!hasCausal(this.host.view)) return false;
     return this.writes.durable < this.writes.number || !this.gossip.isSpread;
+  }
+
+  /**
+   * Logs of this server with a bucket that a drained server has left, and not handed over yet. If
+   * that one stopped for good, its last writes would be lost, and sessions would wait for it (D5).
+   */
+  get awaitedLogs(): LogId[] {
+    const { view, self } = this.host;
+    const drained = Array.from(view.members.values()).filter(
+      (member) => member.drained && isUp(view, member.ordinal),
+    );
+    if (drained.length === 0 || !hasCausal(view)) return [];
+    const isAwaited = (id: BucketId): boolean =>
+      drained.some(({ ordinal }) => this.buckets.get(id)?.former.has(ordinal));
+    return Array.from(view.logs.values())
+      .filter(({ target, buckets }) => target.includes(self) && buckets.some(isAwaited))
+      .map(({ log }) => log);
   }
 
   /** See `CausalOperations.mayRepeat`. */

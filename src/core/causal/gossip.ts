@@ -153,8 +153,12 @@ export class CausalGossip {
       if (isUp(view, server) && (mark.upTo !== upTo || mark.epoch !== view.epoch)) return false;
     }
     return Array.from(this.links).every(([server, { open }]) => {
-      const has = (id: BucketId): boolean =>
-        Math.max(0, this.peer(id, server).acked) >= (this.buckets.get(id)?.ownLast ?? 0);
+      const has = (id: BucketId): boolean => {
+        const { acked, released } = this.peer(id, server);
+        // Marks do not count in a bucket that this server has left.
+        if (this.isLeaving(id)) return released;
+        return Math.max(0, acked) >= (this.buckets.get(id)?.ownLast ?? 0);
+      };
       return !isUp(view, server) || Array.from(open).every(has);
     });
   }

@@ -561,7 +561,7 @@ export class Heartbeat {
   readonly damaged: readonly BucketId[] = [];
   /** See `StorageServer.isRepairing`. */
   readonly isRepairing: boolean = false;
-  /** See `CopyRelease.unreleased`. */
+  /** See `CopyRelease.unreleased` and `CausalServer.awaitedLogs`. */
   readonly unreleased: readonly LogId[] = [];
   /** See `CopyRelease.unproven`. */
   readonly unproven: readonly LogId[] = [];

@@ -60,6 +60,7 @@ export class HeartbeatSender {
     private readonly checks: {
       readonly scrub: Scrub;
       readonly release: CopyRelease;
+      readonly causal: { readonly awaitedLogs: readonly LogId[] };
       readonly ticks: TickSchedule;
       readonly isRepairing: boolean;
     },
@@ -123,7 +124,7 @@ export class HeartbeatSender {
         unheard: this.unheard(replicas),
         damaged: host.damaged.slice(0, REPORTED_DAMAGE),
         isRepairing: this.checks.isRepairing,
-        unreleased: this.checks.release.unreleased,
+        unreleased: [...this.checks.release.unreleased, ...this.checks.causal.awaitedLogs],
         unproven: this.checks.release.unproven,
         differences: this.checks.scrub.differences,
         census,

@@ -77,9 +77,10 @@ export class LogReplay {
   /**
    * Servers that left each bucket in the replayed views. A view is durable before the changes that
    * it causes in causal buckets. A server that is killed in between must still know whose writes it
-   * may lack.
+   * may lack. A logged hand-over removes the entry, unless the server has left `again` before it:
+   * then the hand-over may be that of the earlier time.
    */
-  private readonly left = new Map<BucketId, Set<Ordinal>>();
+  private readonly left = new Map<BucketId, Map<Ordinal, 'once' | 'again'>>();
   /** Number of the last causal write, and latest clock of any. */
   private number = 0;
   private clock = 0;
@@ -260,7 +261,14 @@ export class LogReplay {
     for (const { writer, number } of change.records) {
       if (writer === this.self && number > this.number) this.number = number;
     }
-    this.causalBucket(id).apply(change, this.store, false);
+    const bucket = this.causalBucket(id);
+    const left = this.left.get(id);
+    for (const server of bucket.former) {
+      if (change.former?.includes(server) === false && left?.get(server) === 'once') {
+        left.delete(server);
+      }
+    }
+    bucket.apply(change, this.store, false);
   }
 
   private causalBucket(id: BucketId): CausalBucket {
@@ -297,8 +305,9 @@ export class LogReplay {
       const holders = holdersOf(follower);
       for (const server of holdersOf(row)) {
         if (holders.has(server)) continue;
-        const left = this.left.get(id) ?? new Set();
-        this.left.set(id, left.add(server));
+        const left = this.left.get(id) ?? new Map<Ordinal, 'once' | 'again'>();
+        const isAwaited = left.has(server) || this.causal.get(id)?.former.has(server) === true;
+        this.left.set(id, left.set(server, isAwaited ? 'again' : 'once'));
       }
     }
   }
@@ -312,7 +321,7 @@ export class LogReplay {
       const row = view.rows[id];
       const holders = row === undefined ? new Set<Ordinal>() : holdersOf(row);
       if (!holders.has(this.self) && (this.causal.get(id)?.empty ?? true)) continue;
-      for (const server of servers) {
+      for (const server of servers.keys()) {
         if (server === this.self || holders.has(server) || isGivenUp(view, server)) continue;
         const bucket = this.causalBucket(id);
         bucket.former.add(server);

@@ -35,7 +35,7 @@ const FAULTS = 16;
  * changes at once; `publish` makes one epoch of them.
  */
 export class NextView {
-  /** Last epoch in which each server completed or lost a copy, since this process runs. */
+  /** Last epoch in which each server completed, lost or took over a copy, in this process. */
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Every log as it will be. */
@@ -286,6 +286,9 @@ export class NextView {
       const isHeld = replicas.includes(server) || target.includes(server);
       const isSame = isHeld && row.replicas.includes(server) === replicas.includes(server);
       if (!isSame) this.copiesChangedAt.set(server, this.nextEpoch);
+      if (isHeld || this.member(server)?.drained !== true) continue;
+      // Only their reports show if it has handed over its causal writes.
+      for (const holder of target) this.copiesChangedAt.set(holder, this.nextEpoch);
     }
     if (!sets) return;
     this.newSets.add(log);

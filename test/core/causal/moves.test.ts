@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { STEPS } from '../../../src/core/common/session-context.js';
-import { rowOf, viewOf, withBuckets } from '../views.js';
+import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
 test('causal records count in previews, and as moved to a new replica only (V4)', () => {
@@ -34,6 +34,58 @@ test('a server that has left keeps a bucket until the holders have its writes (D
   carts.heal();
   expect([anna.get(1, 'key'), anna.get(2, 'key')]).toEqual(['value', 'value']);
   expect(carts.cluster.node(3).store.buckets.size).toBe(0);
+});
+
+test.each([0, 1])(
+  'holders report that they wait for a drained server with %d writes (D5)',
+  (writes) => {
+    const carts = new Carts([1, 2, 3]);
+    const { cluster } = carts;
+    const awaited = () =>
+      [1, 2].map((server) => {
+        const sent = cluster.node(server).toLeaderMessages;
+        return sent.findLast((message) => message.type === 'heartbeat')?.unreleased;
+      });
+    carts.cut(3);
+    if (writes > 0) new Session(carts, 'anna').set(3, 'key', 'value');
+    const view = viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]);
+    const members = new Map(view.members).set(3, { ...view.members.get(3)!, drained: true });
+    cluster.adopt({ ...view, members });
+    cluster.pass(3000);
+    expect(awaited()).toEqual([[LOG], [LOG]]);
+    carts.heal();
+    expect(awaited()).toEqual([[], []]);
+  },
+);
+
+test.each([
+  ['does not wait for a server that has handed over', false, []],
+  ['waits for a server that has not handed over', true, [3]],
+])('after a crash, a holder %s (D5)', (_, isCut, former) => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  new Session(carts, 'anna').set(3, 'key', 'value');
+  if (isCut) carts.cut(3);
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]));
+  cluster.pass(3000);
+  carts.cut(3);
+  cluster.restart(1, 2);
+  expect([...cluster.node(1).machine['causal']['buckets'].get(0)!.former]).toEqual(former);
+});
+
+test('a server that stops waits until the holders know that it has left a bucket (C1)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const { machine } = cluster.node(3);
+  new Session(carts, 'anna').set(3, 'key', 'value');
+  cluster.pass(500);
+  carts.cut(3);
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]));
+  cluster.pass(500);
+  machine.prepareToStop();
+  expect(machine.isGossiping).toBe(true);
+  carts.heal();
+  expect(machine.isGossiping).toBe(false);
 });
 
 test('causal records count as moved after a new primary and a restart of the learner (V4)', () => {

@@ -353,6 +353,24 @@ describe('the status of a move', () => {
     expect(status().viewChange.waitsFor).toMatch(/^server 4 keeps a former/);
   });
 
+  test('is not idle until the holders report that they do not wait for a drained server', () => {
+    const harness = founded(3);
+    const phase = (): string => harness.leader.status(harness.now).viewChange.phase;
+    harness.finish();
+    harness.behind.add(2);
+    harness.operator.drain('id 3', false);
+    harness.pass(10_000);
+    expect(harness.logs().map(({ replicas }) => replicas)).toEqual([[1, 2]]);
+    expect(phase()).toBe('dropping');
+    harness.behind.clear();
+    harness.unreleased = (server) => (server === 2 ? [...harness.view.logs.keys()] : []);
+    harness.pass(500);
+    expect(phase()).toBe('dropping');
+    harness.unreleased = () => [];
+    harness.pass(500);
+    expect(phase()).toBe('idle');
+  });
+
   test('is not idle during a reshard that only drops copies', () => {
     const harness = founded(4, { policy: 'shards', shardCount: 1 });
     const phase = (): string => harness.leader.status(harness.now).viewChange.phase;

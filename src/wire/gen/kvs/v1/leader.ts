@@ -505,7 +505,10 @@ export interface Heartbeat {
     | undefined;
   /** The server is fetching damaged records from other replicas. */
   repairing: boolean;
-  /** Logs that are to leave the server, and whose replicas may still need records from it. */
+  /**
+   * Logs that are to leave the server, and whose replicas may still need records from it. Also
+   * logs that stay, and for which the server may still need causal writes from a drained one.
+   */
   unreleased: number[];
   /** Unreleased logs that stay until their lost keys are written or deleted. */
   unproven: number[];
