@@ -176,7 +176,7 @@ export class CausalBucket {
    * what another holder knew then, or two holders could do that in turn, for ever.
    */
   isReleased(server: Ordinal, epoch: Epoch): boolean {
-    return epoch <= (this.releasedIn.get(server) ?? 0);
+    return epoch <= (this.releasedIn.get(server) ?? -1);
   }
 
   /** Own writes that are not in the store yet. */

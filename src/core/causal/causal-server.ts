@@ -98,6 +98,8 @@ export class CausalServer {
   private toldMs: number;
   /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
   private givenUp: Epoch = 0;
+  /** The last epoch that was adopted without the one before it. */
+  private skippedTo: Epoch = 0;
   /** Buckets dropped, but not durably yet. Their records are still here. */
   private readonly dropping = new Set<BucketId>();
   /** Buckets removed since the last checkpoint, which still has them. */
@@ -437,6 +439,7 @@ export class CausalServer {
 
   adopt(before: View): void {
     const { view, self } = this.host;
+    if (view.epoch > before.epoch + 1) this.skippedTo = view.epoch;
     this.reads.onAdopting();
     this.reads.marks.keepIn(this.buckets, before);
     if (view.namespaces !== before.namespaces) {
@@ -643,8 +646,11 @@ export class CausalServer {
     const { view } = this.host;
     const isNew = (server: Ordinal): boolean =>
       view.members.has(server) && !holders.has(server) && !isGivenUp(view, server);
+    // After a release, only a skipped view can hide that the server has returned and left again.
+    const hiddenUpTo = Math.min(epoch, this.skippedTo);
     const fresh = former.filter(
-      (server) => isNew(server) && !bucket.former.has(server) && !bucket.isReleased(server, epoch),
+      (server) =>
+        isNew(server) && !bucket.former.has(server) && !bucket.isReleased(server, hiddenUpTo),
     );
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
@@ -680,6 +686,7 @@ export class CausalServer {
     const former = [...bucket.former, ...left.filter((one) => !bucket.former.has(one))].filter(
       (one) => one !== self && !holders.has(one) && !isGivenUp(view, one),
     );
+    for (const server of left) bucket.releasedIn.delete(server);
     const same =
       former.length === bucket.former.size && former.every((one) => bucket.former.has(one));
     const whole = this.staysWhole(bucket, row, old);

@@ -109,7 +109,11 @@ test('two servers that leave an empty bucket together both forget it', () => {
     expect(cluster.node(server).machine['causal']['buckets'].size).toBe(0);
 });
 
-test('a holder that has released a former one does not take it back from another holder (D5)', () => {
+test.each([
+  ['does not take it back in the same view', 2, []],
+  ['does not take it back in the next view', 3, []],
+  ['takes it back after a skipped view, in which it may have returned', 4, [3]],
+])('a holder that has released a former one %s (D5)', (_, epoch, awaited) => {
   const carts = new Carts([1, 2, 3]);
   const { cluster } = carts;
   const former = (server: number) => [
@@ -123,9 +127,10 @@ test('a holder that has released a former one does not take it back from another
   expect([former(1), former(2)]).toEqual([[], [3]]);
   // Server 3 could not release it again.
   cluster.isCut = (from, to) => from !== to && (from === 3 || to === 3);
+  if (epoch > 2) cluster.adopt(viewOfCarts(epoch, [1, 2], [1, 2], [1, 2, 3]));
   new Session(carts, 'ben').set(1, 'other', 'value');
   cluster.pass(3000);
-  expect([former(1), former(2)]).toEqual([[], [3]]);
+  expect([former(1), former(2)]).toEqual([awaited, [3]]);
 });
 
 test('a replica that returns advances its clock by 5 s, whatever the number of its buckets', () => {
