@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
-import type { KvsClient } from '../../../client/index.js';
+import { type KvsClient, KvsError } from '../../../client/index.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import { coverage } from '../coverage.js';
 
@@ -10,7 +10,6 @@ const KEYS = 100;
 const HISTORY_MS = 120_000;
 const TTL_MS = 30_000;
 const CATCH_UP_MS = 30_000;
-const LACKS_WRITES = 'lacks what the session has seen';
 
 /**
  * Callers that use the same handles for a whole run: a watch, a lock, a counter, expiring values
@@ -78,7 +77,8 @@ export class Tenants {
     try {
       return await read();
     } catch (error) {
-      if (this.restart === null || !String(error).includes(LACKS_WRITES)) throw error;
+      const isUnavailable = error instanceof KvsError && error.code === 'UNAVAILABLE';
+      if (this.restart === null || !isUnavailable) throw error;
       coverage.count('causal get that waited for a restart');
       await this.restart;
       return read();
