@@ -6,6 +6,8 @@ export interface Share {
   readonly ownerName: string;
   /** The new connections of a user share one turn, so that a flood of them delays no others. */
   readonly isNew?: boolean;
+  /** True if it is new, and has sent more than one small request. */
+  readonly isNewBulk?: boolean;
 }
 
 /** The entries of one connection. `user`: its owner when it began to wait. */

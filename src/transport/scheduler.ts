@@ -2,13 +2,13 @@ import { clock } from '../runtime/clock.js';
 import { FairQueue, type Share } from './fair-queue.js';
 
 /**
- * Clients have three parts of this length in a turn of the event loop, ms: for requests that are
- * handled as they arrive, for prompt steps, and for bulk steps.
+ * Clients have four parts of this length in a turn of the event loop, ms: for requests that are
+ * handled as they arrive, for prompt steps, for bulk steps, and for those of new connections.
  */
 export const PART_MS = 5;
 /** A connection keeps its turn for this time, so that short steps get a fair part, too. */
 const QUANTUM_MS = 1;
-/** Most turns in a row without bulk steps, while connections are accepted. */
+/** Most turns in a row without bulk steps of new connections, while more are accepted. */
 export const ACCEPTING_TURNS = 16;
 
 type Steps = FairQueue<() => void>;
@@ -24,6 +24,8 @@ type Steps = FairQueue<() => void>;
 export class Scheduler {
   private readonly prompt: Steps = new FairQueue();
   private readonly bulk: Steps = new FairQueue();
+  private readonly newBulk: Steps = new FairQueue();
+  private readonly queues = [this.prompt, this.bulk, this.newBulk];
   private spentMs = 0;
   private isScheduled = false;
   private hasAccepted = false;
@@ -61,7 +63,8 @@ export class Scheduler {
    * until then. The step must not throw. The caller counts the memory that it keeps.
    */
   run(share: Share, step: () => void, isPrompt = false): void {
-    (isPrompt ? this.prompt : this.bulk).add(share, step);
+    const bulk = share.isNewBulk === true ? this.newBulk : this.bulk;
+    (isPrompt ? this.prompt : bulk).add(share, step);
     this.schedule();
   }
 
@@ -72,7 +75,7 @@ export class Scheduler {
 
   /** Removes the steps of a connection that have not run. */
   cancel(share: Share): void {
-    while ((this.prompt.take(share) ?? this.bulk.take(share)) !== undefined);
+    for (const steps of this.queues) while (steps.take(share) !== undefined);
   }
 
   private schedule(): void {
@@ -110,17 +113,21 @@ export class Scheduler {
   private endPart(): void {
     this.current = undefined;
     if (this.steps === this.prompt) {
+      this.beginPart(this.bulk);
+      return;
+    }
+    if (this.steps === this.bulk) {
       const isAccepting = this.hasAccepted && this.acceptingTurns < ACCEPTING_TURNS;
       this.hasAccepted = false;
       this.acceptingTurns = isAccepting ? this.acceptingTurns + 1 : 0;
       if (!isAccepting) {
-        this.beginPart(this.bulk);
+        this.beginPart(this.newBulk);
         return;
       }
     }
     this.spentMs = 0;
     this.isScheduled = false;
-    if (!this.prompt.isEmpty || !this.bulk.isEmpty) this.schedule();
+    if (this.queues.some((steps) => !steps.isEmpty)) this.schedule();
   }
 }
 

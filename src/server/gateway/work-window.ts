@@ -15,21 +15,24 @@ const READ_BYTES = WINDOW_BYTES / 64;
 const WRITE_BYTES = WINDOW_BYTES / 512;
 /** Expected size of an answer before the first has arrived. */
 const FIRST_BYTES = WINDOW_BYTES / 4;
-/** Factor by which a smaller answer lowers the estimate. */
+/** Factor by which a smaller or faster answer lowers an estimate. */
 const DECAY = 3 / 4;
 /** Interval at which a window with waiting operations is checked, ms. */
 const LOOK_MS = 20;
 /** Operations stop counting if none has ended for this time, ms: they wait for a key or a log. */
 export const STALL_MS = 500;
+/** From this delay on operations are taken to queue; and the longest wait that follows, ms. */
+export const QUEUED_MS = { least: 100, most: 1000 } as const;
 
 /** What an operation under way takes of its window. */
 export interface WindowPlace {
   readonly bytes: number;
   readonly round: number;
+  readonly beganMs: number;
 }
 
 /** That of a long poll, which is no work while it waits. */
-const FREE: WindowPlace = { bytes: 0, round: -1 };
+const FREE: WindowPlace = { bytes: 0, round: -1, beganMs: 0 };
 
 interface Waiting {
   readonly operation: Operation;
@@ -37,13 +40,13 @@ interface Waiting {
   readonly resolve: (admission: WindowPlace | null) => void;
 }
 
-type Connection = Pick<MemoryShare, 'ownerName' | 'unsentBytes'>;
+type Connection = Pick<MemoryShare, 'ownerName' | 'unsentBytes' | 'isNew'>;
 
 type Windows = Map<number | string, WorkWindow>;
 
 const windows = new WeakMap<Connection, Windows>();
-/** Bytes in the windows of each user that has some. */
-const userBytes = new Map<string, number>();
+/** For each user with operations under way: their bytes, and the time that recent ones took. */
+const loads = new Map<string, { bytes: number; delayMs: number }>();
 
 /**
  * Returns the window of a connection for operations of this kind, so that its small requests do not
@@ -84,6 +87,7 @@ export class WorkWindow {
   private timer: Timer | null = null;
 
   private readonly user: string;
+  private readonly openedMs = clock.now();
 
   constructor(
     private readonly connection: Connection,
@@ -108,7 +112,7 @@ export class WorkWindow {
   }
 
   /** `answerBytes`: null for a refusal, which shows nothing about answers. */
-  leave({ bytes, round }: WindowPlace, answerBytes: number | null): void {
+  leave({ bytes, round, beganMs }: WindowPlace, answerBytes: number | null): void {
     if (round === FREE.round) return;
     if (round === this.round) this.count(-bytes);
     if (answerBytes !== null) {
@@ -118,13 +122,24 @@ export class WorkWindow {
       this.expectedBytes = Math.max(answerBytes, formerBytes);
     }
     this.movedMs = clock.now();
+    const load = loads.get(this.user);
+    if (load !== undefined) {
+      const tookMs = Math.min(QUEUED_MS.most, this.movedMs - beganMs);
+      load.delayMs = Math.max(tookMs, load.delayMs * (answerBytes === null ? 1 : DECAY));
+    }
     if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
   }
 
   private get hasRoom(): boolean {
     const isUnread = this.isLarge && this.connection.unsentBytes >= WINDOW_BYTES;
     if (this.usedBytes >= WINDOW_BYTES || isUnread) return false;
-    if ((userBytes.get(this.user) ?? 0) < USER_BYTES) return true;
+    const load = loads.get(this.user);
+    if (load === undefined) return true;
+    // Windows do not slow a client that sends requests and closes. While there is a queue, a new
+    // connection therefore waits here first, where its requests are dropped if it closes.
+    const mayLeave = this.connection.isNew && load.delayMs >= QUEUED_MS.least;
+    if (mayLeave && clock.now() - this.openedMs < load.delayMs) return false;
+    if (load.bytes < USER_BYTES) return true;
     // A flood of new connections gets one operation each, and the rest goes when they close.
     if (this.isKnown) return this.usedBytes < LEAST_BYTES;
     return Array.from(this.siblings.values()).every((one) => one.isKnown || one.usedBytes === 0);
@@ -132,9 +147,10 @@ export class WorkWindow {
 
   private count(bytes: number): void {
     this.usedBytes += bytes;
-    const all = (userBytes.get(this.user) ?? 0) + bytes;
-    if (all > 0) userBytes.set(this.user, all);
-    else userBytes.delete(this.user);
+    const load = loads.get(this.user) ?? { bytes: 0, delayMs: 0 };
+    load.bytes += bytes;
+    if (load.bytes > 0) loads.set(this.user, load);
+    else loads.delete(this.user);
   }
 
   private admit(operation: Operation): WindowPlace {
@@ -144,7 +160,7 @@ export class WorkWindow {
     const bytes = Math.max(least, (value?.length ?? 0) + sizeOf(values) + this.expectedBytes);
     this.count(bytes);
     this.movedMs = clock.now();
-    return { bytes, round: this.round };
+    return { bytes, round: this.round, beganMs: this.movedMs };
   }
 
   private readonly beginNext = (): void => {

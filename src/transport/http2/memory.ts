@@ -25,6 +25,8 @@ const STUCK_MS = 65_000;
 /** Shortest interval between two searches for stuck connections, ms. */
 const LOOK_MS = 1000;
 const NEW_MS = 250;
+/** Size of a small first request, with the opening of its connection. */
+export const FIRST_BYTES = 1024;
 /** A larger chunk from a socket shows a backlog. */
 export const SMALL_CHUNK_BYTES = 16 * 1024;
 
@@ -107,6 +109,7 @@ export class MemoryShare {
   /** See `Share`. */
   isNew = true;
   private readonly openedMs = clock.now();
+  private receivedBytes = 0;
 
   private account: Account;
   private isOpen = true;
@@ -119,8 +122,13 @@ export class MemoryShare {
     this.account.connections += 1;
   }
 
+  get isNewBulk(): boolean {
+    return this.isNew && this.receivedBytes > FIRST_BYTES;
+  }
+
   /** A connection is new until it sends a small chunk after `NEW_MS`: a backlog has none. */
   onChunk(bytes: number, now: number): void {
+    this.receivedBytes += bytes;
     if (bytes <= SMALL_CHUNK_BYTES && now - this.openedMs >= NEW_MS) this.isNew = false;
   }
 

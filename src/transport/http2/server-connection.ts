@@ -20,7 +20,7 @@ import {
   windowUpdate,
 } from './frame.js';
 import { type HeaderFields, LIST_BYTES } from './hpack.js';
-import { Memory, SMALL_CHUNK_BYTES } from './memory.js';
+import { FIRST_BYTES, Memory, SMALL_CHUNK_BYTES } from './memory.js';
 import { type RequestHead, requestHead } from './request-head.js';
 import { Stream, type StreamOwner } from './stream.js';
 
@@ -70,8 +70,6 @@ const HELLO = { shared: helloOf(SHARED), direct: helloOf(DIRECT) } as const;
 const PATIENCE = { askMs: 10_000, answerMs: 5000 } as const;
 /** A client that does not close a connection after the server has ended it is cut off, ms. */
 const LINGER_MS = 1000;
-/** Before the first request, a larger chunk is bulk work. */
-const FIRST_BYTES = 1024;
 const EMPTY = Buffer.alloc(0);
 
 /** Returns the owner that serves a request. */
@@ -128,7 +126,7 @@ export class ServerConnection extends Http2Connection {
     this.isPrompt =
       this.isDirect || chunk.length <= (this.lastId === 0 ? FIRST_BYTES : SMALL_CHUNK_BYTES);
     if (this.memory.isOfServer) super.readArrived(chunk);
-    else if (scheduler.isUsedUp) this.readLater(chunk);
+    else if (scheduler.isUsedUp || (this.memory.isNew && !this.isPrompt)) this.readLater(chunk);
     else {
       try {
         super.readArrived(chunk);

@@ -19,6 +19,9 @@ import { STREAM_LIMITS } from '../limits.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
 import { type FrameStream, Outflow } from './outflow.js';
 
+/** Longest wait for the first answer of a server whose machine has accepted the connection. */
+const MOST_HANDSHAKE_MS = 10_000;
+
 /** The link broke before the answer came. `sent` is false if the operation never left. */
 export interface LinkBroken {
   readonly sent: boolean;
@@ -225,7 +228,10 @@ export class ExchangeClient {
    */
   private connect(): void {
     if (this.stream !== null || this.closed) return;
-    const { address, patience, credentials, clusterId } = this;
+    const { address, credentials, clusterId } = this;
+    // A busy server accepts connections late, and each new attempt goes to the end of that queue.
+    const handshakeMs = Math.min(MOST_HANDSHAKE_MS, this.patience.connectMs * 2 ** this.failures);
+    const patience = { ...this.patience, handshakeMs };
     const { path } = KeyValueServiceService.exchange;
     const stream = new ClientCall(address, path, patience, credentials, clusterId);
     stream.awaitsHead = true;
