@@ -10,7 +10,12 @@ import { only, PLAIN_READ } from '../../src/core/common/ordered.js';
 import { clock } from '../../src/runtime/clock.js';
 import { GatewayCall } from '../../src/server/gateway/gateway-call.js';
 import { Gateway } from '../../src/server/gateway/gateway.js';
-import { STALL_MS, USER_BYTES, WINDOW_BYTES } from '../../src/server/gateway/work-window.js';
+import {
+  QUEUED_MS,
+  STALL_MS,
+  USER_BYTES,
+  WINDOW_BYTES,
+} from '../../src/server/gateway/work-window.js';
 import type { Inbound } from '../../src/server/inbound.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { Memory } from '../../src/transport/http2/memory.js';
@@ -120,6 +125,22 @@ test('in a flood, a new connection gets one operation, and a known one its small
   expect([known.underWay.length, other.underWay.length]).toEqual([4, 4]);
   for (const { call } of flood) call.cancelled = true;
   await until(() => last.outcomes.length === 4);
+});
+
+test('while operations queue, a new connection is served only if it stays open', async () => {
+  const [known, gone, patient, other] = [open(), open(), open(), open('calm')];
+  known.call.memory.isNew = false;
+  known.send(2, GET);
+  known.time.mockReturnValue(QUEUED_MS.least);
+  known.underWay.shift()!.answer(0, Result.of({ code: Code.Ok, value: SMALL }));
+  await until(() => known.outcomes.length === 1);
+  const all = [known, gone, patient, other];
+  for (const { send } of all) send(1, { kind: OperationKind.Delete });
+  expect(all.map(({ underWay }) => underWay.length)).toEqual([2, 0, 0, 1]);
+  gone.call.cancelled = true;
+  known.time.mockReturnValue(2 * QUEUED_MS.least);
+  await until(() => patient.underWay.length === 1 && gone.outcomes.length === 1);
+  expect(gone.underWay).toEqual([]);
 });
 
 test('long polls take no room, and operations that are stuck give theirs up', async () => {

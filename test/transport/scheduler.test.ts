@@ -72,15 +72,17 @@ test('new connections share one turn', async () => {
   expect(done.indexOf('a')).toBe(1);
 });
 
-test('steps wait while connections are accepted, but not for ever', async () => {
+test('only the backlog of new connections waits while more are accepted, and not for ever', async () => {
   const { scheduler, done, work } = open();
-  void work('a', 1, 1);
+  scheduler.run({ ownerName: 'a', isNew: true, isNewBulk: true }, () => done.push('new'));
+  void work('a', 3, PART_MS);
   let turns = 0;
-  for (; done.length === 0; turns += 1) {
+  for (; !done.includes('new'); turns += 1) {
     scheduler.onAccepted();
     await nextTurn();
   }
   expect(turns).toBe(ACCEPTING_TURNS + 1);
+  expect(done).toEqual(['a', 'a', 'a', 'new']);
 });
 
 test('a semaphore passes to the next connection, and not to a job that has left', () => {

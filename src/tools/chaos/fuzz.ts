@@ -120,7 +120,6 @@ export async function fuzz(
       throw new Error(`${name} took too much memory`);
   }
   if (coverage.problems.length > 0) throw new Error(coverage.problems.join('; '));
-  // This comes last, because docs/known-failures.md accepts it, and it must hide nothing else.
   if (failures.size > 0) throw new Error('operations of the normal client failed');
 }
 

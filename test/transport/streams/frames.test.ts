@@ -410,3 +410,23 @@ test('a link that may not send more finds out that its server is dead', async ()
   undo.push(() => clearInterval(again));
   expect(await ask(client, get('k'))).toEqual({ sent: false, why: 'no answer to a ping' });
 });
+
+test('a server that accepts every connection late is reached by a later attempt', async () => {
+  const patience = { connectMs: 25, pingMs: 20_000, answerMs: 20_000 };
+  const head = frameOf(FrameType.Headers, Flag.EndHeaders, 1, ACCEPTED_BLOCK);
+  const server = createServer((socket) => {
+    undo.push(() => socket.destroy());
+    socket.on('error', () => undefined).resume();
+    setTimeout(() => socket.write(Buffer.concat([settingsOf([]), head])), 8 * patience.connectMs);
+  });
+  undo.push(() => server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { port } = server.address() as AddressInfo;
+  const client = new ExchangeClient(`127.0.0.1:${port}`, patience);
+  undo.push(() => client.close());
+  await until(() => {
+    void ask(client, get('k'));
+    return client.isOpen;
+  });
+  expect(client.isOpen).toBe(true);
+});
