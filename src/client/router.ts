@@ -1,6 +1,6 @@
 import { backoffMs } from '../runtime/backoff.js';
 import { clock, type Timer } from '../runtime/clock.js';
-import type { BucketId, Epoch, Ordinal } from '../core/common/ids.js';
+import type { BucketId, Epoch, LogId, Ordinal } from '../core/common/ids.js';
 import { holdersOf } from '../core/causal/gossip.js';
 import {
   afterDoubt,
@@ -83,6 +83,12 @@ class Call implements Asker, OrderedCall {
   bucketEpoch = 0;
   timeoutMs = 0;
   attempts = 0;
+  /** The log that the last attempt was for. */
+  log: LogId = -1;
+  /** When the first attempt was sent. */
+  sentMs = Infinity;
+  /** True once a sweep has found it unanswered `ATTEMPT_MS` after that. */
+  isSlow = false;
   /** Number of unanswered attempts. */
   open = 0;
   /** True if an attempt may have taken effect, or still may. */
@@ -197,6 +203,8 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Servers that have answered no read, or no write, since such a call was sent as a probe. */
   private readonly silentReads = new Map<string, Silence>();
   private readonly silentWrites = new Map<string, Silence>();
+  /** When a call of each log last succeeded late. That shows a queue which moves, no outage. */
+  private readonly movedMs = new Map<LogId, number>();
   /** The server whose answer is being reported; otherwise ''. */
   private answering = '';
   private closed = false;
@@ -369,6 +377,8 @@ export class Router implements CallKeeper, CallSender<Call> {
     const spare = Math.min(ANSWER_MOST_MS, Math.max(ANSWER_MS, left * ANSWER_SHARE));
     call.timeoutMs = Math.max(1, Math.ceil(left - spare));
     call.bucketEpoch = view?.rows[bucket]?.epoch ?? 0;
+    call.log = view?.rows[bucket]?.log ?? -1;
+    call.sentMs = Math.min(call.sentMs, now);
     this.links.to(address, view?.clusterId).submit(call);
   }
 
@@ -417,6 +427,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {
       if (call.attempts > 1) this.gateway = address;
+      if (call.isSlow) this.movedMs.set(call.log, clock.now());
       if (call.probed !== null) call.probed.isBypassed = true;
       this.answering = address;
       this.finish(call, result);
@@ -534,6 +545,8 @@ export class Router implements CallKeeper, CallSender<Call> {
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
       const isWaiting = call.place?.isWaiting === true;
+      call.isSlow = !call.isLongPoll && readMs - call.sentMs >= ATTEMPT_MS;
+      if (call.isSlow) renew(call, this.movedMs.get(call.log) ?? -Infinity);
       if (readMs >= (isWaiting ? call.lastMs : call.deadlineMs)) {
         this.timeOut(call);
         continue;
@@ -714,9 +727,11 @@ function wallMs(): number {
 /**
  * Begins the timeout of a patient call again. Time in the queue of a key is no sign of an outage
  * (T1): the queue of the client's own calls on a key, or that of transactions at a server.
+ * Neither is time in an overloaded log that still serves the client's other calls (R3).
  */
-function renew(call: Call, now: number): void {
-  call.deadlineMs = Math.min(call.lastMs, now + call.operation.timeoutMs);
+function renew(call: Call, fromMs: number): void {
+  const deadlineMs = Math.min(call.lastMs, fromMs + call.operation.timeoutMs);
+  call.deadlineMs = Math.max(call.deadlineMs, deadlineMs);
 }
 
 /** True for the operations that `failFast` ends. Watches and leases outlast an outage. */
