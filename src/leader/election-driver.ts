@@ -156,8 +156,9 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     };
   }
 
-  onProbe({ id, address, zone, machine, build }: ListLeadersRequest): void {
-    this.election.onProbe({ id, address }, { zone, machine }, build);
+  onProbe({ id, address, zone, machine, build, seeker }: ListLeadersRequest): void {
+    if (seeker) this.election.onServer(seeker);
+    if (id !== '') this.election.onProbe({ id, address }, { zone, machine }, build);
   }
 
   // ElectionOutbox

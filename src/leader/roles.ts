@@ -8,7 +8,7 @@ export type LeaderList = Omit<ListLeadersResponse, 'relayed'>;
 export interface Roles {
   /** Returns the view leaders that this process knows. Does not call the store. */
   list(): LeaderList;
-  /** Called with each probe of a standby. */
+  /** Called with each probe of a standby or a server. */
   onProbe(probe: ListLeadersRequest): void;
 }
 

@@ -99,7 +99,7 @@ export function leaderService(
     ...userService(ready),
     listLeaders: (call, done) => {
       const { request } = call;
-      if (request.id !== '' && senderOf(call).role !== Role.User) roles.onProbe(request);
+      if (senderOf(call).role !== Role.User) roles.onProbe(request);
       done(null, { ...roles.list(), relayed: false });
     },
     register: (call, done) =>

@@ -108,6 +108,7 @@ export class LeaderLink {
     private readonly onRefused: (refusal: RegistrationRefused) => void,
   ) {
     this.absence = new LoggedProblem(log);
+    let id: string | undefined;
     this.finder = new LeaderFinder({
       addresses,
       credentials,
@@ -116,6 +117,7 @@ export class LeaderLink {
       clusterId: () => this.clusterId,
       followsHints: true,
       checkMs: CHECK_MS,
+      serverId: () => (id ??= describe().id),
     });
   }
 

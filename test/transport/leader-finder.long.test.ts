@@ -44,12 +44,15 @@ class Fake {
   known: Fake[] = [];
   readonly calls: string[] = [];
   streams = 0;
+  /** `seeker` of the last request. */
+  seeker: string | undefined;
 
   async listen(address = '127.0.0.1:0'): Promise<this> {
     const listener = new Listener([]);
     undo.push(() => listener.cut());
     const unary = (name: string, answer: () => object) => {
-      return (_: unknown, done: sendUnaryData<object>): void => {
+      return (call: { request: { seeker?: string } }, done: sendUnaryData<object>): void => {
+        this.seeker = call.request.seeker;
         this.calls.push(name);
         if (this.isFrozen) return;
         if (this.takeovers > 0 || name === 'listLeaders') done(null, answer());
@@ -237,6 +240,17 @@ test('a server keeps its stream to a silent view leader that no standby replaces
   first.isFrozen = false;
   await until(() => !('details' in link.leader));
   expect([first.streams, epochs]).toEqual([1, [1]]);
+});
+
+test('a server reports to a standby for as long as it misses the active view leader', async () => {
+  const [first, second] = await pair();
+  serverOf([first.address, second.address]);
+  await until(() => first.streams === 1);
+  first.isFrozen = true;
+  await until(() => second.seeker === 'id');
+  first.isFrozen = false;
+  await until(() => second.seeker === undefined);
+  expect(first.streams).toBe(1);
 });
 
 test('each record of a name is a candidate, and the name is resolved again', async () => {

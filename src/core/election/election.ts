@@ -6,6 +6,7 @@ import type { LeaderMessage } from '../protocol/messages.js';
 import type { View } from '../view/view.js';
 import type { RegisterAnswer, Registrant } from '../view-leader/registration.js';
 import type { LeaderOutbox, ViewLeader } from '../view-leader/view-leader.js';
+import { Callers } from './callers.js';
 import { type Candidate, lacksView, soundView, type StoreRecord, withView } from './record.js';
 import { Standbys } from './standbys.js';
 import { type Found, type Learned, type StoreCalls, StoreLink } from './store-link.js';
@@ -67,6 +68,7 @@ export class Election {
   ranMs = 0;
   private readonly link: StoreLink;
   private readonly succession: Succession;
+  private readonly callers: Callers;
   private inputMs = Infinity;
   private wallMs = 0;
   /** `ranMs` when something last waited for the store. */
@@ -85,7 +87,8 @@ export class Election {
   ) {
     const { self, silenceMs, storeMs } = settings;
     this.link = new StoreLink(self.id, storeMs, outbox);
-    this.succession = new Succession(silenceMs);
+    this.succession = new Succession(silenceMs, storeMs);
+    this.callers = new Callers(Math.max(silenceMs, storeMs));
     this.standbys = new Standbys(self.address);
     this.recovers = settings.recovers;
   }
@@ -158,13 +161,19 @@ export class Election {
     const needsCall = tenure?.flush(link.calls, now, wallMs) === true;
     if (needsCall || this.isWriting) this.activeMs = ranMs;
     const leaders = this.standbys.addresses(ranMs);
-    const answersChallenge = link.challengedMs < Infinity && tenure?.hasServers === true;
+    // It yields only to a standby with more servers, so the role cannot go round in a circle.
+    const answersChallenge =
+      link.challengedMs < Infinity &&
+      (tenure === null || this.callers.count(ranMs) >= link.challengers);
     if (tenure?.next && !tenure.awaitsServers(this.settings.storeMs, ranMs)) {
       const follows = tenure.next.delta.fromEpoch === (record.view?.epoch ?? 0);
       assert(follows, 'a stored view is replaced only by the next one');
       link.write(withView({ ...record, leaders }, tenure.next.view), ranMs);
     } else if (this.recovered !== null) {
-      link.write(withView({ ...record, loss: '' }, this.recovered), ranMs);
+      link.write(
+        withView({ ...record, active: this.settings.self, loss: '' }, this.recovered),
+        ranMs,
+      );
     } else if (leaders.join() !== record.leaders.join() || answersChallenge) {
       link.write({ ...record, leaders }, ranMs);
     } else if (needsCall) link.read(ranMs);
@@ -191,6 +200,7 @@ export class Election {
       done(null);
       return;
     }
+    this.onServer(request.id);
     const answer = tenure.leader.register(request, certificate, now);
     if (answer.ok) tenure.onRegistered(request.id, this.ranMs);
     const onStored: OnStored = (isStored) => {
@@ -204,6 +214,8 @@ export class Election {
   step(from: Ordinal, message: LeaderMessage, now: number, reply: Reply): void {
     const { tenure } = this;
     if (tenure === null) return;
+    const member = tenure.view.members.get(from);
+    if (member !== undefined) this.onServer(member.id);
     if (message.type === 'heartbeat' && message.epoch > tenure.view.epoch) {
       // The registration shows whether there is a successor, or the store has lost epochs.
       const what = `this view leader does not know epoch ${message.epoch}`;
@@ -216,6 +228,11 @@ export class Election {
     if (this.recovers) this.recovered = view;
   }
 
+  /** A server has turned to this process. Call it if one reports that it misses the active one. */
+  onServer(id: string): void {
+    if (this.settings.isShared) this.callers.heard(id, this.ranMs);
+  }
+
   /** A standby has sent a probe. */
   onProbe({ id, address }: Candidate, location?: FailureDomains, build?: Build): void {
     if (this.holds && this.settings.isShared)
@@ -223,16 +240,13 @@ export class Election {
   }
 
   onProbed(probe: Probe, result: ProbeResult, now: number): void {
-    // A process that is to recover the view must get the role, also from a healthy view leader.
-    if (this.advance(now) && !this.recovers) this.succession.onProbed(probe, result, this.ranMs);
+    if (this.advance(now) && !this.needsRole) this.succession.onProbed(probe, result, this.ranMs);
   }
 
   onRead(call: number, found: Found, now: number): void {
     if (!this.advance(now)) return;
-    const { record, isKnown, challengedMs } = this.link;
+    const { record, isKnown } = this.link;
     const learned = this.link.onRead(call, found, this.ranMs);
-    const isRewritten = learned === 'replaced' && this.record.active?.id === record.active?.id;
-    if (isRewritten && challengedMs < Infinity) this.succession.onRefuted();
     if (learned === 'replaced') this.onReplaced(record, isKnown);
     else this.onLearned(call, learned);
   }
@@ -259,6 +273,11 @@ export class Election {
     return this.link.waitedMs(this.ranMs) >= STALE * this.settings.storeMs;
   }
 
+  /** A process that is to recover the view must get the role, also from a healthy view leader. */
+  private get needsRole(): boolean {
+    return this.recovers && this.record.active?.recovers !== true;
+  }
+
   /** Returns false if the machine has stopped. */
   private advance(now: number): boolean {
     if (this.isHalted) return false;
@@ -267,7 +286,7 @@ export class Election {
     this.ranMs += Math.min(stepMs, MOST_STEP_MS);
     // A standby may have taken over during a stall.
     if (this.holds && stepMs > 2 * MOST_STEP_MS) this.link.read(this.ranMs);
-    if (this.holds && stepMs > 2 * this.settings.silenceMs) this.succession.onPaused();
+    if (stepMs > this.settings.silenceMs) this.succession.onStalled(stepMs, this.holds, this.ranMs);
     return true;
   }
 
@@ -293,14 +312,9 @@ export class Election {
     if (succession.awaitsStore(rank, link.answeredMs, ranMs)) link.refresh(ranMs);
     const probe = succession.probe(rank, link.answeredMs, ranMs);
     if (probe !== null) this.outbox.probe(probe);
-    const why = this.isLongAway ? '' : succession.verdict(rank, link.answeredMs, ranMs);
+    const mustWait = this.isLongAway || this.challenge();
+    const why = mustWait ? '' : succession.verdict(rank, link.answeredMs, ranMs);
     if (why !== '' && link.wanted === null) {
-      // The address of this process cannot belong to another live one.
-      const mayLive = !this.recovers && record.active?.address !== self.address;
-      if (mayLive && succession.needsChallenge(link.answeredMs - link.challengedMs)) {
-        link.challenge(ranMs);
-        return;
-      }
       const reason = this.recovers ? 'this view leader is to recover the view' : why;
       this.outbox.note(`claiming the active role, because ${reason}`);
       this.claim(record);
@@ -311,13 +325,30 @@ export class Election {
     }
   }
 
+  /** Challenges the active view leader if that is due. Returns true if a claim must wait for it. */
+  private challenge(): boolean {
+    const { link, succession, ranMs } = this;
+    // The address of this process belongs to no other live one, unless that has deposed it.
+    const isFormerStart =
+      this.record.active?.address === this.settings.self.address && !succession.isWary(ranMs);
+    if (this.needsRole || isFormerStart || link.wanted !== null || succession.trustsProbes(ranMs))
+      return false;
+    const servers = this.callers.count(ranMs);
+    if (succession.isChallengeDue(servers, ranMs)) link.challenge(servers, ranMs);
+    const dueMs = link.challengedMs + succession.challengeMs(ranMs) + 2 * link.usualMs;
+    if (link.answeredMs >= dueMs) return false;
+    if (ranMs >= dueMs) link.refresh(ranMs);
+    return true;
+  }
+
   private claim(record: StoreRecord): void {
     this.isClaiming = false;
     const { self, isShared } = this.settings;
     const claim = Math.max(record.claim + 1, this.wallMs);
     const others = isShared ? record.leaders.filter((address) => address !== self.address) : [];
     const leaders = [self.address, ...others].toSorted();
-    this.link.write({ ...record, active: self, claim, leaders }, this.ranMs);
+    const active: Candidate = this.recovers ? { ...self, recovers: true } : self;
+    this.link.write({ ...record, active, claim, leaders }, this.ranMs);
   }
 
   private onLearned(call: number, learned: Learned): void {
@@ -345,7 +376,8 @@ export class Election {
     const { active, view } = record;
     this.isClaiming = false;
     const isOwn = active?.id === settings.self.id;
-    if (this.holds && !isOwn) succession.onDeposed();
+    if (this.holds && !isOwn) succession.onDeposed(this.ranMs);
+    if (!isOwn && active?.id !== former.active?.id) this.callers.clear();
     if (this.holds) this.resign(active && !isOwn ? describe(active) : 'the store was changed');
     succession.follow(active, this.ranMs);
     const [known, sound] = [soundView(former), soundView(record)];

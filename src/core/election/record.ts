@@ -10,6 +10,8 @@ export interface Candidate {
   readonly id: string;
   /** Its advertised address. */
   readonly address: string;
+  /** Set in the claim of a process that is to recover the view, until it has. */
+  readonly recovers?: true;
 }
 
 /** The value in the view store. The claim and the view are one value, so a claim fences (V1). */

@@ -5,8 +5,10 @@ import { NO_RECORD, type StoreRecord } from './record.js';
 const MOST_CALLS = 32;
 /** Times as multiples of `storeMs`. */
 const AFTER = { retry: 0.25, refresh: 0.5, away: 2.5 } as const;
-/** A challenge is the same record with this after its stamp. */
+/** A challenge is the same record with this and a number of servers after its stamp. */
 const CHALLENGE = '?';
+/** Share of `usualMs` that is remembered after each further answer. */
+const DECAY = 0.9;
 
 /** A record as it was read. */
 export interface Found {
@@ -47,6 +49,9 @@ export class StoreLink {
   answeredMs = -Infinity;
   /** Since when the store is known to have a challenge of `record`; Infinity if it has none. */
   challengedMs = Infinity;
+  /** The longest recent wait that occurred twice in a row, so one outage does not count. */
+  usualMs = 0;
+  private lastWaitMs = 0;
   private version: string | null = null;
   /** Calls up to this number began before `record` was known, and may return an older one. */
   private knownAt = 0;
@@ -68,6 +73,11 @@ export class StoreLink {
     private readonly storeMs: number,
     private readonly store: StoreCalls,
   ) {}
+
+  /** Number of servers that the stored challenge names; Infinity if there is none. */
+  get challengers(): number {
+    return Number(this.record.stamp.split(CHALLENGE)[1] ?? Infinity);
+  }
 
   /** Time for which a read or a write has been outstanding, ms. */
   waitedMs(now: number): number {
@@ -105,9 +115,11 @@ export class StoreLink {
   }
 
   /** Asks the active view leader to write the record again. Call it until a read shows that. */
-  challenge(now: number): void {
+  challenge(servers: number, now: number): void {
     if (this.challengedMs < Infinity || now - this.wroteMs < this.storeMs) return;
-    this.send({ ...this.record, stamp: this.record.stamp + CHALLENGE }, now);
+    // An attempt during an outage would delay the one after it.
+    if (this.answeredMs <= this.wroteMs) return;
+    this.send({ ...this.record, stamp: this.record.stamp + CHALLENGE + servers }, now);
   }
 
   /** Stops repeating the wanted write. It may still take effect. */
@@ -119,15 +131,15 @@ export class StoreLink {
     this.open -= 1;
     if (call <= this.knownAt) return 'nothing';
     const { wanted } = this;
-    if (record.stamp === this.record.stamp + CHALLENGE) {
+    if (record.stamp.startsWith(this.record.stamp + CHALLENGE)) {
       this.adopt(version, { ...this.record, stamp: record.stamp }, now);
       // The wanted write cannot take effect any more, so it is repeated at once.
-      this.wroteMs = -Infinity;
+      if (wanted !== null) [this.wroteMs, this.wantedMs] = [-Infinity, now];
     }
     // A restored store may use a version again, so the stamp is compared, too.
     if (!this.isKnown || version !== this.version || record.stamp !== this.record.stamp) {
       const { stamp } = record;
-      const isWanted = wanted !== null && [wanted.stamp, wanted.stamp + CHALLENGE].includes(stamp);
+      const isWanted = wanted !== null && wanted.stamp === stamp.split(CHALLENGE)[0];
       this.learn(version, isWanted ? { ...wanted, stamp } : record, now);
       return isWanted ? 'stored' : 'replaced';
     }
@@ -187,10 +199,13 @@ export class StoreLink {
     this.version = version;
     this.record = record;
     this.knownAt = this.calls;
-    this.challengedMs = record.stamp.endsWith(CHALLENGE) ? now : Infinity;
+    this.challengedMs = record.stamp.includes(CHALLENGE) ? now : Infinity;
   }
 
   private settle(now: number): void {
+    const waitedMs = this.waitedMs(now);
+    this.usualMs = Math.max(this.usualMs * DECAY, Math.min(waitedMs, this.lastWaitMs));
+    this.lastWaitMs = waitedMs;
     this.answeredMs = now;
     this.waitingMs = Infinity;
     this.failure = '';

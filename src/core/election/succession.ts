@@ -2,16 +2,14 @@ import type { Candidate } from './record.js';
 
 /** Probes within the time of silence that leads to a takeover. */
 const PROBES = 5;
-/** Factor of the patience before the first answer, which needs a new connection. */
-const FIRST_CONTACT = 3;
 /** Share of `silenceMs` that the check has for its answer. */
 const CHECK = 1 / 3;
-/** The last part of that patience, which a challenge has for its answer. */
-const CHALLENGE = 2;
-/** The patience doubles at most this many times. */
-const MOST_DOUBLINGS = 5;
-/** One doubling is undone after this many times `silenceMs` with answers. */
-const CALM = 15;
+/** Time for which a standby distrusts its probes after they have misled, ms. */
+const WARY_MS = 600_000;
+/** Interval of challenges while no server misses the active view leader, in `storeMs`. */
+const QUIET = 45;
+/** Stalls within this time show a lack of CPU time. It also bounds their allowance, ms. */
+const STARVED_MS = 10_000;
 /** Share of the slowest round trip that is remembered after each further answer. */
 const DECAY = 0.98;
 
@@ -34,18 +32,19 @@ export interface Probe {
  * a store that keeps its history.
  *
  * A standby that gets no answer may be the one that is cut off. So it first waits for an answer of
- * the store, and then sends one more probe, the check. It claims only if that fails, too. If it
- * has never reached the active view leader, it also challenges that one through the store.
+ * the store, and then sends one more probe, the check. It claims only if that fails, too. If its
+ * probes prove nothing, it also challenges the active view leader through the store. A needless
+ * takeover makes the loser distrust its probes, so view leaders do not take turns.
  */
 export class Succession {
   /** True once this process has led, or an active view leader has answered it. */
   hasSeenLeader = false;
   private active: Candidate | null = null;
   private hasAnswered = false;
-  /** Like `hasAnswered`, but it outlasts an outage of the store. */
-  private wasReached = false;
-  /** Number of challenges that the active view leader has answered, until it is reached. */
-  private refutations = 0;
+  /** When the active view leader last wrote although it failed the probes. */
+  private refutedMs = -Infinity;
+  /** When probes last proved to be unreliable. */
+  private misledMs = -Infinity;
   private heardMs = 0;
   private probedMs = -Infinity;
   /** Times of the first refusal and of the check since the last answer; Infinity for none. */
@@ -56,44 +55,49 @@ export class Succession {
   private storelessMs = Infinity;
   /** The slowest recent round trip, which shows a machine that is short of CPU time. */
   private slowestMs = 0;
-  /** Number of times that this process was deposed lately. */
-  private defeats = 0;
-  private calmMs = 0;
+  /** The last stall of this process as the active view leader, and as a standby. */
+  private pausedMs = -Infinity;
+  private stalledMs = -Infinity;
+  /** The longest stall of the present series, without its first. */
+  private longestStallMs = 0;
 
-  constructor(private readonly silenceMs: number) {}
+  constructor(
+    private readonly silenceMs: number,
+    private readonly storeMs: number,
+  ) {}
 
-  /** Call with each record that another process has written. */
+  /** Call with each new record, except for challenges. */
   follow(active: Candidate | null, now: number): void {
     if (active?.id === this.active?.id) {
-      // Its writes show that it lives, although this process cannot reach it.
-      if (!this.hasAnswered) this.forgetSilence(now);
+      if (!this.isSuspicious || this.trustsProbes(now)) return;
+      this.hasSeenLeader = true;
+      this.refutedMs = now;
+      this.misledMs = now;
       return;
     }
     this.active = active;
-    this.wasReached = false;
-    this.refutations = 0;
     this.hasAnswered = false;
     this.forgetSilence(now);
-    this.calmMs = now;
     this.probedMs = -Infinity;
     this.storelessMs = Infinity;
     this.slowestMs = 0;
   }
 
-  /** The active view leader has answered a challenge. */
-  onRefuted(): void {
-    this.hasSeenLeader = true;
-    if (!this.wasReached) this.refutations += 1;
+  /** This process has lost the role. That was needless, unless it has just stood still for long. */
+  onDeposed(now: number): void {
+    if (now - this.pausedMs > this.storeMs) this.misledMs = now;
   }
 
-  /** View leaders that reach nothing but the store must not take turns quickly. */
-  onDeposed(): void {
-    this.defeats = Math.min(MOST_DOUBLINGS + 1, this.defeats + 1);
-  }
-
-  /** This process stood still, so the takeover that follows is no sign of a duel. */
-  onPaused(): void {
-    this.defeats = Math.max(0, this.defeats - 1);
+  /** This process has stood still for more than `silenceMs`. */
+  onStalled(forMs: number, isActive: boolean, now: number): void {
+    if (isActive) {
+      if (forMs > 2 * this.silenceMs) this.pausedMs = now;
+      return;
+    }
+    const isSeries = now - this.stalledMs < STARVED_MS;
+    this.longestStallMs = isSeries ? Math.max(this.longestStallMs, forMs) : 0;
+    this.stalledMs = now;
+    this.misledMs = now;
   }
 
   /** True if the check is due, and waits for an answer of the store. See `verdict`. */
@@ -119,16 +123,12 @@ export class Succession {
       this.isCheckRefused ||= sentMs >= this.checkedMs;
       return;
     }
+    if (this.isSuspicious && this.isWary(now)) this.misledMs = now;
     if (this.hasAnswered) this.slowestMs = Math.max(this.slowestMs * DECAY, now - sentMs);
     this.hasSeenLeader = true;
     this.hasAnswered = true;
-    this.wasReached = true;
-    this.refutations = 0;
     this.forgetSilence(now);
     this.storelessMs = result === 'healthy' ? Infinity : Math.min(this.storelessMs, now);
-    if (now - this.calmMs < CALM * this.silenceMs) return;
-    this.calmMs = now;
-    this.defeats = Math.max(0, this.defeats - 1);
   }
 
   /**
@@ -148,29 +148,44 @@ export class Succession {
   verdict(rank: number, storeAnsweredMs: number, now: number): string {
     if (this.active === null) return 'no view leader is active';
     const who = `the view leader at ${this.active.address}`;
-    if (this.isCheckRefused && (this.hasAnswered || this.defeats + this.refutations === 0))
-      return `${who} has stopped`;
+    if (this.isCheckRefused) return `${who} has stopped`;
     const patienceMs = this.patienceMs(rank);
     const isChecked = now - this.checkedMs >= CHECK * this.silenceMs;
     if (isChecked && now - this.heardMs >= patienceMs) return `${who} does not answer`;
     return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
   }
 
-  /** True if a verdict must wait for a challenge. `unansweredMs`: the age of the stored one. */
-  needsChallenge(unansweredMs: number): boolean {
-    return this.active !== null && !this.wasReached && unansweredMs < this.challengeMs;
+  isWary(now: number): boolean {
+    return now - this.misledMs < WARY_MS;
   }
 
-  private get challengeMs(): number {
-    return this.wasReached ? 0 : CHALLENGE * this.silenceMs * 2 ** Math.max(0, this.defeats - 1);
+  /** False if a verdict also needs a challenge without an answer. */
+  trustsProbes(now: number): boolean {
+    return this.active === null || (this.hasAnswered && !this.isWary(now));
+  }
+
+  /** `servers`: number of those that miss the active view leader. */
+  isChallengeDue(servers: number, now: number): boolean {
+    const quietMs = servers > 0 ? 0 : QUIET * this.storeMs;
+    return this.isSuspicious && now - this.refutedMs >= quietMs;
+  }
+
+  /**
+   * Time for the answer to a challenge. A standby that lacks CPU time would do no better than the
+   * active view leader, so it tolerates stalls like its own.
+   */
+  challengeMs(now: number): number {
+    const stallMs = now - this.stalledMs < STARVED_MS ? this.longestStallMs : 0;
+    return (this.storeMs + this.silenceMs) / 2 + Math.min(STARVED_MS, stallMs);
+  }
+
+  private get isSuspicious(): boolean {
+    return Math.min(this.checkedMs, this.storelessMs) < Infinity;
   }
 
   private patienceMs(rank: number): number {
-    const { silenceMs, hasAnswered, defeats } = this;
-    const usualMs = hasAnswered ? silenceMs + 2 * this.slowestMs : FIRST_CONTACT * silenceMs;
-    const staggerMs = (Math.min(rank, PROBES) * silenceMs) / (2 * PROBES);
-    const doublings = Math.min(MOST_DOUBLINGS, Math.max(this.refutations, defeats - 1));
-    return usualMs * 2 ** doublings + staggerMs - this.challengeMs;
+    const staggerMs = (Math.min(rank, PROBES) * this.silenceMs) / (2 * PROBES);
+    return this.silenceMs + 2 * this.slowestMs + staggerMs;
   }
 
   /** Infinity if the check has been sent. */
@@ -181,6 +196,7 @@ export class Succession {
 
   private forgetSilence(now: number): void {
     this.heardMs = now;
+    this.refutedMs = -Infinity;
     this.refusedMs = Infinity;
     this.checkedMs = Infinity;
     this.isCheckRefused = false;

@@ -89,17 +89,6 @@ export class Tenure {
     return this.awaited.size * 2 > this.servers && now - this.sinceMs < mostMs;
   }
 
-  /** False if most servers send no heartbeats, so another view leader may serve them better. */
-  get hasServers(): boolean {
-    const servers = [...this.view.members].filter(
-      ([, { state }]) => state !== MemberState.Replaced,
-    );
-    const live = servers.filter(
-      ([server, { id }]) => this.leader.isLive(server) && !this.awaited.has(id),
-    );
-    return live.length * 2 >= servers.length;
-  }
-
   wait(done: OnStored, isPatient: boolean, server: Ordinal | null = null): void {
     if (this.isStale || this.waiters.length >= MOST_WAITING) done(false);
     else this.waiters.push({ done, isPatient, server, afterCall: Infinity });

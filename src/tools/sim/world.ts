@@ -59,6 +59,8 @@ export class Host {
   /** The machine of the view leader to which the server sends its heartbeats. */
   leaderNode = LEADER_NODE;
   private registeredWith: Tenure | null = null;
+  /** When the server last reached an active view leader that had its store. */
+  private ledMs = 0;
 
   constructor(
     private readonly world: World,
@@ -160,8 +162,22 @@ export class Host {
     if (this.life !== life) return;
     const leader = this.nextLeader();
     if (leader !== null) this.register(life, leader.node);
+    this.seek();
     const delayMs = REGISTER_AGAIN_MS * this.random.between(0.5, 1.5);
     this.world.clock.after(delayMs, () => this.keepRegistered(life));
+  }
+
+  /** Reports to all view leaders that the active one is missing, as `LeaderFinder` does. */
+  private seek(): void {
+    const { leaders, network, clock, settings } = this.world;
+    const reached = leaders.all.filter(({ alive, isPaused, node }) => {
+      return alive && !isPaused && network.canConnect(this.node, node);
+    });
+    if (reached.some(({ election }) => election.isActive && election.problem === '')) {
+      this.ledMs = clock.now;
+    } else if (clock.now - this.ledMs >= settings.leader.downAfterMs / 2) {
+      for (const { election } of reached) election.onServer(this.disk.id);
+    }
   }
 
   /** Returns the view leader to register with. A server stays with one as long as it answers. */

@@ -14,10 +14,14 @@ const CHOICE_MS = 100;
 const RECORDS_MS = { searching: 500, calm: 30_000 } as const;
 /** Every fourth check of a view leader that works asks the other ones, too. */
 const CHECKS_PER_ROUND = 4;
+/** The active view leader is missed after this many times `checkMs`: one check has failed. */
+const MISSED = 1.5;
 
 export interface FinderOptions extends ProberOptions {
   /** Interval at which a `Monitor` checks a view leader that works. */
   readonly checkMs: number;
+  /** Returns the id with which a server reports to standbys that it misses the active one. */
+  readonly serverId?: () => string;
 }
 
 /** Whose answer ends a search: that of the active view leader, also relayed, or any. */
@@ -47,7 +51,9 @@ export class LeaderFinder {
   private failed: Peer | null = null;
 
   constructor(private readonly options: FinderOptions) {
-    this.prober = new Prober(options);
+    this.prober = new Prober(options, () =>
+      clock.now() - this.workedMs > MISSED * options.checkMs ? options.serverId?.() : undefined,
+    );
     this.prober.listeners.add((peer) => {
       const answer = peer?.answer ?? null;
       if (answer === null) return;

@@ -65,7 +65,11 @@ export class Prober {
   private readonly peers = new Map<string, Peer>();
   private readonly connections = new Set<Channel>();
 
-  constructor(private readonly options: ProberOptions) {
+  constructor(
+    private readonly options: ProberOptions,
+    /** Returns `ListLeadersRequest.seeker`. */
+    private readonly seeker: () => string | undefined,
+  ) {
     this.candidates = new Candidates(options.addresses, () => this.onChange(), options.resolve);
   }
 
@@ -112,7 +116,7 @@ export class Prober {
     const connection = this.connectionTo(peer);
     const call = connection.unary(
       LeaderServiceService.listLeaders,
-      { id: '', address: '', zone: '', machine: '' },
+      { id: '', address: '', zone: '', machine: '', seeker: this.seeker() },
       { clusterId: this.options.clusterId(), timeoutMs: PROBE_MS },
       (outcome) => {
         if (!probes.delete(call) || this.isClosed) return;

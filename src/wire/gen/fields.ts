@@ -1111,6 +1111,7 @@ export const FIELDS = {
     zone: [3, 'string'],
     machine: [4, 'string'],
     build: [5, 'Build'],
+    seeker: [6, 'string'],
   },
   ListLeadersResponse: {
     id: [1, 'string'],

@@ -5,6 +5,7 @@ import { NO_RECORD } from '../../../src/core/election/record.js';
 import type { Found } from '../../../src/core/election/store-link.js';
 import { isUp } from '../../../src/core/view/view.js';
 import { ViewLeader } from '../../../src/core/view-leader/view-leader.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { LEADER_SETTINGS } from '../leader-harness.js';
 
 const TICK_MS = 50;
@@ -21,6 +22,8 @@ class Group {
   readonly stuck = new Set<string>();
   private found: Found = { version: null, record: NO_RECORD };
   private readonly due = new Map<Election, (() => void)[]>();
+  /** True while a server reports to all view leaders that it misses the active one. */
+  isSought = false;
   now = 0;
   writes = 0;
 
@@ -74,6 +77,7 @@ class Group {
       for (const election of this.running.values()) {
         if (this.paused.has(election)) continue;
         for (const action of this.due.get(election)!.splice(0)) action();
+        if (this.isSought) election.onServer('one');
         election.tick(this.now, this.now);
         election.flush(this.now, this.now);
       }
@@ -187,10 +191,73 @@ test.each(['are lost', 'fail'])(
     // Challenges become rare, because a store may keep every version.
     expect(group.writes).toBeLessThan(50);
     group.running.delete('a');
-    group.pass(75_000);
+    group.isSought = true;
+    group.pass(1500);
     expect(group.active?.isActive).toBe(true);
   },
 );
+
+/** Calls `round` for 30 min, and returns the takeovers after the first two minutes. */
+function lateTakeovers(group: Group, round: () => void): number {
+  group.isSought = true;
+  let takeovers = 0;
+  while (group.now < 1_800_000) {
+    const { active } = group;
+    round();
+    if (group.now > 120_000 && group.active !== active) takeovers += 1;
+  }
+  return takeovers;
+}
+
+test.each(['are lost', 'fail'])('the role settles if probes %s time and again', (how) => {
+  const group = groupOf('a', 'b', 'c');
+  const cut = [group.unheard, ...(how === 'fail' ? [group.unplugged] : [])];
+  const round = (): void => {
+    for (const set of cut) for (const id of group.running.keys()) set.add(id);
+    group.pass(3000);
+    for (const set of cut) set.clear();
+    group.pass(12_000);
+  };
+  expect(lateTakeovers(group, round)).toBe(0);
+  group.running.delete(group.active!.record.active!.id);
+  group.pass(2000);
+  expect(group.active?.isActive).toBe(true);
+});
+
+test('the role settles if each active view leader stands still for 1 s time and again', () => {
+  const group = groupOf('a', 'b', 'c');
+  const round = (): void => {
+    group.paused.add(group.active!);
+    group.pass(1000);
+    group.paused.clear();
+    group.pass(12_000);
+  };
+  expect(lateTakeovers(group, round)).toBe(0);
+});
+
+test.each([1000, 3000, 6000])('the role settles if all stand still for up to %i ms', (mostMs) => {
+  const group = groupOf('a', 'b', 'c');
+  const random = new Prng(1);
+  const untilMs = new Map<Election, number>();
+  const round = (): void => {
+    for (const election of group.running.values()) {
+      if (group.now < (untilMs.get(election) ?? 0)) continue;
+      if (!group.paused.delete(election)) group.paused.add(election);
+      untilMs.set(
+        election,
+        group.now + random.between(0, group.paused.has(election) ? mostMs : 2000),
+      );
+    }
+    group.pass(TICK_MS);
+  };
+  expect(lateTakeovers(group, round)).toBe(0);
+});
+
+test('the role settles if two view leaders are to recover the view', () => {
+  const group = new Group();
+  for (const id of ['a', 'b']) group.start(id, true);
+  expect(lateTakeovers(group, () => group.pass(TICK_MS))).toBe(0);
+});
 
 test('a challenge adds at most one read to the wait for a first answer', () => {
   const group = groupOf('a');

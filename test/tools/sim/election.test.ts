@@ -28,6 +28,79 @@ function claimOf({ world }: Weather): number {
   return world.leaders.store.found.record.claim;
 }
 
+/** Returns view leaders that reach the store and the servers, but not each other. */
+function separated(viewLeaders = 3): Weather {
+  const weather = threeMachines(viewLeaders);
+  weather.writeEveryMs = 1000;
+  weather.readEveryMs = 1000;
+  const nodes = weather.world.leaders.all.map(({ node }) => node);
+  for (const node of nodes) cut(weather, [node], nodes);
+  weather.pass(10_000);
+  return weather;
+}
+
+function expectNoTakeover(weather: Weather): void {
+  weather.pass(10_000);
+  const claim = claimOf(weather);
+  weather.pass(70_000);
+  expect(claimOf(weather)).toBe(claim);
+}
+
+describe('view leaders that do not reach each other', () => {
+  test.each([
+    [0, 0, 3000],
+    [1, 0, 3000],
+    [0, 2000, 4000],
+  ])('lose a machine with replica %i, and the store for %i ms', (at, awayMs, mostMs) => {
+    const weather = separated();
+    const { leader, leaders, clock } = weather.world;
+    weather.pass(70_000);
+    weather.writeEveryMs = 100;
+    weather.readEveryMs = 100;
+    weather.pass(1000);
+    weather.host(weather.row.replicas[at]!).crash();
+    leader.crash();
+    for (const { node } of leaders.all) leaders.store.cutOff.add(node);
+    clock.after(awayMs, () => leaders.store.cutOff.clear());
+    const { longest, longestRead } = weather.pass(6000);
+    expect(weather.row.replicas).toHaveLength(2);
+    expect(Math.max(longest, longestRead)).toBeLessThan(mostMs);
+  });
+
+  test('keep their roles while the view is lost', () => {
+    const weather = separated();
+    weather.world.leaders.store.restore({ version: null, record: NO_RECORD });
+    expectNoTakeover(weather);
+  });
+
+  test('keep their roles while most servers are down, until the last one reaches only a standby', () => {
+    const weather = separated();
+    const { world } = weather;
+    for (const host of world.hosts.slice(1)) host.crash();
+    expectNoTakeover(weather);
+    const { leader } = world;
+    cut(weather, [leader.node], [world.hosts[0]!.node]);
+    weather.pass(4000);
+    expect(world.leader.node).not.toBe(leader.node);
+  });
+
+  test.each([
+    [1, 3],
+    [900, 1000],
+    [1, 1000],
+  ])(
+    'keep their roles if each has a server, and the store is %i to %i ms away',
+    (leastMs, delayMs) => {
+      const weather = separated();
+      const { leaders, hosts } = weather.world;
+      leaders.store.weather = { ...HEALTHY, leastMs, delayMs };
+      const servers = hosts.map(({ node }) => node);
+      leaders.all.forEach(({ node }, at) => cut(weather, [node], servers.toSpliced(at, 1)));
+      expectNoTakeover(weather);
+    },
+  );
+});
+
 describe('the machine with the active view leader', () => {
   test.each([
     ['is killed', 0, 0, 3000],
@@ -136,7 +209,7 @@ test('challenges between the writes of epochs lose none, and end no tenure', () 
   leaders.store.weather = { ...HEALTHY, delayMs: 40, lostAnswer: 0.2, late: 0.1 };
   for (let round = 1; round <= 100; round += 1) {
     const { version, record } = leaders.store.found;
-    const challenge = { ...record, stamp: record.stamp.replace(/\??$/, '?') };
+    const challenge = { ...record, stamp: record.stamp.replace(/(\?0)?$/, '?0') };
     if (challenge.stamp !== record.stamp) {
       leaders.store.write(standby.node, { version, record: challenge }, String, String);
     }

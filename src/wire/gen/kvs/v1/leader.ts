@@ -703,14 +703,18 @@ export interface EpochSummary {
   viewChange: number;
 }
 
-/** Empty, except in the probe of a standby. Ignored unless the sender has a node certificate. */
+/** Empty, except from a standby or a server. Ignored unless the sender has a node certificate. */
 export interface ListLeadersRequest {
   /** Id, advertised address, failure domains and build of the standby. */
   id: string;
   address: string;
   zone: string;
   machine: string;
-  build?: Build | undefined;
+  build?:
+    | Build
+    | undefined;
+  /** Id of the server that asks, while no active view leader that reaches its store answers it. */
+  seeker?: string | undefined;
 }
 
 export interface ListLeadersResponse {
@@ -7234,7 +7238,7 @@ export const EpochSummary: MessageFns<EpochSummary> = {
 };
 
 function createBaseListLeadersRequest(): ListLeadersRequest {
-  return { id: "", address: "", zone: "", machine: "", build: undefined };
+  return { id: "", address: "", zone: "", machine: "", build: undefined, seeker: undefined };
 }
 
 export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
@@ -7253,6 +7257,9 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
     }
     if (message.build !== undefined) {
       Build.encode(message.build, writer.uint32(42).fork()).join();
+    }
+    if (message.seeker !== undefined) {
+      writer.uint32(50).string(message.seeker);
     }
     return writer;
   },
@@ -7310,6 +7317,14 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
             message.build = Build.decode(reader, reader.uint32());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.seeker = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -7332,6 +7347,7 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
     message.zone = object.zone ?? "";
     message.machine = object.machine ?? "";
     message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
+    message.seeker = object.seeker ?? undefined;
     return message;
   },
 };
