@@ -5,11 +5,14 @@ import { LIMITS } from '../common/limits.js';
  * report that they miss the active one. Beyond `LIMITS.servers`, further ones are not counted.
  */
 export class Callers {
+  /** When a server last called that had not done so lately. */
+  grownMs = -Infinity;
   private readonly heardMs = new Map<string, number>();
 
-  constructor(private readonly keptMs: number) {}
+  constructor(readonly keptMs: number) {}
 
   heard(id: string, now: number): void {
+    if (now - (this.heardMs.get(id) ?? -Infinity) > this.keptMs) this.grownMs = now;
     if (this.heardMs.has(id) || this.count(now) < LIMITS.servers) this.heardMs.set(id, now);
   }
 

@@ -240,7 +240,11 @@ export class Election {
   }
 
   onProbed(probe: Probe, result: ProbeResult, now: number): void {
-    if (this.advance(now) && !this.needsRole) this.succession.onProbed(probe, result, this.ranMs);
+    if (!this.advance(now) || this.needsRole) return;
+    // Reports from before a takeover or the end of a stall must have expired.
+    const isLasting = this.ranMs - this.callers.grownMs > 2 * this.callers.keptMs;
+    if (result === 'healthy' && isLasting && this.hasMostServers) this.succession.onDeserted();
+    else this.succession.onProbed(probe, result, this.ranMs);
   }
 
   onRead(call: number, found: Found, now: number): void {
@@ -276,6 +280,10 @@ export class Election {
   /** A process that is to recover the view must get the role, also from a healthy view leader. */
   private get needsRole(): boolean {
     return this.recovers && this.record.active?.recovers !== true;
+  }
+
+  private get hasMostServers(): boolean {
+    return 2 * this.callers.count(this.ranMs) > (soundView(this.record)?.members.size ?? Infinity);
   }
 
   /** Returns false if the machine has stopped. */
@@ -334,7 +342,9 @@ export class Election {
     if (this.needsRole || isFormerStart || link.wanted !== null || succession.trustsProbes(ranMs))
       return false;
     const servers = this.callers.count(ranMs);
-    if (succession.isChallengeDue(servers, ranMs)) link.challenge(servers, ranMs);
+    const grownMs = servers > 0 ? this.callers.grownMs : -Infinity;
+    const alarmedMs = this.hasMostServers ? ranMs : grownMs;
+    if (succession.isChallengeDue(alarmedMs, ranMs)) link.challenge(servers, ranMs);
     const dueMs = link.challengedMs + succession.challengeMs(ranMs) + 2 * link.usualMs;
     if (link.answeredMs >= dueMs) return false;
     if (ranMs >= dueMs) link.refresh(ranMs);

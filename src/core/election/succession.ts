@@ -6,7 +6,7 @@ const PROBES = 5;
 const CHECK = 1 / 3;
 /** Time for which a standby distrusts its probes after they have misled, ms. */
 const WARY_MS = 600_000;
-/** Interval of challenges while no server misses the active view leader, in `storeMs`. */
+/** Longest interval of challenges, in `storeMs`. */
 const QUIET = 45;
 /** Stalls within this time show a lack of CPU time. It also bounds their allowance, ms. */
 const STARVED_MS = 10_000;
@@ -81,6 +81,11 @@ export class Succession {
     this.probedMs = -Infinity;
     this.storelessMs = Infinity;
     this.slowestMs = 0;
+  }
+
+  /** Replaces `onProbed` if the active view leader answers this process, but not most servers. */
+  onDeserted(): void {
+    this.hasAnswered = false;
   }
 
   /** This process has lost the role. That was needless, unless it has just stood still for long. */
@@ -161,12 +166,15 @@ export class Succession {
 
   /** False if a verdict also needs a challenge without an answer. */
   trustsProbes(now: number): boolean {
-    return this.active === null || (this.hasAnswered && !this.isWary(now));
+    return this.active === null || (this.hasAnswered && !this.isSlow && !this.isWary(now));
   }
 
-  /** `servers`: number of those that miss the active view leader. */
-  isChallengeDue(servers: number, now: number): boolean {
-    const quietMs = servers > 0 ? 0 : QUIET * this.storeMs;
+  /**
+   * `alarmedMs`: when servers last gave a new sign that the active view leader is lost. The
+   * intervals double from then on, because the store may keep every version.
+   */
+  isChallengeDue(alarmedMs: number, now: number): boolean {
+    const quietMs = Math.min(QUIET * this.storeMs, (now - alarmedMs) / 2 - this.storeMs);
     return this.isSuspicious && now - this.refutedMs >= quietMs;
   }
 
@@ -179,13 +187,18 @@ export class Succession {
     return (this.storeMs + this.silenceMs) / 2 + Math.min(STARVED_MS, stallMs);
   }
 
+  /** True if a wait for probes would take longer than a challenge. */
+  private get isSlow(): boolean {
+    return 2 * this.slowestMs > this.silenceMs;
+  }
+
   private get isSuspicious(): boolean {
     return Math.min(this.checkedMs, this.storelessMs) < Infinity;
   }
 
   private patienceMs(rank: number): number {
     const staggerMs = (Math.min(rank, PROBES) * this.silenceMs) / (2 * PROBES);
-    return this.silenceMs + 2 * this.slowestMs + staggerMs;
+    return this.silenceMs + (this.isSlow ? 0 : 2 * this.slowestMs) + staggerMs;
   }
 
   /** Infinity if the check has been sent. */

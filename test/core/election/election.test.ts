@@ -1,12 +1,12 @@
 import { expect, test } from '@jest/globals';
 
 import { Election, type ElectionOutbox } from '../../../src/core/election/election.js';
-import { NO_RECORD } from '../../../src/core/election/record.js';
+import { NO_RECORD, withView } from '../../../src/core/election/record.js';
 import type { Found } from '../../../src/core/election/store-link.js';
 import { isUp } from '../../../src/core/view/view.js';
 import { ViewLeader } from '../../../src/core/view-leader/view-leader.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
-import { LEADER_SETTINGS } from '../leader-harness.js';
+import { founded, LEADER_SETTINGS } from '../leader-harness.js';
 
 const TICK_MS = 50;
 
@@ -20,7 +20,7 @@ class Group {
   /** View leaders whose probes fail at once, and those whose present connection loses them. */
   readonly unplugged = new Set<string>();
   readonly stuck = new Set<string>();
-  private found: Found = { version: null, record: NO_RECORD };
+  found: Found = { version: null, record: NO_RECORD };
   private readonly due = new Map<Election, (() => void)[]>();
   /** True while a server reports to all view leaders that it misses the active one. */
   isSought = false;
@@ -196,6 +196,20 @@ test.each(['are lost', 'fail'])(
     expect(group.active?.isActive).toBe(true);
   },
 );
+
+test('challenges stay frequent while most servers miss the active view leader on and off', () => {
+  const group = new Group();
+  group.found = { version: 'first', record: withView(NO_RECORD, founded(1).view) };
+  group.start('a');
+  group.unheard.add('b');
+  const standby = group.start('b');
+  group.isSought = true;
+  group.pass(100_000);
+  expect(standby.isActive).toBe(false);
+  group.running.delete('a');
+  group.pass(2000);
+  expect(standby.isActive).toBe(true);
+});
 
 /** Calls `round` for 30 min, and returns the takeovers after the first two minutes. */
 function lateTakeovers(group: Group, round: () => void): number {

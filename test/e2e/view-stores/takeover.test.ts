@@ -4,9 +4,11 @@ import { expect, jest, test } from '@jest/globals';
 import { internals } from '../../../src/client/internal.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer } from '../../../src/tools/harness/kube-api-server.js';
-import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
+import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { decodeRecord } from '../../../src/viewstore/record-codec.js';
+import { inTime } from '../../viewstore/contract.js';
 import { afterTest, clientOf, temporaryDirectory } from '../support.js';
-import { describeWith } from './shared.js';
+import { describeWith, open } from './shared.js';
 
 jest.setTimeout(240_000);
 
@@ -36,6 +38,29 @@ async function expectTakeover(...storeOptions: string[]): Promise<void> {
 describeWith('etcd')('with the view in etcd', () => {
   test('a standby takes over from a killed view leader', async () => {
     await expectTakeover('--view-store', (await startEtcd()).url());
+  });
+
+  test('a challenge counts the server that misses the active view leader', async () => {
+    const url = (await startEtcd()).url();
+    const leaderOptions = [...SLOW_TAKEOVER, '--replicas', '1', '--view-store', url];
+    const cluster = new LocalCluster({
+      directory: temporaryDirectory(),
+      leaders: 2,
+      leaderOptions,
+    });
+    afterTest(() => cluster.killAll());
+    const [first, second] = [cluster.leader, cluster.leaders[1]!];
+    // No process reaches this address, so the first one lives, and yields only to more servers.
+    first.spawn(['--advertise', '127.0.0.1:1']);
+    await first.ready();
+    const store = await open(url);
+    const active = async (): Promise<string | undefined> =>
+      decodeRecord(await store.read(inTime()), url).record.active?.address;
+    await waitFor('the first claim', 60_000, async () => (await active()) !== undefined);
+    second.spawn();
+    await second.ready();
+    await cluster.spawnServer(['--leader', second.listen]).ready(60_000);
+    expect(await active()).toBe(second.listen);
   });
 });
 

@@ -46,6 +46,58 @@ function expectNoTakeover(weather: Weather): void {
   expect(claimOf(weather)).toBe(claim);
 }
 
+/** Silences the active view leader and the primary, and returns the longest wait of a key. */
+function waitAfterLoss(weather: Weather): number {
+  const { leader, leaders } = weather.world;
+  for (const { node } of leaders.all) cut(weather, [leader.node], [node]);
+  leader.crash();
+  weather.host(weather.row.replicas[0]!).crash();
+  const { longest, longestRead } = weather.pass(8000);
+  expect(weather.row.replicas).toHaveLength(2);
+  return Math.max(longest, longestRead);
+}
+
+function quicken(weather: Weather): void {
+  weather.writeEveryMs = 100;
+  weather.readEveryMs = 100;
+  weather.pass(1000);
+}
+
+describe('the loss of a machine stops no key for 3 s', () => {
+  test('after a server and the standbys have long missed the active view leader', () => {
+    const weather = separated();
+    const { leader, leaders } = weather.world;
+    cut(weather, [leader.node], [weather.host(weather.row.replicas[2]!).node]);
+    weather.pass(60_000);
+    const versions = new Set<string | null>();
+    for (let left = 120; left > 0; left -= 1) {
+      weather.pass(500);
+      versions.add(leaders.store.found.version);
+    }
+    expect(versions.size).toBeLessThan(8);
+    quicken(weather);
+    expect(waitAfterLoss(weather)).toBeLessThan(3000);
+  });
+
+  test('after probes were slow', () => {
+    const weather = threeMachines();
+    for (const forMs of [400, 800, 1400, 1900]) {
+      weather.world.leader.pause(forMs);
+      weather.pass(forMs + 500);
+    }
+    expect(waitAfterLoss(weather)).toBeLessThan(3000);
+  });
+
+  test('after the active view leader has lost all servers, but no standby', () => {
+    const weather = threeMachines();
+    const { leader, hosts } = weather.world;
+    for (const { node } of hosts) cut(weather, [leader.node], [node]);
+    weather.pass(8000);
+    weather.host(weather.row.replicas[0]!).crash();
+    expect(weather.pass(5000).longest).toBeLessThan(3000);
+  });
+});
+
 describe('view leaders that do not reach each other', () => {
   test.each([
     [0, 0, 3000],
@@ -55,9 +107,7 @@ describe('view leaders that do not reach each other', () => {
     const weather = separated();
     const { leader, leaders, clock } = weather.world;
     weather.pass(70_000);
-    weather.writeEveryMs = 100;
-    weather.readEveryMs = 100;
-    weather.pass(1000);
+    quicken(weather);
     weather.host(weather.row.replicas[at]!).crash();
     leader.crash();
     for (const { node } of leaders.all) leaders.store.cutOff.add(node);
