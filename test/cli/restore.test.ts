@@ -17,7 +17,7 @@ import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { only, type OrderedRequest, RAISE } from '../../src/core/common/ordered.js';
 import { HOLD_MS } from '../../src/core/ordered/history-trimmer.js';
 import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
-import { blockRow, doubtRowOf, Row, valueRow } from '../../src/core/ordered/rows.js';
+import { blockRow, doubtRowOf, NO_DOUBT, Row, valueRow } from '../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../src/core/ordered/space-rows.js';
 import { DamagedBucket, damageMark } from '../../src/core/protocol/outbox.js';
 import { Right, type User } from '../../src/core/view/access.js';
@@ -349,10 +349,11 @@ test.each([true, false])(
   async (isEarly) => {
     const from = source();
     const whole = await verify(sourceOf(await save(from)));
+    const doubt = doubtRowOf({ ...NO_DOUBT, final: 9 }).value!;
     for (const { store } of from.nodes.values()) {
       if (isEarly)
         for (const row of [Row.sweep, Row.openSweep]) store.put(0, damageMark(PREFIX + row));
-      else store.put(0, { key: PREFIX + Row.doubt, value: doubtRowOf(9).value!, version: 1 });
+      else store.put(0, { key: PREFIX + Row.doubt, value: doubt, version: 1 });
     }
     // The snapshot comes before the primary writes the rows again.
     const held = jest.spyOn(SpaceRows.prototype, 'replacements').mockReturnValue([]);

@@ -133,7 +133,7 @@ export class Backup {
       if (view.namespaces.get(namespaceOf(stored))?.deleted === true) continue;
       const what = describeRecord(stored, view, (key) => printable(fromBinary(key)));
       places.add(
-        plainKey(stored) === Row.openSweep ? `${what}; the backup may have its keys` : what,
+        plainKey(stored).startsWith(Row.openSweep) ? `${what}; the backup may have its keys` : what,
       );
     }
     for (const place of places) this.callbacks.note(`left out because of damage: ${place}`);

@@ -3,6 +3,7 @@ import { FIRST_REVISION, type KeyVersion, type Revision } from '../../core/commo
 import {
   APART,
   BEFORE_KEYS,
+  doubtedBy,
   firstIn,
   hasValue,
   isHidden,
@@ -17,6 +18,7 @@ import {
   type SpaceState,
   spareRow,
   type Sweep,
+  sweepRows,
   unpackDoubt,
   unpackFormer,
   unpackLease,
@@ -105,13 +107,14 @@ export class HistoryReader {
 
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
-    const [row, sweep, doubt, restore] = await Promise.all([
+    const [row, doubt, restore] = await Promise.all([
       this.sparedRow(Row.state),
-      this.sparedRow(Row.openSweep, Row.sweep),
-      this.sparedRow(Row.doubt),
+      this.sparedRow(Row.doubt).then(unpackDoubt),
       this.sparedRow(Row.restore),
     ]);
-    this.doubted = doubt === undefined ? 0 : unpackDoubt(doubt);
+    const [latest, open] = sweepRows(doubt.suspended.length);
+    const sweep = await this.sparedRow(open, latest);
+    this.doubted = doubtedBy(doubt);
     this.sweep = sweep === undefined ? null : unpackSweep(sweep);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;

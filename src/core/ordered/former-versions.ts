@@ -20,7 +20,7 @@ import {
   type SpaceState,
   unpackFormer,
 } from './rows.js';
-import { doubtOf, type SpaceRows, versionFrom } from './space-rows.js';
+import { DoubtedVersion, doubtOf, type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Approximate memory of a change beside its name and its rows. */
 const CHANGE_BYTES = 300;
@@ -92,14 +92,16 @@ export class FormerVersions {
     space: Space,
     key: Key,
     revision: Revision,
-    { revision: modified, created, lease }: Former,
+    { revision: modified, created, lease, writes }: Former,
   ): KeyVersion | undefined {
     const { sweep } = this.rows.stateOf(space, true);
     const isKnown = modified <= revision;
     if (isKnown && (created === 0 || isHidden(sweep, { key, modified, lease }, revision)))
       return undefined;
     const why = 'was lost to damage and replaced since; read it at a later revision';
-    const loss = new LostVersion(space.bucket, why, space.prefix + newestRow(key));
+    // See `doubtedStandIn`.
+    const Loss = writes > 0 ? DoubtedVersion : LostVersion;
+    const loss = new Loss(space.bucket, why, space.prefix + newestRow(key));
     if (!isKnown) throw loss;
     return lostVersion(key, loss, lease);
   }

@@ -19,8 +19,10 @@ import {
   readableFrom,
   revisionOfPart,
   Row,
+  searchedUpTo,
   type SpaceState,
   standInRow,
+  sweepRow,
   unpackFormer,
   unpackSweep,
   unpackVersion,
@@ -156,6 +158,9 @@ export class HistoryTrimmer {
     const isGrowing = rows.pendingIn(space) > 0;
     const held = this.heldIn(space);
     const removed: EntryWrite[] = [];
+    const remove = (first: Revision): void => {
+      if (first > searchedUpTo(state.doubt)) removed.push({ key: blockRow(first), value: null });
+    };
     let next = state;
     let removedBytes = 0;
     while (removed.length < ENOUGH.rows && removedBytes < ENOUGH.bytes) {
@@ -168,8 +173,8 @@ export class HistoryTrimmer {
         // It stays as long as any block, because a replica that is down may have a copy.
         const isDue = last <= next.compacted || this.isOldAfter(space, beyondGaps(next, last));
         if (!isDue && !this.isTooLarge(space, next)) break;
-        if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
-        removed.push({ key: name, value: null });
+        remove(next.kept);
+        remove(first);
         next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
         if (next.block === first) next = { ...next, block: 0, blockBytes: 0 };
         continue;
@@ -183,7 +188,7 @@ export class HistoryTrimmer {
       const isOld = lastMs < this.log.clockMs - space.historyMs;
       const isNeeded = last > held || (last > next.compacted && !isOld);
       if (isNeeded && !this.isTooLarge(space, next)) break;
-      if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
+      remove(next.kept);
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);
       const historyBytes = next.historyBytes - block.length - STAMP_BYTES - largeBytes;
@@ -197,7 +202,7 @@ export class HistoryTrimmer {
     // Only later writes would remove this row and its parts, which a full namespace lacks (Q1).
     const isFull = !isGrowing && this.host.quotas.isFull(namespaceOf(space.prefix));
     if (next === state && state.kept > 0 && (isFull || this.keepsPartsOnFullDisk(state))) {
-      removed.push({ key: blockRow(state.kept), value: null });
+      remove(state.kept);
       next = { ...state, kept: 0 };
     }
     if (next === state) return false;
@@ -242,8 +247,9 @@ export class HistoryTrimmer {
     const name = blockRow(-trimmedParts);
     const isLost = rows.isLost(space, name);
     const part = isLost ? null : rows.newest(space, name);
-    // A lost part is no later than the latest range tombstone.
-    const latest = isLost ? rows.newest(space, Row.sweep) : null;
+    // A lost part is no later than the latest range tombstone, unless that one is resumed.
+    if (isLost && state.doubt.resumed !== null && !this.log.isDiskFull) return false;
+    const latest = isLost ? rows.newest(space, sweepRow(state)) : null;
     const revision = part ? revisionOfPart(part) : latest ? unpackSweep(latest).revision : 0;
     if (revision > state.trimmed) return false;
     if (revision > watchableAfter(state)) return this.removeValues(space, state);

@@ -4,7 +4,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { KeySegments, KeySegment } from './key-segments.js';
 import { isLostVersion } from './page.js';
 import type { RangeReader, Vantage } from './range-reader.js';
-import type { SpaceRows } from './space-rows.js';
+import { DoubtedVersion, type SpaceRows } from './space-rows.js';
 
 /** Former revisions whose counts a segment keeps: one for each listing that is under way. */
 const FORMER_COUNTS = 16;
@@ -55,7 +55,8 @@ export class KeyCounts {
    */
   count(space: Space, counting: Counting, done: (count: number | null) => void): void {
     const { range, revision, untilMs } = counting;
-    const name = nameOf(space, revision, range);
+    // The retry of a delete also counts keys that were in doubt.
+    const name = (counting.isForDelete === true ? 'delete ' : '') + nameOf(space, revision, range);
     const isKept = this.segmentsOf(space) !== null && this.rows.stateOf(space, true).doubted === 0;
     const resume = (progress: Progress | null): void => {
       if (progress !== null && isKept) this.note(name, progress);
@@ -137,9 +138,10 @@ export class KeyCounts {
     const { range, revision, untilMs } = counting;
     let count = 0;
     let rest: Key | null = null;
-    const isInDoubt = counting.isForDelete !== true && this.rows.stateOf(space, true).doubted > 0;
+    const isInDoubt = this.rows.stateOf(space, true).doubted > 0;
     const visit = (version: KeyVersion): boolean => {
-      if (isInDoubt && isLostVersion(version)) throw version.damage;
+      const isLost = counting.isForDelete !== true && isLostVersion(version);
+      if (isLost && (isInDoubt || version.damage instanceof DoubtedVersion)) throw version.damage;
       if (count === STEP_KEYS || this.host.now > untilMs) rest = version.key;
       else count += 1;
       return rest === null;

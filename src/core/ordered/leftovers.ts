@@ -4,7 +4,7 @@ import type { EntryWrite } from '../protocol/entry.js';
 import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { blockRow, newerRow, Row } from './rows.js';
+import { blockRow, newerRow, Row, searchedUpTo } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** Most rows of one page. */
@@ -20,8 +20,9 @@ interface Search {
 
 /**
  * Removes the rows that the state of a namespace does not name: the history from before a lost
- * state, and each `newerRow` of a sweep that has ended. Each primary looks for them once, because
- * the former one may not have finished. It removes one page of a namespace in each tick.
+ * state, the blocks that `LostSweeps` has kept, and each `newerRow` of a sweep that has ended. Each
+ * primary looks for them once, because the former one may not have finished. It removes one page
+ * of a namespace in each tick.
  */
 export class Leftovers {
   private readonly searches = new Map<Key, Search>();
@@ -44,6 +45,8 @@ export class Leftovers {
 
   tick(space: Space): void {
     const { spaces, log, searches } = this;
+    // A suspended tombstone needs its blocks and each `newerRow`.
+    if (searchedUpTo(spaces.rows.stateOf(space, false).doubt) > 0) return;
     const search = searches.get(space.prefix) ?? this.begin(space);
     const [range] = search.ranges;
     if (range === undefined || search.sequence > log.commitPoint) return;

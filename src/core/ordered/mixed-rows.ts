@@ -8,6 +8,7 @@ import { covers } from '../records/range-lists.js';
 import { bare } from '../records/stored-value.js';
 import { isUserKey } from '../view/namespace.js';
 import {
+  doubtedBy,
   EMPTY_ROW,
   keyOfNewest,
   type LeaseRow,
@@ -20,7 +21,7 @@ import {
   Row,
   spareRow,
   type Sweep,
-  sweepRowsOf,
+  sweepRows,
   unpackDoubt,
   unpackFormer,
   unpackLease,
@@ -42,7 +43,7 @@ export class MixedRows {
   private modified: Revision = 0;
   /** Revision in the row of the state. */
   private stored: Revision = 0;
-  private sweep: Sweep | null = null;
+  private readonly sweeps: Sweep[] = [];
 
   constructor(
     private readonly store: StateStore,
@@ -59,20 +60,32 @@ export class MixedRows {
     };
     if (isUserKey(record.key)) this.visitKey(name, row, record.version);
     else if (name === Row.state) this.stored = unpackState(row).revision;
-    else if (name === Row.sweep || (name === Row.openSweep && this.read(Row.sweep) === 'damaged')) {
-      const sweep = (this.sweep = unpackSweep(row));
-      this.modified = Math.max(this.modified, sweep.revision);
-      for (const write of sweepRowsOf(sweep)) this.write(write, record.version);
+    else if (name.startsWith(Row.sweep) || name.startsWith(Row.openSweep)) {
+      this.visitSweep(name, record);
     } else if (name === Row.doubt || name === spareRow(Row.doubt)) {
-      this.modified = Math.max(this.modified, unpackDoubt(row));
+      this.modified = Math.max(this.modified, doubtedBy(unpackDoubt(row)));
     } else if (name.startsWith(Row.lease)) {
       put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '' }));
     } else if (!this.stays(name)) put(null);
   }
 
+  /** Makes the two rows of a range tombstone agree. */
+  private visitSweep(name: string, record: StoredRecord): void {
+    const { value, version } = record;
+    const [latest, open] = sweepRows(name.length - Row.sweep.length);
+    if (name === open && this.read(latest) !== 'damaged') {
+      if (this.read(latest) === null) this.write({ key: open, value: null }, version);
+      return;
+    }
+    const sweep = unpackSweep(bare(record));
+    this.sweeps.push(sweep);
+    this.modified = Math.max(this.modified, sweep.revision);
+    this.write({ key: latest, value }, version);
+    this.write({ key: open, value: sweep.ranges.length > 0 ? value : null }, version);
+  }
+
   private stays(name: string): boolean {
     if (name.startsWith(Row.value)) return this.isNewestValue(name);
-    if (name === Row.openSweep) return this.read(Row.sweep) !== null;
     return name.startsWith(Row.newer);
   }
 
@@ -92,8 +105,8 @@ export class MixedRows {
       this.write({ key: name, value: null }, version);
       return;
     }
-    const { sweep } = this;
-    if (sweep !== null && revision >= sweep.revision && covers(sweep.ranges, key)) {
+    for (const sweep of this.sweeps) {
+      if (revision < sweep.revision || !covers(sweep.ranges, key)) continue;
       this.write({ key: newerRow(key, sweep.revision), value: EMPTY_ROW }, version);
     }
     const moved = [{ key, from: 0, to: lease }];

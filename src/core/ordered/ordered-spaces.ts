@@ -31,6 +31,7 @@ import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { Leftovers } from './leftovers.js';
+import { LostSweeps } from './lost-sweeps.js';
 import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
@@ -48,12 +49,10 @@ import {
   packState,
   Row,
   skippedTo,
-  type SpaceState,
   type Sweep,
   sweepRowsOf,
   withSpares,
 } from './rows.js';
-import { SweepSearch } from './sweep-search.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions, rangesOf } from './transactions.js';
@@ -89,8 +88,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly restores: Restores;
   private readonly sweeps: Sweeps;
   private readonly leftovers: Leftovers;
-  /** By namespace, while its range tombstone is lost. */
-  private readonly searches = new Map<Key, SweepSearch>();
+  private readonly lostSweeps: LostSweeps;
 
   constructor(
     private readonly log: OrderedLog,
@@ -116,9 +114,14 @@ export class OrderedSpaces implements SpaceWriter {
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
     this.leftovers = new Leftovers(this, log, this.reader, this.history);
+    this.lostSweeps = new LostSweeps(this.rows, this.reader, host);
     this.sweeps = new Sweeps(this, log, host, this.reader, {
       isDelayed: (space) => this.history.delaysSweep(space),
-      onEnded: (space) => this.leftovers.lookAgain(space),
+      onEnded: (space) => {
+        this.leftovers.lookAgain(space);
+        // Before the next large delete, because those may follow each other without a pause.
+        this.endSuspension(space);
+      },
     });
     this.counts = new KeyCounts(this.rows, this.reader, host, (space) =>
       this.restores.isUnderWay(space) ? null : log.segmentsOf(space),
@@ -148,9 +151,8 @@ export class OrderedSpaces implements SpaceWriter {
       if (this.log.mayAct) this.replaceLostState(space);
       const pending = this.rows.pendingAt(space, Row.state);
       if (pending > 0) this.log.awaits(pending, request, operation, 'again');
-      else if (this.searches.get(space.prefix)?.isOver === false) {
-        this.awaitSweep(request, operation, space);
-      } else throw error;
+      else if (this.lostSweeps.isSearching(space)) this.awaitSweep(request, operation, space);
+      else throw error;
     }
   }
 
@@ -333,6 +335,7 @@ export class OrderedSpaces implements SpaceWriter {
     for (const space of this.log.spaces) {
       this.host.guarded(() => {
         this.replaceLostState(space);
+        this.endSuspension(space);
         if (this.restores.isUnderWay(space)) return;
         this.skipLostRevisions(space);
         this.host.guarded(() => this.leases.tick(space));
@@ -346,33 +349,25 @@ export class OrderedSpaces implements SpaceWriter {
 
   private replaceLostState(space: Space): void {
     const state = this.rows.afterLoss(space, this.log.version + 1);
-    const isSweepLost = state !== null && this.rows.isSweepLost(space);
-    if (!isSweepLost) this.searches.delete(space.prefix);
-    const written = isSweepLost ? this.foundSweep(space, state) : [];
-    if (state === null || written === null) return;
-    written.push({ key: Row.state, value: packState(state) });
+    const next = state && this.lostSweeps.replacement(space, state);
+    if (state === null || next === null) return;
     // It is unknown which parts a restore has written, if its revisions are skipped.
     const isSkipped = state.compacted === state.revision && this.restores.isUnderWay(space);
-    if (isSkipped) written.push(doubtRowOf(state.revision + 1));
+    const doubt = isSkipped ? { ...next.doubt, final: state.revision + 1 } : next.doubt;
+    const written = next.sweep ? sweepRowsOf(next.sweep, doubt) : [];
+    written.push({ key: Row.state, value: packState(state) }, doubtRowOf(doubt));
     this.logRows(null, space, written, answerAt(state.revision));
     this.leftovers.lookAgain(space);
   }
 
-  /** Returns the writes that replace a lost range tombstone, or null if they are not known yet. */
-  private foundSweep(space: Space, state: SpaceState): EntryWrite[] | null {
-    const { epoch, replicas, target } = this.host.running.rows[space.bucket]!;
-    const known = this.searches.get(space.prefix);
-    const search =
-      known?.epoch === epoch ? known : new SweepSearch(this.reader, space, state, epoch);
-    this.searches.set(space.prefix, search);
-    search.advance();
-    if (!search.isOver) return null;
-    const { revision, ranges } = search;
-    const written = sweepRowsOf({ revision, ranges, counts: new Map(), user: '' });
-    if (ranges.length > 0) return written;
-    // A doubt is final, and a replica that is away may have the tombstone.
-    if (!target.every((server) => replicas.includes(server))) return null;
-    return [...written, doubtRowOf(Math.max(revision, state.doubted))];
+  private endSuspension(space: Space): void {
+    this.host.guarded(() => {
+      const written = this.lostSweeps.endOfSuspension(space);
+      if (written === null) return;
+      this.logRows(null, space, written, answerAt(this.rows.stateOf(space, false).revision));
+      // Transactions under way have taken the keys in doubt for existing ones.
+      this.readSets.onLogged(space.prefix, { versions: [], deleted: [{ start: '', end: '' }] });
+    });
   }
 
   private replaceLostRows(space: Space): void {
@@ -387,7 +382,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.restores.end();
     this.sweeps.end();
     this.leftovers.end();
-    this.searches.clear();
+    this.lostSweeps.end();
     this.rows.clear();
     this.former.forget();
     this.newest.end();
@@ -472,7 +467,8 @@ export class OrderedSpaces implements SpaceWriter {
       const { prefix, change } = this.logged.get(at) ?? {};
       if (prefix === space.prefix && change && isChangedBy(ranges, change)) return at;
     }
-    return 0;
+    // The end of a suspension hides keys without a transaction.
+    return this.rows.pendingAt(space, Row.doubt);
   }
 
   release(space: Space, request: number): void {
@@ -526,7 +522,8 @@ export class OrderedSpaces implements SpaceWriter {
     assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
     const written = rowsOf(versions, before, this.log.clockMs, ranges);
-    for (const { key, value } of [...sweepRowsOf({ user, ...large, revision }), ...more]) {
+    const tombstone = sweepRowsOf({ user, ...large, revision }, before.state.doubt);
+    for (const { key, value } of [...tombstone, ...more]) {
       written.push({ key: prefix + key, value });
     }
     const { block } = headOf(written[0] as TransactionWrite);

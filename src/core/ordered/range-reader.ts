@@ -33,7 +33,7 @@ import {
   type SpaceState,
   unpackVersion,
 } from './rows.js';
-import type { SpaceRows } from './space-rows.js';
+import { doubtOf, type SpaceRows } from './space-rows.js';
 
 const NO_BYTES = new Uint8Array(0);
 const PAGE_BYTES = 512 * 1024;
@@ -196,7 +196,7 @@ export class RangeReader {
     { isReverse = false, since }: Vantage & { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
-    const { sweep, revision: newest } = this.rows.stateOf(space, true);
+    const { sweep, doubt, doubted, revision: newest } = this.rows.stateOf(space, true);
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
@@ -210,11 +210,15 @@ export class RangeReader {
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
       if (version === undefined) return true;
       const stored = isLostVersion(version) ? !damage && unpackVersion(key, bytes) : version;
-      return (stored !== false && isHidden(sweep, stored, revision)) || visit(version);
+      if (stored !== false && isHidden(sweep, stored, revision)) return true;
+      // A suspension may have ended during this read, which lacks that tombstone.
+      const wasDoubted = !isLostVersion(version) && version.modified < doubted;
+      return visit(wasDoubted ? lostVersion(key, doubtOf(space, key), version.lease) : version);
     };
     const isSwept =
       sweep !== null && sweep.revision <= revision && sweep.ranges[0]!.lease === undefined;
-    const hidden = isSwept ? inside(sweep.ranges, range) : [];
+    // The index of a resumed tombstone lacks the keys that were written during its suspension.
+    const hidden = isSwept && doubt.resumed === null ? inside(sweep.ranges, range) : [];
     const parts = [...hidden, ...outside(hidden, range)].toSorted((one, other) =>
       one.start < other.start === isReverse ? 1 : -1,
     );

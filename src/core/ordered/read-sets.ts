@@ -28,7 +28,9 @@ export function rangeQueueOf({ prefix }: Space): Key {
   return `${prefix}\0`;
 }
 
-export function isChangedBy(ranges: RangeList, { versions, deleted }: Change): boolean {
+type Changed = Pick<Change, 'versions' | 'deleted'>;
+
+export function isChangedBy(ranges: RangeList, { versions, deleted }: Changed): boolean {
   if (deleted?.some((range) => meets(ranges, range)) === true) return true;
   return versions.some(({ key }) => covers(ranges, key));
 }
@@ -72,7 +74,7 @@ export class ReadSets {
     return this.open.get(prefix)?.has(request) === true;
   }
 
-  onLogged(prefix: Key, change: Change): void {
+  onLogged(prefix: Key, change: Changed): void {
     if (this.open.size === 0) return;
     for (const set of this.open.get(prefix)?.values() ?? []) {
       set.isChanged ||= isChangedBy(set.ranges, change);

@@ -34,15 +34,15 @@ import { STAMP_BYTES } from '../records/stored-value.js';
  *   00 00 s              the state: see `SpaceState`
  *   00 00 h REVISION     transactions from this one on: see `records/history-block.ts`
  *   00 00 p NUMBER       a part of the keys of deleted ranges: see there, too
- *   00 00 w              the latest range tombstone: see `Sweep`
- *   00 00 o              the same, only while it hides rows
+ *   00 00 w LEVEL        the latest range tombstone: see `Sweep` and `sweepRows`
+ *   00 00 o LEVEL        the same, only while it hides rows
  *   00 00 n REVISION KEY a key in its ranges that is newer than it: see `newerRow`
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
  *   00 00 r              exists while a backup is being restored: see `Restores`
  *   00 00 b NUMBER       that backup
- *   00 00 u              exists after the loss of a range tombstone: see `SpaceState.doubted`
+ *   00 00 u              exists after the loss of a range tombstone: see `Doubt`
  *   00 00 S, U, R        the spares of s, u and r: see `SPARED_ROWS`
  */
 export const Row = {
@@ -121,22 +121,77 @@ function packSweep({ revision, ranges, counts, user, isExpiry = false }: Sweep):
   return packer.take();
 }
 
+/** Names of the two rows of a range tombstone. `level`: the number of suspended ones before it. */
+export function sweepRows(level: number): [latest: string, open: string] {
+  const suffix = '+'.repeat(level);
+  return [Row.sweep + suffix, Row.openSweep + suffix];
+}
+
+/** Name of the row of the latest range tombstone that is not suspended. */
+export function sweepRow({ doubt }: SpaceState): string {
+  return sweepRows(doubt.suspended.length)[0];
+}
+
 /** Returns the writes, without the prefix, that store a range tombstone or its end. */
-export function sweepRowsOf(sweep: Sweep): EntryWrite[] {
+export function sweepRowsOf(sweep: Sweep, { suspended }: Doubt): EntryWrite[] {
   const value = packSweep(sweep);
+  const [latest, open] = sweepRows(suspended.length);
   return [
-    { key: Row.sweep, value },
-    { key: Row.openSweep, value: sweep.ranges.length > 0 ? value : null },
+    { key: latest, value },
+    { key: open, value: sweep.ranges.length > 0 ? value : null },
   ];
 }
 
-/** Returns the write, without the prefix, that stores `SpaceState.doubted`. */
-export function doubtRowOf(doubted: Revision): EntryWrite {
-  return { key: Row.doubt, value: packed([doubted]) };
+/** Returns a range tombstone without counts and user; by default one that has ended. */
+export function bareSweep(revision: Revision, ranges: RangeList = []): Sweep {
+  return { revision, ranges, counts: new Map(), user: '' };
 }
 
-export function unpackDoubt(bytes: Uint8Array): Revision {
-  return new Unpacker(bytes).number();
+/** Where the search for a lost range tombstone begins. */
+export interface LostSweep {
+  /** The latest revision that it can have. */
+  readonly revision: Revision;
+  /** True if revisions may have been skipped between the newest block and `revision`. */
+  readonly isSkipped: boolean;
+}
+
+/** The range tombstones that a namespace has lost: see `LostSweeps`. */
+export interface Doubt {
+  /** The latest revision that one can have of which no replica has a copy; 0: none. */
+  readonly final: Revision;
+  /** Tombstones that a replica may still have, the oldest first. */
+  readonly suspended: readonly LostSweep[];
+  /** Set while the open tombstone is one that was suspended. */
+  readonly resumed: LostSweep | null;
+}
+
+export const NO_DOUBT: Doubt = { final: 0, suspended: [], resumed: null };
+
+/** Returns `SpaceState.doubted`. */
+export function doubtedBy({ final, suspended }: Doubt): Revision {
+  return Math.max(final, suspended.at(-1)?.revision ?? 0);
+}
+
+/** Returns the revision up to which blocks stay stored for the search of a tombstone, or 0. */
+export function searchedUpTo({ suspended, resumed }: Doubt): Revision {
+  return (resumed ?? suspended.at(-1))?.revision ?? 0;
+}
+
+/** Returns the write, without the prefix, that stores a doubt. */
+export function doubtRowOf({ final, suspended, resumed }: Doubt): EntryWrite {
+  const lost = resumed === null ? suspended : [...suspended, resumed];
+  const numbers = lost.flatMap(({ revision, isSkipped }) => [revision, Number(isSkipped)]);
+  const isEmpty = final === 0 && lost.length === 0;
+  return { key: Row.doubt, value: isEmpty ? null : packed([final, suspended.length, ...numbers]) };
+}
+
+export function unpackDoubt(bytes: Uint8Array | null | undefined): Doubt {
+  if (!bytes) return NO_DOUBT;
+  const from = new Unpacker(bytes);
+  const lost = (): LostSweep => ({ revision: from.number(), isSkipped: from.number() > 0 });
+  const final = from.number();
+  const suspended = Array.from({ length: from.number() }, lost);
+  return { final, suspended, resumed: from.isAtEnd ? null : lost() };
 }
 
 export function unpackSweep(bytes: Uint8Array): Sweep {
@@ -190,9 +245,10 @@ export interface SpaceState {
   readonly sweep: Sweep | null;
   /**
    * Versions before this revision are *in doubt*: a range tombstone that is lost may have deleted
-   * them. They stay stored, and count as lost. It is in a row of its own, too.
+   * them. They stay stored, and count as lost. It follows from `doubt`, which has its own row.
    */
   readonly doubted: Revision;
+  readonly doubt: Doubt;
 }
 
 export const NO_STATE: SpaceState = {
@@ -209,6 +265,7 @@ export const NO_STATE: SpaceState = {
   trimmedParts: 0,
   sweep: null,
   doubted: 0,
+  doubt: NO_DOUBT,
 };
 
 /** Returns the state that continues at `revision`, if that is later. */
@@ -459,6 +516,7 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     })),
     sweep: null,
     doubted: 0,
+    doubt: NO_DOUBT,
   };
 }
 
@@ -607,6 +665,15 @@ export function standInRow(revision: Revision, exists: boolean, lease: LeaseId =
   return row.take().slice(STAMP_BYTES);
 }
 
+/**
+ * Returns the stand-in for a version that a suspended tombstone may have deleted. Unlike others it
+ * has one write, and does not prove that the key existed. It still names its large value.
+ */
+export function doubtedStandIn({ revision, lease, apartBytes }: Former): Former {
+  const row = new Packer().number(revision).number(revision).number(1).int64(lease);
+  return unpackFormer(row.number(0).number(0).number(apartBytes).take());
+}
+
 /** Returns a row of a key, without its stamp, with an empty value. */
 export function withoutValue(former: Former): Uint8Array {
   const row = new Packer();
@@ -655,6 +722,6 @@ function describeRow(stored: Key, show: (key: Key) => string): string {
   if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
   if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
   if (row.startsWith(Row.deleted)) return `the deletion of key ${show(keyOfNewest(nameIn(row)))}`;
-  if (row === Row.sweep || row === Row.openSweep) return 'the last large delete';
+  if (sweepRows(0).some((name) => row.startsWith(name))) return 'the last large delete';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

@@ -11,14 +11,17 @@ import {
   visitRows,
 } from '../records/history-block.js';
 import { LostVersion, type StateStore } from '../protocol/outbox.js';
-import { covers, NO_RANGES } from '../records/range-lists.js';
+import { covers } from '../records/range-lists.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
   APART,
   type BareOf,
+  bareSweep,
   blockRow,
   deletedRow,
+  type Doubt,
+  doubtedBy,
   doubtRowOf,
   EMPTY_ROW,
   type Former,
@@ -30,6 +33,7 @@ import {
   leaseRow,
   newerRow,
   newestRow,
+  NO_DOUBT,
   NO_STATE,
   packState,
   Row,
@@ -40,6 +44,7 @@ import {
   standInRow,
   storedKey,
   type Sweep,
+  sweepRows,
   sweepRowsOf,
   unpackDoubt,
   unpackFormer,
@@ -163,12 +168,13 @@ export class SpaceRows {
     const name = newestRow(key);
     if (!this.isLostRecord(storedKey(space.prefix, name))) return false;
     if (!isCommitted && this.pendingAt(space, name) > 0) return false;
-    const { sweep } = this.stateOf(space, isCommitted);
+    const { sweep, doubt } = this.stateOf(space, isCommitted);
     if (sweep === null || !covers(sweep.ranges, key)) return false;
     const has = (row: string): boolean => {
       if (!isCommitted) return this.has(space, row);
       return this.isLostRecord(space.prefix + row) || this.committed(space, row) !== null;
     };
+    if (doubt.resumed !== null && has(newerRow(key, doubt.resumed.revision))) return false;
     const { lease } = sweep.ranges[0]!;
     return !has(newerRow(key, sweep.revision)) && (lease === undefined || has(heldRow(lease, key)));
   }
@@ -183,14 +189,20 @@ export class SpaceRows {
    * - If the newest block is lost, or the state and its spare: after all revisions that it can have
    *   had, without history. `unused`: a version that the log has not assigned, which is higher than
    *   every revision and every number of a part.
-   * - If the range tombstone is lost: without it. The same entry must replace it.
+   * - If the range tombstone is lost: without it. The same entry must replace or suspend it.
+   * - If the doubt is lost: with all versions in doubt, and without the tombstone, whose rows only
+   *   the doubt names. The same entry must replace both.
    */
   afterLoss(space: Space, unused: Version): SpaceState | null {
     if (this.committedStates.has(space.prefix) || this.pendingIn(space) > 0) return null;
-    const isSweepLost = this.isSweepLost(space);
     const skipped = this.skippedState(space, unused);
-    if (skipped === null && !isSweepLost) return null;
-    return this.completed(space, skipped ?? this.storedState(space), !isSweepLost);
+    if (this.isPairLost(space, Row.doubt)) {
+      const state = skipped ?? this.storedState(space);
+      return withDoubt(state, { ...NO_DOUBT, final: state.revision + 1 });
+    }
+    const doubt = unpackDoubt(this.committed(space, Row.doubt));
+    if (!this.isSweepLost(space, doubt)) return skipped && this.completed(space, skipped);
+    return withDoubt(skipped ?? this.storedState(space), doubt);
   }
 
   private skippedState(space: Space, unused: Version): SpaceState | null {
@@ -214,16 +226,19 @@ export class SpaceRows {
   }
 
   /** Adds the parts of the state that have rows of their own. */
-  private completed(space: Space, state: SpaceState, withSweep = true): SpaceState {
-    const sweep = withSweep ? openSweep(this.committed(space, Row.sweep)) : null;
-    if (this.isPairLost(space, Row.doubt)) return { ...state, sweep, doubted: state.revision + 1 };
-    const doubt = this.committed(space, Row.doubt);
-    return { ...state, sweep, doubted: doubt === null ? 0 : unpackDoubt(doubt) };
+  private completed(space: Space, state: SpaceState): SpaceState {
+    const doubt = unpackDoubt(this.committed(space, Row.doubt));
+    return { ...withDoubt(state, doubt), sweep: this.storedSweep(space, doubt) };
   }
 
-  /** True if a range tombstone hides rows, and both of its own rows are lost. */
-  isSweepLost({ prefix }: Space): boolean {
-    return this.isLostRecord(prefix + Row.sweep) && this.isLostRecord(prefix + Row.openSweep);
+  /** Returns the committed range tombstone that follows the suspended ones, unless it has ended. */
+  storedSweep(space: Space, { suspended }: Doubt): Sweep | null {
+    return openSweep(this.committed(space, sweepRows(suspended.length)[0]));
+  }
+
+  /** True if that tombstone hides rows, and both of its own rows are lost. */
+  isSweepLost({ prefix }: Space, { suspended }: Doubt): boolean {
+    return sweepRows(suspended.length).every((name) => this.isLostRecord(prefix + name));
   }
 
   /** Returns the writes that replace lost rows of which the state has a copy. */
@@ -232,20 +247,19 @@ export class SpaceRows {
       this.isLost(space, name) || this.isLost(space, copy);
     const written: EntryWrite[] = [];
     if (isHurt(Row.restore)) written.push({ key: Row.restore, value: EMPTY_ROW });
-    if (isHurt(Row.state)) {
-      written.push({ key: Row.state, value: packState(this.stateOf(space, false)) });
-    }
-    if (isHurt(Row.doubt)) written.push(doubtRowOf(this.stateOf(space, false).doubted));
-    if (isHurt(Row.sweep, Row.openSweep)) {
-      const { sweep, revision } = this.stateOf(space, false);
-      const row = sweep === null ? this.newest(space, Row.sweep) : null;
-      const ended = { revision, ranges: NO_RANGES, counts: new Map(), user: '' };
-      written.push(...sweepRowsOf(sweep ?? (row === null ? ended : unpackSweep(row))));
+    const state = this.stateOf(space, false);
+    const { sweep, revision, doubt } = state;
+    if (isHurt(Row.state)) written.push({ key: Row.state, value: packState(state) });
+    if (isHurt(Row.doubt)) written.push(doubtRowOf(doubt));
+    const [latest, open] = sweepRows(doubt.suspended.length);
+    if (isHurt(latest, open)) {
+      const row = sweep === null ? this.newest(space, latest) : null;
+      written.push(...sweepRowsOf(sweep ?? (row ? unpackSweep(row) : bareSweep(revision)), doubt));
     }
     return written;
   }
 
-  private isPairLost({ prefix }: Space, name: string): boolean {
+  isPairLost({ prefix }: Space, name: string): boolean {
     return this.isLostRecord(prefix + name) && this.isLostRecord(prefix + spareRow(name));
   }
 
@@ -253,7 +267,9 @@ export class SpaceRows {
     const { bucket, prefix } = space;
     const key = prefix + name;
     const isLost = this.isLostRecord(key);
-    if (isLost && name === Row.sweep) return this.committed(space, Row.openSweep);
+    if (isLost && name.startsWith(Row.sweep)) {
+      return this.committed(space, name.replace(Row.sweep, Row.openSweep));
+    }
     const isSpared = isLost && SPARED_ROWS.includes(name);
     const spare = isSpared ? this.store().get(bucket, prefix + spareRow(name)) : undefined;
     const record = spare ?? this.store().get(bucket, key);
@@ -391,12 +407,14 @@ export class SpaceRows {
   }
 }
 
-/** Returns the failure of a read of a version that is in doubt. */
-export function doubtOf({ bucket, prefix }: Space, key: Key): LostVersion {
+/** The failure of a read of a version that is in doubt. */
+export class DoubtedVersion extends LostVersion {}
+
+export function doubtOf({ bucket, prefix }: Space, key: Key): DoubtedVersion {
   const why =
     'may have been deleted by a large delete of which every copy was damaged; ' +
     'write or delete the key; a backup still has its value';
-  return new LostVersion(bucket, why, prefix + newestRow(key));
+  return new DoubtedVersion(bucket, why, prefix + newestRow(key));
 }
 
 /** Returns the state after a write to the namespace. */
@@ -422,22 +440,27 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       trimmedParts,
       sweep,
       doubted,
+      doubt: state.doubt,
     };
+  }
+  if (key.startsWith(Row.doubt, SPACE_BYTES)) {
+    return withDoubt(state, unpackDoubt(value?.subarray(STAMP_BYTES)));
   }
   if (value === null) return state;
   if (key.startsWith(Row.sweep, SPACE_BYTES)) {
     return { ...state, sweep: openSweep(value.subarray(STAMP_BYTES)) };
   }
-  if (key.startsWith(Row.doubt, SPACE_BYTES)) {
-    return { ...state, doubted: unpackDoubt(value.subarray(STAMP_BYTES)) };
-  }
   if (!key.startsWith(Row.state, SPACE_BYTES)) return state;
-  const { sweep, doubted } = state;
-  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep, doubted };
+  const { sweep, doubted, doubt } = state;
+  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep, doubted, doubt };
   if (stored.block === 0) return stored;
   const { revision, blockBytes, deleted } = state;
   const historyBytes = stored.historyBytes + blockBytes;
   return { ...stored, revision, historyBytes, blockBytes, deleted };
+}
+
+function withDoubt(state: SpaceState, doubt: Doubt): SpaceState {
+  return { ...state, doubt, doubted: doubtedBy(doubt) };
 }
 
 /** Returns the sweep in a row, unless it has ended. */

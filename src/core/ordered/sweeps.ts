@@ -6,10 +6,20 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
+import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, Row, sweepRowsOf, unpackFormer } from './rows.js';
+import {
+  bareSweep,
+  beforeNewest,
+  doubtRowOf,
+  keyOfNewest,
+  type SpaceState,
+  sweepRow,
+  sweepRowsOf,
+  unpackFormer,
+} from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** Keys of an entry. Each replica reads their rows in one step, which takes about 10 ms. */
@@ -95,9 +105,10 @@ export class Sweeps {
 
   private advance(space: Space): void {
     const { spaces, log, host, running } = this;
-    const { sweep, revision: newest } = spaces.rows.stateOf(space, false);
+    const state = spaces.rows.stateOf(space, false);
+    const { sweep } = state;
     // Pages have only committed rows.
-    if (sweep === null || spaces.rows.pendingAt(space, Row.sweep) > 0) {
+    if (sweep === null || spaces.rows.pendingAt(space, sweepRow(state)) > 0) {
       running.delete(space.prefix);
       return;
     }
@@ -108,7 +119,7 @@ export class Sweeps {
     if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
     const range = sweep.ranges[progress.range];
     if (range === undefined) {
-      spaces.logRows(null, space, sweepRowsOf({ ...sweep, ranges: [] }), answerAt(newest));
+      spaces.logRows(null, space, endOf(state), answerAt(state.revision));
       this.callbacks.onEnded(space);
       return;
     }
@@ -140,6 +151,13 @@ export class Sweeps {
     if (this.running.get(prefix) !== progress || !this.log.mayAct) return false;
     return this.log.spaces.some((one) => one.prefix === prefix);
   }
+}
+
+/** Returns the writes that end the open sweep. */
+function endOf({ sweep, doubt, revision }: SpaceState): EntryWrite[] {
+  if (doubt.resumed === null) return sweepRowsOf({ ...sweep!, ranges: [] }, doubt);
+  // Later tombstones may have left parts: see `HistoryTrimmer.trimPart`.
+  return [...sweepRowsOf(bareSweep(revision), doubt), doubtRowOf({ ...doubt, resumed: null })];
 }
 
 function mayBeHeld({ bytes, damage }: NamedRow, { lease }: DeletedRange): boolean {

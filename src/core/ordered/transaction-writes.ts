@@ -17,10 +17,12 @@ import {
   type BlockPosition,
   blockRow,
   COPIED_BYTES,
+  doubtedStandIn,
   EMPTY_ROW,
   ENDED_LEASE,
   type Former,
   heldRow,
+  isUnknown,
   type LeaseRow,
   leaseRow,
   newerRow,
@@ -104,6 +106,12 @@ export function rowsOf(
       rows.push({ key: prefix + newerRow(key, sweep.revision), value: EMPTY_ROW });
     }
   }
+  for (const lost of state.doubt.suspended) {
+    for (const one of versions) {
+      if (one.value === null) continue;
+      rows.push({ key: prefix + newerRow(one.key, lost.revision), value: EMPTY_ROW });
+    }
+  }
   const key = storedKey(prefix, newestRow(versions[0]!.key));
   return [{ key, value }, ...rows];
 }
@@ -111,7 +119,7 @@ export function rowsOf(
 /** Returns the rows that move hidden keys into the next part of the history. */
 export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): EntryWrite[] {
   const { prefix, state } = before;
-  const { revision } = state.sweep!;
+  const { revision, ranges } = state.sweep!;
   const parts = state.parts + 1;
   const versions = keys.map((key) => deletionOf(key, revision));
   const rows = [{ key: prefix + Row.state, value: packState({ ...state, parts }) }];
@@ -123,7 +131,10 @@ export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): 
     if (isRead || former === null || former.apartBytes > 0) return former;
     return { ...former, row: withoutValue(former) };
   };
-  packKeys(versions, { revision, block: -parts }, { ...before, formerOf }, rows);
+  // The id of the ended lease may have been granted again during a suspension.
+  const leaseOf = (lease: LeaseId) =>
+    state.doubt.resumed !== null && lease === ranges[0]!.lease ? null : before.leaseOf(lease);
+  packKeys(versions, { revision, block: -parts }, { ...before, formerOf, leaseOf }, rows);
   return [{ key: prefix + newestRow(keys[0]!), value: packer.end() }, ...rows];
 }
 
@@ -152,7 +163,7 @@ export function namesOf(part: Uint8Array, number: number): Uint8Array | null {
 function packKeys(
   versions: readonly KeyVersion[],
   position: BlockPosition,
-  { prefix, formerOf, leaseOf }: Before,
+  { prefix, state, formerOf, leaseOf }: Before,
   rows: EntryWrite[],
 ): number {
   const moved: MovedKey[] = [];
@@ -162,7 +173,9 @@ function packKeys(
     const { key, value, lease, modified } = version;
     assert(modified === position.revision, 'a version has the revision of its transaction');
     const name = newestRow(key);
-    const former = formerOf(name);
+    const stored = formerOf(name);
+    const isDoubted = state.doubted > 0 && isUnknown(stored, state);
+    const former = isDoubted && state.doubt.suspended.length > 0 ? doubtedStandIn(stored!) : stored;
     const kept = last?.get(key);
     // A key that the transaction creates and deletes gets no row.
     if (kept !== undefined && (kept !== version || (value === null && !former?.created))) {
@@ -175,7 +188,13 @@ function packKeys(
     if (value !== null && value.length > COPIED_BYTES) {
       rows.push({ key: prefix + valueRow(key, position.revision), value: packed([], value) });
     }
-    const formerLease = former?.lease ?? 0;
+    let formerLease = former?.lease ?? 0;
+    // The lost tombstone may have ended its lease, so the key may not count for one with that id.
+    if (isDoubted && formerLease !== 0) {
+      if (formerLease !== lease)
+        rows.push({ key: prefix + heldRow(formerLease, key), value: null });
+      formerLease = 0;
+    }
     if (formerLease !== lease) moved.push({ key, from: formerLease, to: lease });
     replacedBytes += former?.apartBytes ?? 0;
   }

@@ -14,7 +14,7 @@ import {
   type Step,
   stepsIn,
 } from '../common/ordered.js';
-import { newestRow, readableFrom, Row, unpackSweep } from './rows.js';
+import { newestRow, readableFrom, sweepRow, unpackSweep } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, Result } from '../common/operation.js';
@@ -154,7 +154,8 @@ export class OrderedTransactions {
       isRetry: hasChanged,
     };
     // Counting millions of keys in the history would outlast each attempt.
-    const row = hasChanged ? this.spaces.rows.committed(space, Row.sweep) : null;
+    const { rows } = this.spaces;
+    const row = hasChanged ? rows.committed(space, sweepRow(rows.stateOf(space, true))) : null;
     const sweep = row && unpackSweep(row);
     const known = sweep?.revision === revision ? { counts: sweep.counts } : {};
     reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
@@ -200,7 +201,9 @@ export class OrderedTransactions {
     const { host, log, spaces } = this;
     if (spaces.rows.bareVersionOf(space, lock.key, false)?.created === lock.created) return false;
     const { rows } = spaces;
-    const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
+    const pending =
+      rows.pendingAt(space, newestRow(lock.key)) ||
+      rows.pendingAt(space, sweepRow(rows.stateOf(space, false)));
     if (pending > 0) log.awaits(pending, request, operation, 'again');
     else if (!log.parksIfUnleased(request, operation)) {
       host.refuse(request, log.id, Code.LockLost, LOCK_LOST);

@@ -364,14 +364,19 @@ export class Leases {
       this.report(request, operation, space, lease);
       return;
     }
+    const { doubted } = this.spaces.rows.stateOf(space, true);
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
     const start = heldRow(lease, '');
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { identity } = operation;
       const held = rows?.map(({ name }) => heldKeyIn(name)) ?? null;
+      // A suspended tombstone may have deleted keys of the page since.
+      const isStale =
+        doubted > 0 &&
+        this.reader.unlessDamaged(() => this.spaces.rows.stateOf(space, true).doubted) !== doubted;
       if (held === null || !this.areCertain(space, held))
         host.onDamaged(request, operation, log.id);
-      else if (!log.mayAnswer(request)) host.route(request, operation);
+      else if (isStale || !log.mayAnswer(request)) host.route(request, operation);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         const page = { held, isFirst: after === '', hasMore };
         this.report(request, operation, space, lease, page);

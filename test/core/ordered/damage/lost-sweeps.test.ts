@@ -1,5 +1,5 @@
 // An unfinished large delete or restore loses the rows that describe it (D7).
-import { expect, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../../src/core/common/codes.js';
 import { Operation } from '../../../../src/core/common/operation.js';
@@ -10,7 +10,16 @@ import {
   PLAIN_READ,
   type Step,
 } from '../../../../src/core/common/ordered.js';
-import { blockRow, Row, spareRow } from '../../../../src/core/ordered/rows.js';
+import { RangeReader } from '../../../../src/core/ordered/range-reader.js';
+import {
+  blockRow,
+  leaseRow,
+  Row,
+  spareRow,
+  sweepRows,
+  unpackLease,
+} from '../../../../src/core/ordered/rows.js';
+import { bare } from '../../../../src/core/records/stored-value.js';
 import type { Cluster } from '../../cluster.js';
 import { rowOf, viewOf } from '../../views.js';
 import {
@@ -154,20 +163,224 @@ test.each([
   expect(keysOf(ask(cluster, read(only('z')), 3))).toEqual(['z']);
 });
 
-test('no key comes into doubt while a replica is away that has the delete', () => {
-  const cluster = during(HISTORY, (one) => {
-    one.pass(300);
-    for (const { store } of one.nodes.values()) {
-      for (const row of [...TOMBSTONE, blockRow(2)]) store.damaged.add(PREFIX + row);
+describe('while the only replica that has the delete is away', () => {
+  afterEach(() => void jest.restoreAllMocks());
+  const LOST = [...TOMBSTONE, blockRow(2)];
+  const countOf = (cluster: Cluster) => ask(cluster, counting()).ordered?.results[0]?.count;
+
+  function damage(cluster: Cluster, servers: number[], rows: readonly string[]): void {
+    for (const server of servers) {
+      for (const row of rows) cluster.node(server).store.damaged.add(PREFIX + row);
     }
-    failOver(one, 3, [2, 3], [2, 3, 4]);
-    one.pass(1500);
-    return one;
+  }
+
+  function suspended(history = HISTORY): Cluster {
+    return during(history, (cluster) => {
+      cluster.pass(300);
+      damage(cluster, [2, 3], LOST);
+      cluster.lost = ({ from, to }) => from === 1 || to === 1;
+      failOver(cluster, 3, [2, 3], [2, 3, 1]);
+      cluster.pass(5000);
+      return cluster;
+    });
+  }
+
+  function bringBack(cluster: Cluster): void {
+    cluster.lost = () => false;
+    cluster.pass(8000);
+    failOver(cluster, 6, [2, 3, 1]);
+    cluster.pass(3000);
+  }
+
+  test('only older keys fail, also after a failover', () => {
+    const cluster = suspended();
+    expect(keysOf(ask(cluster, read(NEW)))).toHaveLength(10);
+    const write = asked(transaction([put('z', '')]));
+    const { ordered } = ask(cluster, write);
+    failOver(cluster, 4, [3, 2], [3, 2, 1]);
+    cluster.pass(5000);
+    expect(ask(cluster, write, 3)).toMatchObject({ code: Code.Ok, ordered });
+    expect(keysOf(ask(cluster, read(NEW), 3))).toHaveLength(11);
+    for (const key of 'bg') expect(ask(cluster, read(only(key)), 3).code).toBe(Code.Damaged);
+    bringBack(cluster);
+    expect(keysOf(ask(cluster, read(OLD)))).toEqual(Array.from('fghi'));
   });
-  expect(ask(cluster, read(OLD)).detail).toMatch('the last large delete');
-  cluster.node(3).store.damaged.clear();
-  cluster.pass(6000);
-  expect(keysOf(ask(cluster, read(OLD)))).toEqual(Array.from('fghi'));
+
+  test.each([[[]], [TOMBSTONE], [[Row.sweep, blockRow(2)]]])(
+    'writes heal keys, and its return without %j shows no deleted version',
+    (lost) => {
+      const cluster = suspended();
+      const writes = [
+        plain(OperationKind.Set, 'b'),
+        plain(OperationKind.Set, 'bb'),
+        plain(OperationKind.Delete, 'g'),
+        asked(deleting({ start: 'c', end: 'e' })),
+      ];
+      const results = writes.map((write) => ask(cluster, write));
+      damage(cluster, [1], lost);
+      bringBack(cluster);
+      expect(keysOf(ask(cluster, read(OLD)))).toEqual(['b', 'bb', 'f', 'h', 'i']);
+      expect(countOf(cluster)).toBe(15);
+      for (const [at, { found, previous, ordered }] of results.entries()) {
+        expect(ask(cluster, writes[at]!)).toMatchObject({
+          code: Code.Ok,
+          found,
+          previous,
+          ordered,
+        });
+      }
+      for (const revision of [3, 13]) {
+        for (const countOnly of [false, true]) {
+          for (const range of [only('b'), { start: 'b', end: 'c' }]) {
+            const options = { ...PLAIN_READ, revision, countOnly };
+            expect(ask(cluster, { type: 'read', range, options }).code).toBe(Code.Damaged);
+          }
+        }
+      }
+    },
+  );
+
+  test('later large deletes work, and their retries change no count', () => {
+    const cluster = suspended();
+    const range = { start: 'd', end: 'p' };
+    const removal = asked(deleting(range));
+    const { ordered } = ask(cluster, removal);
+    expect(ask(cluster, deleting({ start: 'p', end: 'v' })).code).toBe(Code.Ok);
+    expect(keysOf(ask(cluster, read({ start: 'd', end: '' })))).toEqual(['v', 'w']);
+    bringBack(cluster);
+    expect(keysOf(ask(cluster, read()))).toEqual(['v', 'w']);
+    expect(ask(cluster, removal)).toMatchObject({ code: Code.Ok, ordered });
+    const options = { ...PLAIN_READ, revision: 13, countOnly: true };
+    expect(ask(cluster, { type: 'read', range, options }).code).toBe(Code.Damaged);
+  });
+
+  test('a large lease expires (TTL)', () => {
+    const cluster = suspended();
+    ask(cluster, { type: 'grant', lease: 8, ttlMs: 2000 });
+    ask(cluster, transaction(Array.from('abcdefghijklm', (key) => put(`z${key}`, '', 8))));
+    expect(keysOf(ask(cluster, read(NEW)))).toHaveLength(23);
+    cluster.pass(2000);
+    expect(keysOf(ask(cluster, read(NEW)))).toHaveLength(10);
+  });
+
+  test('a later delete can be suspended, too', () => {
+    const cluster = suspended();
+    const release = holdSweeps();
+    ask(cluster, deleting({ start: 'n', end: 'v' }));
+    ask(cluster, transaction([put('z', LARGE)]));
+    damage(cluster, [2, 3], [...sweepRows(1), blockRow(13)]);
+    failOver(cluster, 4, [3, 2], [3, 2, 1]);
+    cluster.pass(20_000);
+    release();
+    expect(ask(cluster, read(only('p')), 3).code).toBe(Code.Damaged);
+    expect(keysOf(ask(cluster, read(only('z')), 3))).toEqual(['z']);
+    cluster.node(2).store.damaged.delete(PREFIX + blockRow(13));
+    bringBack(cluster);
+    expect(keysOf(ask(cluster, read()))).toEqual(Array.from('fghivwz'));
+  });
+
+  test('a resumed delete shows newer keys, and is not taken for a later one if lost again', () => {
+    const cluster = suspended();
+    ask(cluster, deleting(NEW));
+    ask(cluster, plain(OperationKind.Set, 'bb'));
+    const release = holdSweeps();
+    bringBack(cluster);
+    const keys = ['bb', ...Array.from('fghi')];
+    expect(keysOf(ask(cluster, read()))).toEqual(keys);
+    damage(cluster, [1, 2, 3], TOMBSTONE);
+    failOver(cluster, 7, [3, 1, 2]);
+    cluster.pass(1500);
+    release();
+    cluster.pass(1500);
+    expect(keysOf(ask(cluster, read(), 3))).toEqual(keys);
+  });
+
+  test.each([3, HISTORY.length])('its block outlasts a compaction after %i requests', (length) => {
+    const cluster = suspended(HISTORY.slice(0, length));
+    const { version } = ask(cluster, transaction([put('z', LARGE)]));
+    expect(ask(cluster, { type: 'compact', revision: version }).code).toBe(Code.Ok);
+    cluster.pass(10_000);
+    damage(cluster, [1], TOMBSTONE);
+    bringBack(cluster);
+    expect(keysOf(ask(cluster, read(OLD)))).toEqual(Array.from('fghi'));
+    for (const row of [blockRow(2), Row.doubt, ...sweepRows(1)]) {
+      expect(cluster.node(2).store.get(0, PREFIX + row)).toBeUndefined();
+    }
+  });
+
+  test('all keys come into doubt if the doubt is lost, too', () => {
+    const cluster = suspended();
+    ask(cluster, plain(OperationKind.Set, 'bb'));
+    damage(cluster, [2, 3], [Row.doubt, spareRow(Row.doubt)]);
+    failOver(cluster, 4, [3, 2], [3, 2, 1]);
+    cluster.pass(20_000);
+    bringBack(cluster);
+    expect(ask(cluster, read({ start: 'bb', end: 'c' })).code).toBe(Code.Damaged);
+    expect(ask(cluster, read(only('c'))).code).toBe(Code.Damaged);
+  });
+
+  test('older keys stay in doubt if it has lost the delete, too', () => {
+    const cluster = suspended();
+    damage(cluster, [1], LOST);
+    bringBack(cluster);
+    expect(ask(cluster, deleting(NEW)).code).toBe(Code.Ok);
+    expect(ask(cluster, read(only('b'))).code).toBe(Code.Damaged);
+  });
+
+  test('a key that is lost counts as deleted only if it is older', () => {
+    const cluster = suspended();
+    ask(cluster, plain(OperationKind.Set, 'bb'));
+    const release = holdSweeps();
+    bringBack(cluster);
+    damage(cluster, [1, 2, 3], ['bb', 'c']);
+    release();
+    cluster.pass(3000);
+    expect(ask(cluster, read(only('bb'))).code).toBe(Code.Damaged);
+    expect(ask(cluster, read(only('c'))).ordered?.results).toMatchObject([{ count: 0 }]);
+  });
+
+  test.each<OrderedRequest>([
+    read({ start: 'b', end: 'd' }),
+    deleting({ start: 'b', end: 'd' }),
+    { type: 'timeToLive', lease: 7, withKeys: true },
+  ])('$type sees no deleted key in a page from before the return', (request) => {
+    const keys = transaction(Array.from('abcdefghi', (key) => put(key, '', 7)));
+    const cluster = suspended(HISTORY.with(1, keys));
+    const { names } = RangeReader.prototype;
+    let deliver: (() => void) | undefined;
+    const spy = jest.spyOn(RangeReader.prototype, 'names');
+    spy.mockImplementation(function (this: RangeReader, space, after, done, ...rest) {
+      spy.mockRestore();
+      names.call(this, space, after, (...page) => (deliver = () => done(...page)), ...rest);
+    });
+    const operation = Operation.of({ ...asked(request), timeoutMs: 30_000 });
+    const number = cluster.submit(2, operation);
+    cluster.lost = () => false;
+    cluster.pass(8000);
+    expect(cluster.node(2).store.get(0, `${PREFIX}b`)).toBeUndefined();
+    deliver!();
+    cluster.pass(600);
+    expect(cluster.results.has(number)).toBe(true);
+    expect(keysOf(cluster.results.get(number))).toEqual([]);
+    expect(cluster.results.get(number)?.ordered?.leases[0]?.held ?? []).not.toContain('b');
+    expect(countOf(cluster)).toBe(14);
+  });
+
+  test('the keys of an ended lease do not count for a new one with its id', () => {
+    const [grant, , , ...later] = HISTORY;
+    const held = transaction(Array.from('abcdefghijklm', (key) => put(key, '', 7)));
+    const revoke = { type: 'revoke', lease: 7 } as const;
+    const cluster = suspended([grant!, held, revoke, ...later]);
+    expect(ask(cluster, read(only('c'))).code).toBe(Code.Damaged);
+    for (const write of [grant!, transaction([put('z', '', 7)]), plain(OperationKind.Set, 'b')]) {
+      expect(ask(cluster, write).code).toBe(Code.Ok);
+    }
+    bringBack(cluster);
+    const row = cluster.node(2).store.get(0, PREFIX + leaseRow(7))!;
+    expect(unpackLease(bare(row)).keys).toBe(1);
+    expect(ask(cluster, revoke).code).toBe(Code.Ok);
+    expect(keysOf(ask(cluster, read()))).toEqual(Array.from('bnopqrstuvw'));
+  });
 });
 
 test.each([{ lost: STATES }, { lost: [blockRow(6)] }])(
