@@ -25,6 +25,7 @@ import { DEFAULT_NAMESPACE, FIRST_ORDERED } from '../../src/core/view/namespace.
 import { NO_VIEW, type View } from '../../src/core/view/view.js';
 import { textOf } from '../../src/tools/checkers/ordered-model.js';
 import type { Cluster } from '../core/cluster.js';
+import { rowOf, viewOf } from '../core/views.js';
 import * as fc from '../support/properties.js';
 import {
   ALL,
@@ -40,6 +41,7 @@ import {
   SMALL_BLOCKS,
   stateOf,
   transaction,
+  withSmallPages,
 } from '../core/ordered/namespace.js';
 
 const NEWEST = 45;
@@ -71,6 +73,14 @@ function sourceOf(bytes: Buffer): BackupSource {
   return { name: 'it', isRepeatable: true, read: inPieces };
 }
 
+/** Lets time pass only if the request waits, as for a sweep or a repair. */
+function awaited(cluster: Cluster, operation: Operation) {
+  const request = cluster.submit(1, operation);
+  cluster.settle();
+  if (!cluster.results.has(request)) cluster.pass(2000);
+  return cluster.results.get(request);
+}
+
 /** Backs up into a pipe. `before` is called before each step. */
 async function save(
   cluster: Cluster,
@@ -81,7 +91,7 @@ async function save(
   const snapshot = (bucket: number, request: SnapshotRequest): unknown => {
     before?.(request.step);
     const fields = { key: '', bucket, snapshot: request, limit: 4, timeoutMs: 5000 };
-    const result = cluster.run(1, Operation.of({ kind: OperationKind.Snapshot, ...fields }));
+    const result = awaited(cluster, Operation.of({ kind: OperationKind.Snapshot, ...fields }));
     return Promise.resolve(result);
   };
   const client = { [FAKE_INTERNALS]: { view, wholeView: view, snapshot } } as never;
@@ -115,7 +125,7 @@ async function restored(from: Cluster, versionFloor: number): Promise<Cluster> {
   const { view } = to.node(1).machine;
   to.adopt({ ...view, epoch: 3, parameters: { ...view.parameters, versionFloor } });
   for (const part of (await partsOf(await save(from))).parts) {
-    expect(to.run(1, asked(part))?.code).toBe(Code.Ok);
+    expect(awaited(to, asked(part))?.code).toBe(Code.Ok);
   }
   return to;
 }
@@ -367,6 +377,45 @@ test.each([true, false])(
     expect((await verify(sourceOf(bytes))).records).toBe(whole.records);
   },
 );
+
+test('a backup lacks the keys of a suspended delete once it is resumed', async () => {
+  const removal = (start: string, end: string) =>
+    transaction([{ type: 'delete', range: { start, end }, countOnly: true }]);
+  let release = holdSweeps();
+  const from = withSmallPages([
+    transaction(Array.from('abcdefghijk', (key) => put(key, ''))),
+    removal('a', 'f'),
+    transaction([put('z', 'v'.repeat(2000))]),
+  ]);
+  const lead = (epoch: number, replicas: number[]): void => {
+    const row = rowOf(epoch, replicas, [...new Set([...replicas, 3])]);
+    const { namespaces } = from.node(1).machine.view;
+    from.adopt({ ...viewOf(epoch, row, [1, 2, 3]), namespaces });
+    from.pass(8000);
+  };
+  const saved = async (): Promise<string> => {
+    const to = await restored(from, FLOOR);
+    return keysOf(answerOf(to, 1, asked(read()))).join('');
+  };
+  from.pass(300);
+  for (const row of [Row.sweep, Row.openSweep, blockRow(2)]) {
+    for (const server of [1, 2]) from.node(server).store.damaged.add(PREFIX + row);
+  }
+  from.lost = (message) => message.from === 3 || message.to === 3;
+  lead(3, [2, 1]);
+  lead(4, [1, 2]);
+  for (const one of [removal('b', 'c'), removal('e', 'j')]) answerOf(from, 1, asked(one));
+  expect(await saved().finally(release)).toBe('cdjkz');
+  from.pass(600);
+  release = holdSweeps();
+  from.lost = () => false;
+  from.pass(8000);
+  lead(5, [1, 2, 3]);
+  const { present } = await partsOf(await save(from).finally(release));
+  expect(present).toEqual(['j 0', 'k 0', 'z 2000']);
+  from.pass(600);
+  expect(await saved()).toBe('jkz');
+});
 
 test('the history in a backup begins where a lost key was replaced', async () => {
   const from = source(14);

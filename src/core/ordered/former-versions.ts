@@ -94,13 +94,14 @@ export class FormerVersions {
     revision: Revision,
     { revision: modified, created, lease, writes }: Former,
   ): KeyVersion | undefined {
-    const { sweep } = this.rows.stateOf(space, true);
+    // A resumed tombstone does not hide a `doubtedStandIn`, because a delete has counted it (D4).
+    const isDoubted = writes > 0;
+    const sweep = isDoubted ? null : this.rows.stateOf(space, true).sweep;
     const isKnown = modified <= revision;
     if (isKnown && (created === 0 || isHidden(sweep, { key, modified, lease }, revision)))
       return undefined;
     const why = 'was lost to damage and replaced since; read it at a later revision';
-    // See `doubtedStandIn`.
-    const Loss = writes > 0 ? DoubtedVersion : LostVersion;
+    const Loss = isDoubted ? DoubtedVersion : LostVersion;
     const loss = new Loss(space.bucket, why, space.prefix + newestRow(key));
     if (!isKnown) throw loss;
     return lostVersion(key, loss, lease);

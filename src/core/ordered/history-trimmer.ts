@@ -146,8 +146,10 @@ export class HistoryTrimmer {
   private isTooLarge(space: KeptSpace, state = this.spaces.rows.stateOf(space, false)): boolean {
     const whenFull = this.whenFull.get(space.prefix)?.historyBytes ?? Infinity;
     if (state.historyBytes > Math.min(space.historyBytes, whenFull + SPARE_BYTES)) return true;
-    // Parts leave the history with the transaction that deleted their keys.
-    return this.isSweepTooLarge(space, state) && state.trimmed < state.sweep!.revision;
+    if (!this.isSweepTooLarge(space, state)) return false;
+    // Parts leave the history in order, each with the transaction that deleted its keys. Those of
+    // a resumed tombstone may follow those of any later one.
+    return state.doubt.resumed !== null || state.trimmed < state.sweep!.revision;
   }
 
   /** Removes the oldest blocks that are not kept. Returns true if there may be more. */

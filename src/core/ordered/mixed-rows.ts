@@ -65,7 +65,7 @@ export class MixedRows {
     } else if (name === Row.doubt || name === spareRow(Row.doubt)) {
       this.modified = Math.max(this.modified, doubtedBy(unpackDoubt(row)));
     } else if (name.startsWith(Row.lease)) {
-      put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '' }));
+      put(packLease({ ...unpackLease(row), heldBytes: 0, keys: 0, start: '', countsFrom: 0 }));
     } else if (!this.stays(name)) put(null);
   }
 

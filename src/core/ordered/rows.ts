@@ -330,6 +330,11 @@ export interface LeaseRow {
   readonly owner: string;
   /** True if it is the time to live of keys, and ends when the last one leaves it. */
   readonly endsWithKeys: boolean;
+  /**
+   * `SpaceState.doubted` at its grant. An older key with its id does not count, because it belongs
+   * to a former lease, which a lost range tombstone has ended.
+   */
+  readonly countsFrom: Revision;
 }
 
 /** Stands for a lease that only restored keys name. Its row is removed with its last key. */
@@ -341,6 +346,7 @@ export const ENDED_LEASE: LeaseRow = {
   start: '',
   owner: '',
   endsWithKeys: true,
+  countsFrom: 0,
 };
 
 /** Returns the stored writes of a namespace, followed by those to their spares. */
@@ -478,7 +484,8 @@ export function heldKeyIn(row: string): Key {
 export function packLease(row: LeaseRow): Uint8Array {
   const { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys } = row;
   packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
-  return packer.text(start).text(owner).number(Number(endsWithKeys)).take();
+  packer.text(start).text(owner).number(Number(endsWithKeys));
+  return (row.countsFrom > 0 ? packer.number(row.countsFrom) : packer).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
@@ -486,7 +493,8 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
   const [ttlMs, endMs] = [from.number(), from.number()];
   const [heldBytes, keys] = [from.number(), from.number()];
   const [start, owner] = [from.text(), from.text()];
-  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys: from.number() > 0 };
+  const [endsWithKeys, countsFrom] = [from.number() > 0, from.isAtEnd ? 0 : from.number()];
+  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys, countsFrom };
 }
 
 export function packState(state: SpaceState): Uint8Array {

@@ -102,7 +102,9 @@ export function rowsOf(
   const sweep = deleted.length > 0 ? { revision, ranges: deleted } : state.sweep;
   if (sweep !== null) {
     for (const { key, created } of versions) {
-      if (created !== revision || !covers(sweep.ranges, key)) continue;
+      // Under a resumed tombstone, an existing key may join a new lease with the ended one's id.
+      const isNewer = state.doubt.resumed === null ? created === revision : created > 0;
+      if (!isNewer || !covers(sweep.ranges, key)) continue;
       rows.push({ key: prefix + newerRow(key, sweep.revision), value: EMPTY_ROW });
     }
   }
@@ -119,7 +121,7 @@ export function rowsOf(
 /** Returns the rows that move hidden keys into the next part of the history. */
 export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): EntryWrite[] {
   const { prefix, state } = before;
-  const { revision, ranges } = state.sweep!;
+  const { revision } = state.sweep!;
   const parts = state.parts + 1;
   const versions = keys.map((key) => deletionOf(key, revision));
   const rows = [{ key: prefix + Row.state, value: packState({ ...state, parts }) }];
@@ -131,10 +133,7 @@ export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): 
     if (isRead || former === null || former.apartBytes > 0) return former;
     return { ...former, row: withoutValue(former) };
   };
-  // The id of the ended lease may have been granted again during a suspension.
-  const leaseOf = (lease: LeaseId) =>
-    state.doubt.resumed !== null && lease === ranges[0]!.lease ? null : before.leaseOf(lease);
-  packKeys(versions, { revision, block: -parts }, { ...before, formerOf, leaseOf }, rows);
+  packKeys(versions, { revision, block: -parts }, { ...before, formerOf }, rows);
   return [{ key: prefix + newestRow(keys[0]!), value: packer.end() }, ...rows];
 }
 
@@ -168,14 +167,15 @@ function packKeys(
 ): number {
   const moved: MovedKey[] = [];
   let replacedBytes = 0;
+  const hasDoubt = state.doubted > 0 || state.doubt.resumed !== null;
   const last = lastOfRepeated(versions);
   for (const version of versions) {
     const { key, value, lease, modified } = version;
     assert(modified === position.revision, 'a version has the revision of its transaction');
     const name = newestRow(key);
     const stored = formerOf(name);
-    const isDoubted = state.doubted > 0 && isUnknown(stored, state);
-    const former = isDoubted && state.doubt.suspended.length > 0 ? doubtedStandIn(stored!) : stored;
+    const isDoubted = state.doubt.suspended.length > 0 && isUnknown(stored, state);
+    const former = isDoubted ? doubtedStandIn(stored!) : stored;
     const kept = last?.get(key);
     // A key that the transaction creates and deletes gets no row.
     if (kept !== undefined && (kept !== version || (value === null && !former?.created))) {
@@ -189,8 +189,8 @@ function packKeys(
       rows.push({ key: prefix + valueRow(key, position.revision), value: packed([], value) });
     }
     let formerLease = former?.lease ?? 0;
-    // The lost tombstone may have ended its lease, so the key may not count for one with that id.
-    if (isDoubted && formerLease !== 0) {
+    const holder = hasDoubt && formerLease !== 0 ? leaseOf(formerLease) : null;
+    if (holder && former!.revision < holder.countsFrom) {
       if (formerLease !== lease)
         rows.push({ key: prefix + heldRow(formerLease, key), value: null });
       formerLease = 0;

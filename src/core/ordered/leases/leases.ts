@@ -167,7 +167,7 @@ export class Leases {
     }
     if (this.refusesNew(request, operation, space)) return;
     const { identity: owner } = operation;
-    const row = { ...ENDED_LEASE, ttlMs, owner, endsWithKeys: false };
+    const row = { ...this.newRow(space), ttlMs, owner, endsWithKeys: false };
     const entry = this.create(operation, space, lease, row);
     this.delayCheckpoint(this.tableOf(space), lease);
     this.log.awaits(entry.sequence, request, operation, 'written');
@@ -192,7 +192,7 @@ export class Leases {
    */
   provide(space: Space, grant: LeaseGrant, owner: string): void {
     const { lease, ttlMs } = grant;
-    const row = this.spaces.rows.leaseOf(space, lease) ?? { ...ENDED_LEASE, ttlMs, owner };
+    const row = this.spaces.rows.leaseOf(space, lease) ?? { ...this.newRow(space), ttlMs, owner };
     this.create(null, space, lease, { ...row, endMs: checkpointIn(this.log, row, row.ttlMs) });
     this.tableOf(space).unlogged.delete(lease);
   }
@@ -226,6 +226,10 @@ export class Leases {
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
   keepPace(space: Space): void {
     this.host.guarded(() => this.endNext(space, this.tableOf(space)));
+  }
+
+  private newRow(space: Space): LeaseRow {
+    return { ...ENDED_LEASE, countsFrom: this.spaces.rows.stateOf(space, false).doubted };
   }
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {

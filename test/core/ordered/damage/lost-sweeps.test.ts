@@ -10,6 +10,7 @@ import {
   PLAIN_READ,
   type Step,
 } from '../../../../src/core/common/ordered.js';
+import { HistoryTrimmer } from '../../../../src/core/ordered/history-trimmer.js';
 import { RangeReader } from '../../../../src/core/ordered/range-reader.js';
 import {
   blockRow,
@@ -41,6 +42,7 @@ const STATES = [Row.state, spareRow(Row.state)];
 const OLD = { start: '', end: 'n' };
 const NEW = { start: 'n', end: '' };
 const deleting = (range = ALL) => transaction([{ type: 'delete', range, countOnly: true }]);
+const healing = (key: string, lease = 0) => ({ ...put(key, '', lease), countOnly: true }) as Step;
 const counting = (range = ALL): OrderedRequest => {
   return { type: 'read', range, options: { ...PLAIN_READ, countOnly: true } };
 };
@@ -54,6 +56,13 @@ const HISTORY: OrderedRequest[] = [
   deleting({ start: 'a', end: 'f' }),
   ...Array.from('nopqrstuvw', (key) => transaction([put(key, LARGE)])),
 ];
+/** Like `HISTORY`, but revision 3 ends a lease with the keys a to m. */
+const REVOKED = HISTORY.toSpliced(
+  1,
+  2,
+  transaction([...Array.from('abcdefghijklm', (key) => put(key, '', 7)), put('y', '')]),
+  { type: 'revoke', lease: 7 },
+);
 
 function ask(cluster: Cluster, request: OrderedRequest | Operation, at = 2) {
   const number = cluster.submit(at, request instanceof Operation ? request : asked(request));
@@ -130,7 +139,7 @@ test('writes, deletes and the end of a lease heal keys that are in doubt', () =>
   const writes = [
     plain(OperationKind.Set, 'b'),
     plain(OperationKind.Delete, 'e'),
-    asked(transaction([{ ...put('c', ''), countOnly: true } as Step])),
+    asked(transaction([healing('c')])),
     asked({ type: 'revoke', lease: 7 }),
     asked(deleting({ start: 'd', end: 'n' })),
   ];
@@ -366,20 +375,80 @@ describe('while the only replica that has the delete is away', () => {
     expect(countOf(cluster)).toBe(14);
   });
 
+  test.each([0, 7])('a lease counts its keys after one in doubt gets lease %i', (lease) => {
+    const cluster = suspended();
+    ask(cluster, transaction([healing('i', lease)]));
+    bringBack(cluster);
+    const { ordered } = ask(cluster, { type: 'timeToLive', lease: 7, withKeys: false });
+    expect(ordered?.leases).toMatchObject([{ keys: lease === 7 ? 1 : 0 }]);
+  });
+
+  test('the end of a lease does not delete a lost key that has left it', () => {
+    const cluster = suspended();
+    ask(cluster, plain(OperationKind.Set, 'i'));
+    bringBack(cluster);
+    damage(cluster, [1, 2, 3], ['i']);
+    expect(ask(cluster, read(only('i'))).code).toBe(Code.Damaged);
+    expect(ask(cluster, { type: 'revoke', lease: 7 }).code).toBe(Code.Ok);
+    expect(ask(cluster, read(only('i'))).code).toBe(Code.Damaged);
+  });
+
+  test('retries get their first answers during the resumed sweep (D4)', () => {
+    const cluster = suspended();
+    const writes = [plain(OperationKind.Delete, 'b'), asked(deleting({ start: 'd', end: 'p' }))];
+    const answers = () =>
+      writes.map((write) => {
+        const { code, found, ordered } = ask(cluster, write);
+        return { code, found, ordered };
+      });
+    const first = answers();
+    holdSweeps();
+    bringBack(cluster);
+    expect(answers()).toEqual(first);
+  });
+
+  test('on a full disk, the parts of a later delete do not stop the resumed sweep', () => {
+    const cluster = suspended();
+    ask(cluster, deleting(NEW));
+    const release = holdSweeps();
+    bringBack(cluster);
+    cluster.node(3).machine.room.note(3, true);
+    cluster.pass(1200);
+    const { onPart } = HistoryTrimmer.prototype;
+    const spy = jest.spyOn(HistoryTrimmer.prototype, 'onPart');
+    spy.mockImplementation(function (this: HistoryTrimmer, space) {
+      onPart.call(this, space, 2 ** 24);
+    });
+    release();
+    cluster.pass(5000);
+    expect(cluster.node(2).store.get(0, PREFIX + Row.openSweep)).toBeUndefined();
+  });
+
+  test('the resumed end of a lease spares a lost key of a new one with its id', () => {
+    const cluster = suspended(REVOKED);
+    ask(cluster, HISTORY[0]!);
+    const release = holdSweeps();
+    bringBack(cluster);
+    expect(ask(cluster, transaction([put('y', '', 7)])).code).toBe(Code.Ok);
+    damage(cluster, [1, 2, 3], ['y']);
+    release();
+    cluster.pass(3000);
+    expect(ask(cluster, read(only('y'))).code).toBe(Code.Damaged);
+  });
+
   test('the keys of an ended lease do not count for a new one with its id', () => {
-    const [grant, , , ...later] = HISTORY;
-    const held = transaction(Array.from('abcdefghijklm', (key) => put(key, '', 7)));
-    const revoke = { type: 'revoke', lease: 7 } as const;
-    const cluster = suspended([grant!, held, revoke, ...later]);
+    const [grant, , revoke] = REVOKED;
+    const cluster = suspended(REVOKED);
+    const held = transaction([put('z', '', 7), healing('d', 7)]);
     expect(ask(cluster, read(only('c'))).code).toBe(Code.Damaged);
-    for (const write of [grant!, transaction([put('z', '', 7)]), plain(OperationKind.Set, 'b')]) {
+    for (const write of [grant!, held, plain(OperationKind.Set, 'b')]) {
       expect(ask(cluster, write).code).toBe(Code.Ok);
     }
     bringBack(cluster);
     const row = cluster.node(2).store.get(0, PREFIX + leaseRow(7))!;
-    expect(unpackLease(bare(row)).keys).toBe(1);
-    expect(ask(cluster, revoke).code).toBe(Code.Ok);
-    expect(keysOf(ask(cluster, read()))).toEqual(Array.from('bnopqrstuvw'));
+    expect(unpackLease(bare(row)).keys).toBe(2);
+    expect(ask(cluster, revoke!).code).toBe(Code.Ok);
+    expect(keysOf(ask(cluster, read()))).toEqual(Array.from('bnopqrstuvwy'));
   });
 });
 
