@@ -20,7 +20,7 @@ import {
   type SpaceState,
   unpackFormer,
 } from './rows.js';
-import { doubtOf, type SpaceRows, versionFrom } from './space-rows.js';
+import { DoubtedVersion, doubtOf, type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Approximate memory of a change beside its name and its rows. */
 const CHANGE_BYTES = 300;
@@ -92,14 +92,17 @@ export class FormerVersions {
     space: Space,
     key: Key,
     revision: Revision,
-    { revision: modified, created, lease }: Former,
+    { revision: modified, created, lease, writes }: Former,
   ): KeyVersion | undefined {
-    const { sweep } = this.rows.stateOf(space, true);
+    // A resumed tombstone does not hide a `doubtedStandIn`, because a delete has counted it (D4).
+    const isDoubted = writes > 0;
+    const sweep = isDoubted ? null : this.rows.stateOf(space, true).sweep;
     const isKnown = modified <= revision;
     if (isKnown && (created === 0 || isHidden(sweep, { key, modified, lease }, revision)))
       return undefined;
     const why = 'was lost to damage and replaced since; read it at a later revision';
-    const loss = new LostVersion(space.bucket, why, space.prefix + newestRow(key));
+    const Loss = isDoubted ? DoubtedVersion : LostVersion;
+    const loss = new Loss(space.bucket, why, space.prefix + newestRow(key));
     if (!isKnown) throw loss;
     return lostVersion(key, loss, lease);
   }

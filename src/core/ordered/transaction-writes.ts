@@ -17,10 +17,12 @@ import {
   type BlockPosition,
   blockRow,
   COPIED_BYTES,
+  doubtedStandIn,
   EMPTY_ROW,
   ENDED_LEASE,
   type Former,
   heldRow,
+  isUnknown,
   type LeaseRow,
   leaseRow,
   newerRow,
@@ -100,8 +102,16 @@ export function rowsOf(
   const sweep = deleted.length > 0 ? { revision, ranges: deleted } : state.sweep;
   if (sweep !== null) {
     for (const { key, created } of versions) {
-      if (created !== revision || !covers(sweep.ranges, key)) continue;
+      // Under a resumed tombstone, an existing key may join a new lease with the ended one's id.
+      const isNewer = state.doubt.resumed === null ? created === revision : created > 0;
+      if (!isNewer || !covers(sweep.ranges, key)) continue;
       rows.push({ key: prefix + newerRow(key, sweep.revision), value: EMPTY_ROW });
+    }
+  }
+  for (const lost of state.doubt.suspended) {
+    for (const one of versions) {
+      if (one.value === null) continue;
+      rows.push({ key: prefix + newerRow(one.key, lost.revision), value: EMPTY_ROW });
     }
   }
   const key = storedKey(prefix, newestRow(versions[0]!.key));
@@ -152,17 +162,20 @@ export function namesOf(part: Uint8Array, number: number): Uint8Array | null {
 function packKeys(
   versions: readonly KeyVersion[],
   position: BlockPosition,
-  { prefix, formerOf, leaseOf }: Before,
+  { prefix, state, formerOf, leaseOf }: Before,
   rows: EntryWrite[],
 ): number {
   const moved: MovedKey[] = [];
   let replacedBytes = 0;
+  const hasDoubt = state.doubted > 0 || state.doubt.resumed !== null;
   const last = lastOfRepeated(versions);
   for (const version of versions) {
     const { key, value, lease, modified } = version;
     assert(modified === position.revision, 'a version has the revision of its transaction');
     const name = newestRow(key);
-    const former = formerOf(name);
+    const stored = formerOf(name);
+    const isDoubted = state.doubt.suspended.length > 0 && isUnknown(stored, state);
+    const former = isDoubted ? doubtedStandIn(stored!) : stored;
     const kept = last?.get(key);
     // A key that the transaction creates and deletes gets no row.
     if (kept !== undefined && (kept !== version || (value === null && !former?.created))) {
@@ -175,7 +188,13 @@ function packKeys(
     if (value !== null && value.length > COPIED_BYTES) {
       rows.push({ key: prefix + valueRow(key, position.revision), value: packed([], value) });
     }
-    const formerLease = former?.lease ?? 0;
+    let formerLease = former?.lease ?? 0;
+    const holder = hasDoubt && formerLease !== 0 ? leaseOf(formerLease) : null;
+    if (holder && former!.revision < holder.countsFrom) {
+      if (formerLease !== lease)
+        rows.push({ key: prefix + heldRow(formerLease, key), value: null });
+      formerLease = 0;
+    }
     if (formerLease !== lease) moved.push({ key, from: formerLease, to: lease });
     replacedBytes += former?.apartBytes ?? 0;
   }
