@@ -13,7 +13,7 @@ import {
   type Namespace,
   USUAL_HISTORY,
 } from '../core/view/namespace.js';
-import { MemberState, type View } from '../core/view/view.js';
+import { isDrained, MemberState, type View } from '../core/view/view.js';
 import { clock } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { GetStatusResponse, GrantAccessRequest } from '../wire/gen/kvs/v1/leader.js';
@@ -347,7 +347,7 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
   const servers = status.members.flatMap(({ member, buckets, primaries, bytes, ...rest }) => {
     if (member === undefined) return [];
     const { id, ordinal, address, zone, machine, drained } = member;
-    const held = { buckets, primaries, records: rest.records, bytes };
+    const held = { empty: isDrained(member), buckets, primaries, records: rest.records, bytes };
     return { id, ordinal, address, zone, machine, state: stateOf(member.state), drained, ...held };
   });
   const {

@@ -2,7 +2,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import { poolsOf } from '../core/view/key-location.js';
 import { withAddresses } from '../core/view/server-addresses.js';
-import { isUp, type Member, MemberState, type View } from '../core/view/view.js';
+import { isDrained, isUp, type Member, MemberState, type View } from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
 import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { Trial } from './trial.js';
@@ -20,10 +20,10 @@ export interface HealthFindings {
 
 /** Counts the servers that are up, and those that are down against the operator's will. */
 export function serversOf(answer: GetStatusResponse): Pick<HealthFindings, 'up' | 'down'> {
-  const states = answer.members.map(({ member, buckets, isUnreachable, isSilent }) => {
+  const states = answer.members.map(({ member, isUnreachable, isSilent }) => {
     const state = isUnreachable || isSilent ? 'down' : stateName(member?.state);
     // The server was removed as planned, so it is not reported as down.
-    return state === 'down' && member?.drained === true && buckets === 0 ? 'drained' : state;
+    return state === 'down' && isDrained(member) ? 'drained' : state;
   });
   const up = states.filter((state) => state === 'up').length;
   const down = states.filter((state) => state === 'down').length;
@@ -45,6 +45,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     silentMs: 0,
     unheardSecondaries: [],
     isRepairing: false,
+    drainWaitsFor: '',
   };
   return {
     clusterId,
@@ -148,20 +149,19 @@ export function healthOf(findings: HealthFindings): {
 }
 
 /** Returns `stateInView`, or what the view leader has observed since. */
-export function memberStateOf({ member, buckets, isSilent, isUnreachable }: MemberStatus): string {
+export function memberStateOf({ member, isSilent, isUnreachable }: MemberStatus): string {
   if (isUnreachable) return 'unreachable';
-  return isSilent || member === undefined ? 'silent' : stateInView(member, buckets);
+  return isSilent || member === undefined ? 'silent' : stateInView(member);
 }
 
 /** Returns `stateName`, or that the server is drained or draining. */
 export function stateInView(
-  member: { readonly state: number } & Pick<Member, 'drained' | 'slowness'>,
-  buckets: number,
+  member: { readonly state: number } & Pick<Member, 'drained' | 'emptied' | 'slowness'>,
 ): string {
   const { state, drained, slowness } = member;
   if (!drained && state === MemberState.Up && slowness?.endedAtMs === 0) return 'slow';
   if (!drained || state !== MemberState.Up) return stateName(state);
-  return buckets > 0 ? 'draining' : 'drained';
+  return isDrained(member) ? 'drained' : 'draining';
 }
 
 function stateName(state: number | undefined): string {

@@ -258,7 +258,14 @@ export class LeaderDriver {
     if (this.durable.rows.length === 0 && this.machine.view.rows.length > 0) {
       viewChange.phase = 'waiting';
     }
-    return { ...status, viewChange, warnings: status.warnings.map(named) };
+    // The next view leader must know the end of a drain, because the server may be gone by then.
+    const members = status.members.map((one) => {
+      const { emptied, ...member } = one.member;
+      if (!emptied || this.durable.members.get(member.ordinal)?.emptied) return one;
+      if (viewChange.phase === 'idle') viewChange.phase = 'dropping';
+      return { ...one, member, drainWaitsFor: 'the view is not stored yet' };
+    });
+    return { ...status, members, viewChange, warnings: status.warnings.map(named) };
   }
 
   private statusWithStore(): LeaderStatus {

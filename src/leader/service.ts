@@ -233,12 +233,13 @@ async function remove(
     done(commandError(removal));
     return;
   }
-  const { buckets, lost: bucketsLost, older } = removal;
+  const { buckets, lost: bucketsLost, older, mayHaveCausalWrites = false } = removal;
   const { epoch } = driver.view;
   const answer = {
     epoch,
     buckets,
     bucketsLost,
+    mayHaveCausalWrites,
     older: older.map((one) => ({ unfinished: false, ...one })),
   };
   if (!dryRun) {

@@ -13,8 +13,14 @@ export function memberToWire(member: Member): wire.Member {
 export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
   if (state === undefined) throw new WireError(`a member has the unknown state ${member.state}`);
-  const { slowness, build, ...more } = member;
-  return { ...more, state, ...(slowness && { slowness }), ...(build && { build }) };
+  const { slowness, build, emptied, ...more } = member;
+  return {
+    ...more,
+    state,
+    ...(slowness && { slowness }),
+    ...(build && { build }),
+    ...(emptied && { emptied }),
+  };
 }
 
 function rowToWire(row: LogRow): wire.LogRow {

@@ -149,6 +149,7 @@ const VIEW = {
     givenUp: EPOCH,
     certificate: NAME,
   },
+  Emptied: { lastWrite: NUMBER },
   Build: { name: ID, oldestProtocol: PROTOCOL, newestProtocol: PROTOCOL },
   Slowness: {
     epoch: EPOCH,
@@ -401,6 +402,8 @@ const LEADER = {
     unverified: LOGS,
     unreleased: LOGS,
     unproven: LOGS,
+    handsOverTo: SERVERS,
+    lastCausalWrite: NUMBER,
     copies: EACH_BUCKET,
     heard: SERVERS,
     usages: many(MOST_USAGES),

@@ -66,6 +66,7 @@ const held = {
   isSilent: false,
   unheardSecondaries: [],
   isRepairing: false,
+  drainWaitsFor: '',
   ...work,
 };
 const status: GetStatusResponse = {
@@ -326,6 +327,41 @@ test('a drain is not reported as finished because another cluster lacks the serv
   });
 });
 
+const DRAINED = { drained: true, emptied: { lastWrite: 0 } };
+
+describe('a server without buckets whose drain has not ended (D5)', () => {
+  const draining = { ...member(2, MemberState.Up), drained: true };
+  const statusWith = (more: object): GetStatusResponse => {
+    const first = status.members[0]!;
+    const own = { member: { ...draining, ...more }, buckets: 0, drainWaitsFor: 'a holder' };
+    return { ...status, members: [first, { ...first, ...own }] };
+  };
+  const view = viewOf(5, rowOf(1, [1, 3]), [1, 2, 3]);
+  const answer = { epoch: 6, buckets: 0, bucketsLost: 0, older: [], mayHaveCausalWrites: true };
+  const command = (): Promise<unknown> => Promise.resolve(answer);
+  const client = {
+    view: () => Promise.resolve({ ...view, members: new Map(view.members).set(2, draining) }),
+    admin: { servers: { drain: command, choose: command, remove: command } },
+  };
+
+  test.each([
+    ['server drain 2 --no-wait', /is draining.*waits: a holder/],
+    ['members', /draining/],
+    ['server ok-to-stop 2', /must not stop: the drain/],
+    ['server remove 2', /may have causal writes/],
+  ])('is not reported as safe by %s', async (line, text) => {
+    const { stdout } = await kvsClient(line.split(' '), { status: statusWith({}), client });
+    expect(stdout).toMatch(text);
+  });
+
+  test.each(['drain 2', 'keep 1'])('is awaited by server %s, also if replaced', async (line) => {
+    const answers = [1, 2, 3, 4].map(() => statusWith({ state: MemberState.Replaced }));
+    const fakes = { status: () => answers.pop() ?? statusWith(DRAINED), client };
+    const { stdout } = await kvsClient(['server', ...line.split(' ')], fakes);
+    expect([answers, stdout]).toEqual([[], expect.stringContaining('can be stopped')]);
+  });
+});
+
 describe('server keep', () => {
   /** Runs it on servers 1 to 4, which are changed by `states`. Returns the commands it has sent. */
   async function keep(names: string, states: Record<number, object>): Promise<unknown[]> {
@@ -334,7 +370,7 @@ describe('server keep', () => {
     const members = (): GetStatusResponse['members'] =>
       [1, 2, 3, 4].map((ordinal) => {
         const one = { ...member(ordinal, MemberState.Up), ...states[ordinal] };
-        if (chosen?.includes(one.id) === false) one.drained = true;
+        if (chosen?.includes(one.id) === false) Object.assign(one, DRAINED);
         return { ...status.members[0]!, member: one, buckets: one.drained ? 0 : 2 };
       });
     const servers = {
@@ -355,14 +391,12 @@ describe('server keep', () => {
   });
 
   test('cancels the drain of a stopped server, and accepts one that has not joined', async () => {
-    const stopped = { 4: { state: MemberState.Replaced, drained: true } };
+    const stopped = { 4: { state: MemberState.Replaced, ...DRAINED } };
     expect(await keep('1 2 3 4 db5:7411', stopped)).toEqual([0, ['id-4', { undo: true }]]);
   });
 
   test('changes nothing if no server leaves, or if it knows none of the names', async () => {
-    expect(await keep('1 2 3', { 2: { state: MemberState.Down }, 4: { drained: true } })).toEqual([
-      0,
-    ]);
+    expect(await keep('1 2 3', { 2: { state: MemberState.Down }, 4: DRAINED })).toEqual([0]);
     expect(await keep('db1:7411', {})).toEqual([1]);
   });
 });

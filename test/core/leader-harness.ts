@@ -75,6 +75,7 @@ export class LeaderHarness implements LeaderOutbox {
   unreleased: (server: number) => number[] = () => [];
   /** Likewise for `Heartbeat.unproven`. */
   unproven: (server: number) => number[] = () => [];
+  readonly handsOverTo = new Map<number, number[]>();
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
   /** Logs that cannot begin, because a transaction in a former log is in doubt. */
@@ -155,6 +156,7 @@ export class LeaderHarness implements LeaderOutbox {
       damaged: this.damaged.get(server) ?? [],
       unreleased: this.unreleased(server),
       unproven: this.unproven(server),
+      handsOverTo: this.handsOverTo.get(server) ?? [],
       census: this.census.get(server) ?? [],
       begun: this.begunAt(server),
       unverified: this.unverified.get(server) ?? [],

@@ -76,6 +76,8 @@ describe('to the view leader', () => {
           begun: some(log),
           unverified: some(small),
           unreleased: some(small),
+          handsOverTo: some(small),
+          lastCausalWrite: small,
           unproven: some(small),
           isRepairing: fc.boolean(),
           copies: some(heldCopy),

@@ -152,7 +152,7 @@ function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set
     const held = view.rows.filter(({ replicas }) => replicas.includes(ordinal));
     const primaries = held.filter(({ replicas }) => replicas[0] === ordinal).length;
     const counts = { buckets: held.length, primaries };
-    const inView = stateInView(member, held.length);
+    const inView = stateInView(member);
     const isUnknown = silent === null && member.state === MemberState.Up;
     const state = isUnknown ? 'unknown' : silent?.has(ordinal) === true ? 'silent' : inView;
     return { server: ordinal, id, address, state, zone, machine, weight, ...counts };

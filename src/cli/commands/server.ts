@@ -5,7 +5,7 @@ import { type Command, Option } from 'commander';
 import type { KvsClient, Removed } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { isOkToStop, neededLink, runningIn } from '../../core/view/ok-to-stop.js';
-import { MemberState, type View } from '../../core/view/view.js';
+import { isDrained, isDraining, MemberState, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
@@ -81,19 +81,25 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
     await sleep(LINK_REPORT_MS);
     verdict = await judgeStop(session, ids);
   }
-  const { stopped, buckets, link, repairing, epoch } = verdict;
+  const { stopped, buckets, link, repairing, draining, epoch } = verdict;
   const who = `server ${stopped.join(', ')}`;
   const hint =
     link === null
       ? '; `kvs-client status` shows whether copies are missing'
       : `, because servers ${link.join(' and ')} do not hear each other; check their link`;
-  const isOk = buckets === 0 && repairing.length === 0;
+  const isOk = buckets === 0 && repairing.length + draining.length === 0;
   if (!isOk) session.exitCode = Exit.NotMet;
   const why =
     buckets > 0
       ? `${plural(buckets, 'bucket')} would have too few in-sync replicas for writes${hint}`
-      : `server ${repairing.join(', ')} may need it to repair damaged records; try again soon`;
-  const causes = { ...(link && { cut_link: link }), ...(repairing.length > 0 && { repairing }) };
+      : draining.length > 0
+        ? `the drain of server ${draining.join(', ')} has not ended`
+        : `server ${repairing.join(', ')} may need it to repair damaged records; try again soon`;
+  const causes = {
+    ...(link && { cut_link: link }),
+    ...(repairing.length > 0 && { repairing }),
+    ...(draining.length > 0 && { draining }),
+  };
   await session.output.result(
     { ok_to_stop: isOk, servers: ids, buckets, epoch, ...causes },
     isOk ? `${who} may stop` : `${who} must not stop: ${why}`,
@@ -108,6 +114,8 @@ interface StopVerdict {
   readonly link: readonly number[] | null;
   /** Servers that fetch damaged records, and share a log with one that is to stop. */
   readonly repairing: readonly number[];
+  /** Servers that are to stop, and whose drain has not ended. */
+  readonly draining: readonly number[];
   readonly epoch: number;
 }
 
@@ -136,7 +144,8 @@ async function judgeStop(session: Session, ids: readonly string[]): Promise<Stop
   const repairing = members.flatMap(({ member, isRepairing }) => {
     return isRepairing && needs(member!.ordinal) ? member!.ordinal : [];
   });
-  return { stopped, buckets, link: links[0] ?? null, repairing, epoch: view.epoch };
+  const draining = stopped.filter((server) => isDraining(view.members.get(server)));
+  return { stopped, buckets, link: links[0] ?? null, repairing, draining, epoch: view.epoch };
 }
 
 /** Returns a view of this epoch or a later one. The first view of a client may be a server's. */
@@ -158,34 +167,38 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
       await session.output.result({ id, epoch, drained: false }, `${id} gets its share again`);
       return;
     }
-    const { held, isEmpty } = await progressOf(session, id, buckets, options.wait);
+    const { held, isEmpty, waitsFor } = await progressOf(session, id, buckets, options.wait);
     const said = isEmpty
       ? `is drained: it holds nothing and can be stopped (it held ${plural(buckets, 'replica')})`
-      : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}`;
-    await session.output.result({ id, epoch, drained: true, replicas: held }, `${id} ${said}`);
+      : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}` +
+        (waitsFor && `; waits: ${waitsFor}`);
+    const fields = { id, epoch, drained: true, empty: isEmpty, replicas: held };
+    await session.output.result(fields, `${id} ${said}`);
   });
 }
 
-/** Shows progress until the server has dropped its copies. After Ctrl-C it continues to drain. */
+/** Shows progress until the drain has ended. After Ctrl-C the server continues to drain. */
 async function progressOf(
   session: Session,
   id: string,
   before: number,
   waits: boolean,
-): Promise<{ readonly held: number; readonly isEmpty: boolean }> {
-  let [held, isEmpty] = [before, before === 0];
-  if (!waits) return { held, isEmpty };
+): Promise<{ readonly held: number; readonly isEmpty: boolean; readonly waitsFor: string }> {
+  let [held, isEmpty, waitsFor] = [before, false, ''];
   await follow(session, 'drain:', ({ members, viewChange }) => {
     const status = members.find(({ member }) => member?.id === id);
     if (status?.member?.drained === false) throw takenBack('the drain');
     held = status?.buckets ?? 0;
-    isEmpty = held === 0 && viewChange?.phase !== 'dropping';
-    if (isEmpty) return null;
-    const waitsFor = viewChange?.waitsFor ?? '';
+    isEmpty = isDrained(status?.member);
+    const own = held === 0 ? status?.drainWaitsFor : '';
+    waitsFor = Array.from(new Set([own, viewChange?.waitsFor]))
+      .filter(Boolean)
+      .join('; ');
+    if (isEmpty || !waits) return null;
     const moved = `${count(before - held)} of ${plural(before, 'replica')} moved`;
     return waitsFor === '' ? moved : `${moved}; waits: ${waitsFor}`;
   });
-  return { held, isEmpty };
+  return { held, isEmpty, waitsFor };
 }
 
 /**
@@ -197,8 +210,9 @@ async function keep(session: Session, names: readonly string[]): Promise<void> {
   const { members } = await session.surroundings.status(session.target);
   const all = members.flatMap(({ member, buckets }) => (member ? { ...member, buckets } : []));
   const kept = all.filter(({ id }) => named.has(id));
-  const leaving = all.filter(({ id, drained, state, buckets }) => {
-    return !named.has(id) && state !== MemberState.Replaced && (!drained || buckets > 0);
+  const leaving = all.filter((one) => {
+    const hasLeft = one.drained ? isDrained(one) : one.state === MemberState.Replaced;
+    return !named.has(one.id) && !hasLeft;
   });
   const staying = kept.filter(({ state }) => state !== MemberState.Replaced);
   if (leaving.length > 0 && staying.length === 0) {
@@ -235,27 +249,33 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
       epoch,
       buckets,
       buckets_lost: bucketsLost,
+      ...(answer.mayHaveCausalWrites && { may_have_causal_writes: true }),
       buckets_older: older.reduce((sum, copies) => sum + copies.buckets, 0),
       older: older.map((copies) => ({ ...copies })),
     };
     if (preview !== undefined) {
       const held = `${id} has ${plural(buckets, 'replica')}`;
-      await showPreview(session, preview, fields, [held, ...lossLines(answer, true), '']);
+      await showPreview(session, preview, fields, [held, ...lossLines(answer, options), '']);
       return;
     }
     const lines = [
       `removed ${id} at epoch ${epoch}: it had ${plural(buckets, 'replica')}` +
         (acceptDataLoss ? '; it is not let in again' : ''),
-      ...lossLines(answer, false),
+      ...lossLines(answer, options),
     ];
     await session.output.result(fields, lines.join('\n'));
   });
 }
 
 /** Describes the data that is lost, or would be lost, with the server. */
-function lossLines({ bucketsLost, older }: Removed, isDryRun: boolean): string[] {
-  if (bucketsLost === 0 && older.length === 0) return ['no data is lost'];
-  const [goes, is] = isDryRun ? ['would go', 'would be'] : ['go', 'are'];
+function lossLines(removed: Removed, { dryRun, acceptDataLoss }: RemoveOptions): string[] {
+  const { bucketsLost, older, mayHaveCausalWrites } = removed;
+  if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];
+  const causal = acceptDataLoss
+    ? 'causal writes that no other server has received from it are lost'
+    : 'it may have causal writes that no other server has: sessions that have used it may wait ' +
+      'until it returns, or is removed with --accept-data-loss';
+  const [goes, is] = dryRun ? ['would go', 'would be'] : ['go', 'are'];
   return [
     ...older.map(({ server, buckets, records, unfinished }) => {
       const most = plural(records, 'record');
@@ -267,5 +287,6 @@ function lossLines({ bucketsLost, older }: Removed, isDryRun: boolean): string[]
     ...(bucketsLost === 0
       ? []
       : [`${plural(bucketsLost, 'bucket')} ${is} lost entirely: no live server has a copy`]),
+    ...(mayHaveCausalWrites ? [causal] : []),
   ];
 }

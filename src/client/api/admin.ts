@@ -111,7 +111,7 @@ export interface NamespaceInfo {
 
 /** Servers are named by their `id`. An unknown one fails with `UNKNOWN_SERVER`. */
 export interface ServerAdmin {
-  /** Moves all data off a server, which serves until that is done. */
+  /** Begins to move all data off a server. It is needed until `Admin.status` has it as `empty`. */
   drain(id: string, options?: DrainOptions): Promise<Drained>;
   /**
    * Removes a server that is down (`SERVER_IS_UP`). Fails with `DATA_LOSS` while the server has the
@@ -146,6 +146,11 @@ export interface Removed extends Planned {
   readonly buckets: number;
   /** Number of buckets that become empty. */
   readonly bucketsLost: number;
+  /**
+   * True if it may have causal writes that no other server has. Sessions that have used it may then
+   * wait until it returns, or until the loss is accepted.
+   */
+  readonly mayHaveCausalWrites: boolean;
   /** The servers, by id, whose copies take over although they may be older. */
   readonly older: readonly {
     readonly server: string;
@@ -397,8 +402,10 @@ export interface ServerStatus {
   readonly machine: string;
   /** `replaced`: it stayed down, and its data is copied elsewhere. */
   readonly state: 'up' | 'down' | 'replaced';
-  /** True if it is to hold no data. */
+  /** True if it is to hold no data, from the start of its drain. */
   readonly drained: boolean;
+  /** True if its drain has ended, so that it may be stopped for good. */
+  readonly empty: boolean;
   /** Number of buckets of which it has a copy. */
   readonly buckets: number;
   /** Number of buckets of which it is the primary. */

@@ -9,7 +9,7 @@ import { PeerStarts } from './peer-starts.js';
 import { Probes } from './probes.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import type { Shares } from '../common/shares.js';
-import { CausalGossip, holdersOf } from './gossip.js';
+import { CausalGossip, holdersOf, mayBeFormer } from './gossip.js';
 import { Intake } from './intake.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
@@ -29,7 +29,7 @@ import { hasCausal } from '../view/namespace.js';
 import { RecordComparison } from './record-comparison.js';
 import type { CausalWrites } from './writes.js';
 import type { PlaceId, ServerContext } from '../protocol/server-context.js';
-import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
 import {
@@ -40,7 +40,7 @@ import {
   provisional,
   type Vector,
 } from '../common/version-vector.js';
-import { type LogRow, isGivenUp, isUp, type View } from '../view/view.js';
+import { isDraining, isGivenUp, isUp, type LogRow, type View } from '../view/view.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
 const TELL_MS = 1000;
@@ -218,21 +218,17 @@ export class CausalServer {
     return this.writes.durable < this.writes.number || !this.gossip.isSpread;
   }
 
-  /**
-   * Logs of this server with a bucket that a drained server has left, and not handed over yet. If
-   * that one stopped for good, its last writes would be lost, and sessions would wait for it (D5).
-   */
-  get awaitedLogs(): LogId[] {
+  /** During a drain: the holders that may lack writes of the buckets that this server has left. */
+  get handsOverTo(): Ordinal[] {
     const { view, self } = this.host;
-    const drained = Array.from(view.members.values()).filter(
-      (member) => member.drained && isUp(view, member.ordinal),
-    );
-    if (drained.length === 0 || !hasCausal(view)) return [];
-    const isAwaited = (id: BucketId): boolean =>
-      drained.some(({ ordinal }) => this.buckets.get(id)?.former.has(ordinal));
-    return Array.from(view.logs.values())
-      .filter(({ target, buckets }) => target.includes(self) && buckets.some(isAwaited))
-      .map(({ log }) => log);
+    if (!isDraining(view.members.get(self)) || !hasCausal(view)) return [];
+    const left = Array.from(this.buckets.values()).filter(({ id }) => this.gossip.isLeaving(id));
+    return Array.from(new Set(left.flatMap((bucket) => this.gossip.awaited(bucket))));
+  }
+
+  /** No write of this server has a higher number. */
+  get lastWrite(): number {
+    return this.writes.number;
   }
 
   /** See `CausalOperations.mayRepeat`. */
@@ -460,6 +456,7 @@ export class CausalServer {
       if (isUp(before, server) && !isUp(view, server)) this.sync.stopWith(server);
     }
     this.takeGivenUp();
+    if (view.members !== before.members) this.pruneFormer();
     for (const [id, row] of isCausal ? view.rows.entries() : []) {
       if (row === before.rows[id] && wasCausal) continue;
       const bucket = holdersOf(row).has(self) ? this.bucket(id) : this.buckets.get(id);
@@ -495,7 +492,16 @@ export class CausalServer {
     for (const bucket of this.buckets.values()) {
       this.antiEntropy.suspect(bucket.id);
       this.graves.reconsider(bucket.id);
-      const former = Array.from(bucket.former).filter((server) => !isGivenUp(view, server));
+    }
+  }
+
+  /** Ends the wait for servers that were given up or emptied. */
+  private pruneFormer(): void {
+    const { host } = this;
+    for (const bucket of this.buckets.values()) {
+      const row = host.view.rows[bucket.id];
+      if (row === undefined || bucket.former.size === 0) continue;
+      const former = Array.from(bucket.former).filter((one) => mayBeFormer(one, row, host));
       if (former.length < bucket.former.size) this.change(bucket, { former });
     }
   }
@@ -643,9 +649,7 @@ export class CausalServer {
     if (this.givenUp > 0) this.reads.retry(id);
     if (bucketEpoch !== row.epoch) return;
     // A server that skipped views may not have seen which servers left.
-    const { view } = this.host;
-    const isNew = (server: Ordinal): boolean =>
-      view.members.has(server) && !holders.has(server) && !isGivenUp(view, server);
+    const isNew = (server: Ordinal): boolean => mayBeFormer(server, row, this.host);
     // After a release, only a skipped view can hide that the server has returned and left again.
     const hiddenUpTo = Math.min(epoch, this.skippedTo);
     const fresh = former.filter(
@@ -681,10 +685,9 @@ export class CausalServer {
   /** `unseen`: a clock later than all tombstones that other servers may have removed. */
   private rearrange(bucket: CausalBucket, step: Step, unseen: number): void {
     const { row, old, skipped, left, stayed } = step;
-    const { view, self } = this.host;
     const holders = holdersOf(row);
     const former = [...bucket.former, ...left.filter((one) => !bucket.former.has(one))].filter(
-      (one) => one !== self && !holders.has(one) && !isGivenUp(view, one),
+      (one) => mayBeFormer(one, row, this.host),
     );
     for (const server of left) bucket.releasedIn.delete(server);
     const same =
@@ -731,7 +734,8 @@ export class CausalServer {
         this.forget(bucket.id);
         continue;
       }
-      if (!this.gossip.isDrained(bucket) || !this.host.isReleased(causalHalf(bucket.id))) continue;
+      const isAwaited = this.gossip.awaited(bucket).length > 0;
+      if (isAwaited || !this.host.isReleased(causalHalf(bucket.id))) continue;
       this.drop(bucket);
       this.gossip.forget(bucket.id);
       this.graves.forget(bucket.id);

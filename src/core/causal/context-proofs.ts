@@ -33,7 +33,9 @@ export class ContextProofs {
   }
 
   usedBy(server: Ordinal): number {
-    return this.used.get(server) ?? 0;
+    // A drained server may be gone, and then sends no mark to a process that starts later.
+    const last = this.host.view.members.get(server)?.emptied?.lastWrite ?? 0;
+    return Math.max(last, this.used.get(server) ?? 0);
   }
 
   onKey(server: Ordinal, key: HashKey): void {

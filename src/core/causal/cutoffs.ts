@@ -60,8 +60,9 @@ export class Cutoffs {
   /** False while another server may have a cutoff from the time in which this one was down. */
   get hasAll(): boolean {
     const { view, self } = this.host;
-    return Array.from(view.members).every(([server, { givenUp }]) => {
-      return server === self || givenUp > 0 || this.callbacks.hasReceived(server);
+    return Array.from(view.members).every(([server, { givenUp, emptied }]) => {
+      const isGone = givenUp > 0 || emptied !== undefined;
+      return server === self || isGone || this.callbacks.hasReceived(server);
     });
   }
 

@@ -5,7 +5,7 @@ import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
-import { type LogRow, isGivenUp, isUp } from '../view/view.js';
+import { isGivenUp, isUp, type LogRow } from '../view/view.js';
 
 /** Maximum number of records in one message, and of their bytes. */
 const PUSH_RECORDS = 512;
@@ -72,6 +72,8 @@ interface Callbacks {
   markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
 }
 
+type Viewer = Pick<ServerContext, 'view' | 'self'>;
+
 function owes({ owed, acked }: Peer): boolean {
   return owed > Math.max(0, acked);
 }
@@ -83,6 +85,22 @@ export function holdersOf(row: LogRow): ReadonlySet<Ordinal> {
   let all = holders.get(row);
   if (all === undefined) holders.set(row, (all = new Set([...row.replicas, ...row.target])));
   return all;
+}
+
+/**
+ * True if the view shows that `self` needs no write from the server. A learner may have come after
+ * the hand-over, so it has those writes only when it is admitted.
+ */
+export function hasHandedOver(server: Ordinal, row: LogRow, { view, self }: Viewer): boolean {
+  if (view.members.get(server)?.emptied === undefined) return false;
+  return row.replicas.includes(self) || !row.target.includes(self);
+}
+
+/** True if the server may be in `CausalBucket.former`. */
+export function mayBeFormer(server: Ordinal, row: LogRow, viewer: Viewer): boolean {
+  const { view, self } = viewer;
+  if (server === self || !view.members.has(server) || holdersOf(row).has(server)) return false;
+  return !isGivenUp(view, server) && !hasHandedOver(server, row, viewer);
 }
 
 /**
@@ -138,11 +156,9 @@ export class CausalGossip {
     }
   }
 
-  /** True when every holder has acknowledged all our writes in the bucket. */
-  isDrained(bucket: CausalBucket): boolean {
-    return this.others(bucket.id).every((other) =>
-      this.isDone(bucket, this.peer(bucket.id, other)),
-    );
+  /** Returns the holders that have not acknowledged all that we have to send them. */
+  awaited(bucket: CausalBucket): Ordinal[] {
+    return this.others(bucket.id).filter((one) => !this.isDone(bucket, this.peer(bucket.id, one)));
   }
 
   /** True when all servers that are up have our durable writes, and were sent a mark for them. */
@@ -211,7 +227,8 @@ export class CausalGossip {
     }
     const isLate = bucketEpoch < row.epoch || former.includes(self);
     const isAll = acked >= bucket.ownLast && covers(known, bucket.known);
-    peer.released = this.isLeaving(id) && isAll && !isLate;
+    // A newer view may have a learner that came before the holder had our writes.
+    peer.released = this.isLeaving(id) && isAll && !isLate && epoch <= this.host.view.epoch;
     const first = peer.acked < 0;
     peer.acked = acked;
     if (first || peer.sent < acked) peer.sent = acked;
@@ -334,7 +351,7 @@ export class CausalGossip {
     return this.isLeaving(bucket.id) ? released : acked >= bucket.ownLast;
   }
 
-  private isLeaving(bucket: BucketId): boolean {
+  isLeaving(bucket: BucketId): boolean {
     const row = this.host.view.rows[bucket];
     return row !== undefined && !holdersOf(row).has(this.host.self);
   }

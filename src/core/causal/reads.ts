@@ -1,6 +1,6 @@
 import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
-import { holdersOf } from './gossip.js';
+import { hasHandedOver, holdersOf } from './gossip.js';
 import { Marks } from './marks.js';
 import { NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
@@ -298,7 +298,7 @@ export class CausalReads {
         return { server, have: bucket.known.get(server) ?? 0, want };
       }
       // A server that never held the bucket has written nothing there, if our view is not old.
-      const holds = row.replicas.includes(server) || row.target.includes(server);
+      const holds = holdersOf(row).has(server) && !hasHandedOver(server, row, this.host);
       const givenUp = view.members.get(server)?.givenUp ?? 0;
       const held = holds || bucket.former.has(server) || givenUp > 0;
       const counts = held || epoch > view.epoch;

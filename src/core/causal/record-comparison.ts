@@ -1,6 +1,6 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange, Gone } from '../protocol/causal-change.js';
-import { holdersOf } from './gossip.js';
+import { mayBeFormer } from './gossip.js';
 import type { Intake } from './intake.js';
 import type {
   CausalDigest,
@@ -31,7 +31,6 @@ import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
 import { covers, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
-import { isGivenUp } from '../view/view.js';
 
 /** Bytes of records in one message. The last record may exceed them. */
 const PART_BYTES = 512 * 1024;
@@ -143,7 +142,7 @@ export class RecordComparison {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'now' | 'view' | 'store' | 'outbox' | 'settings' | 'expect'
+      'now' | 'self' | 'view' | 'store' | 'outbox' | 'settings' | 'expect'
     >,
     private readonly starts: PeerStarts,
     private readonly probes: Probes,
@@ -391,10 +390,7 @@ export class RecordComparison {
     const { view } = this.host;
     const row = view.rows[bucket.id];
     const isFormer = (server: Ordinal): boolean =>
-      row !== undefined &&
-      view.members.has(server) &&
-      !holdersOf(row).has(server) &&
-      !isGivenUp(view, server);
+      row !== undefined && mayBeFormer(server, row, this.host);
     const isHolder = row?.replicas.includes(from) === true;
     const named = theirs.former.filter((server) => !bucket.isReleased(server, round.epoch));
     const all = new Set([...bucket.former, ...named]);

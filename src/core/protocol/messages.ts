@@ -561,8 +561,12 @@ export class Heartbeat {
   readonly damaged: readonly BucketId[] = [];
   /** See `StorageServer.isRepairing`. */
   readonly isRepairing: boolean = false;
-  /** See `CopyRelease.unreleased` and `CausalServer.awaitedLogs`. */
+  /** See `CopyRelease.unreleased`. */
   readonly unreleased: readonly LogId[] = [];
+  /** See `CausalServer.handsOverTo`. */
+  readonly handsOverTo: readonly Ordinal[] = [];
+  /** See `CausalServer.lastWrite`. */
+  readonly lastCausalWrite: number = 0;
   /** See `CopyRelease.unproven`. */
   readonly unproven: readonly LogId[] = [];
   /** Differences in buckets whose primary the server is. */

@@ -60,7 +60,7 @@ export class HeartbeatSender {
     private readonly checks: {
       readonly scrub: Scrub;
       readonly release: CopyRelease;
-      readonly causal: { readonly awaitedLogs: readonly LogId[] };
+      readonly causal: { readonly handsOverTo: readonly Ordinal[]; readonly lastWrite: number };
       readonly ticks: TickSchedule;
       readonly isRepairing: boolean;
     },
@@ -124,7 +124,9 @@ export class HeartbeatSender {
         unheard: this.unheard(replicas),
         damaged: host.damaged.slice(0, REPORTED_DAMAGE),
         isRepairing: this.checks.isRepairing,
-        unreleased: [...this.checks.release.unreleased, ...this.checks.causal.awaitedLogs],
+        unreleased: this.checks.release.unreleased,
+        handsOverTo: this.checks.causal.handsOverTo,
+        lastCausalWrite: this.checks.causal.lastWrite,
         unproven: this.checks.release.unproven,
         differences: this.checks.scrub.differences,
         census,

@@ -5,7 +5,7 @@ import type { RecoveredCausal } from '../causal/causal-server.js';
 import { CausalBucket, latest } from '../causal/bucket.js';
 import { type CausalChange, type Cutoff, SKIPPED } from '../protocol/causal-change.js';
 import { withCutoff } from '../causal/cutoffs.js';
-import { holdersOf } from '../causal/gossip.js';
+import { holdersOf, mayBeFormer } from '../causal/gossip.js';
 import { Marks } from '../causal/marks.js';
 import { strongHalf } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
@@ -14,7 +14,7 @@ import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
 import { applyUnread, type DueRead } from './due-read.js';
-import { applyDelta, isGivenUp, type View, type ViewDelta } from '../view/view.js';
+import { applyDelta, type View, type ViewDelta } from '../view/view.js';
 
 /** State that a server recovers when it starts. */
 export interface Recovered {
@@ -319,10 +319,10 @@ export class LogReplay {
   private noteWhoLeft(view: View): void {
     for (const [id, servers] of this.left) {
       const row = view.rows[id];
-      const holders = row === undefined ? new Set<Ordinal>() : holdersOf(row);
-      if (!holders.has(this.self) && (this.causal.get(id)?.empty ?? true)) continue;
+      if (row === undefined) continue;
+      if (!holdersOf(row).has(this.self) && (this.causal.get(id)?.empty ?? true)) continue;
       for (const server of servers.keys()) {
-        if (server === this.self || holders.has(server) || isGivenUp(view, server)) continue;
+        if (!mayBeFormer(server, row, { view, self: this.self })) continue;
         const bucket = this.causalBucket(id);
         bucket.former.add(server);
         bucket.dirty = true;

@@ -35,7 +35,7 @@ const FAULTS = 16;
  * changes at once; `publish` makes one epoch of them.
  */
 export class NextView {
-  /** Last epoch in which each server completed, lost or took over a copy, in this process. */
+  /** Last epoch in which each server completed or lost a copy, since this process runs. */
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Every log as it will be. */
@@ -286,9 +286,6 @@ export class NextView {
       const isHeld = replicas.includes(server) || target.includes(server);
       const isSame = isHeld && row.replicas.includes(server) === replicas.includes(server);
       if (!isSame) this.copiesChangedAt.set(server, this.nextEpoch);
-      if (isHeld || this.member(server)?.drained !== true) continue;
-      // Only their reports show if it has handed over its causal writes.
-      for (const holder of target) this.copiesChangedAt.set(holder, this.nextEpoch);
     }
     if (!sets) return;
     this.newSets.add(log);
@@ -372,6 +369,7 @@ export class NextView {
       const founded = this.founded.has(log) ? toEpoch : row.founded;
       this.logs.set(log, { ...row, epoch: toEpoch, founded });
     }
+    this.refill();
     const members = new Map([...this.base.members, ...this.changedMembers]);
     const delta: ViewDelta = {
       clusterId,
@@ -404,6 +402,16 @@ export class NextView {
     return delta;
   }
 
+  /** Ends `Member.emptied` in the view that lets the server take data again. */
+  private refill(): void {
+    for (const { emptied: _, ...member } of this.members().filter((one) => one.emptied)) {
+      const { ordinal } = member;
+      const takesData = ({ replicas, target }: LogRow): boolean =>
+        replicas.includes(ordinal) || (target.includes(ordinal) && this.isUp(ordinal));
+      if (this.rows().some(takesData)) this.changedMembers.set(ordinal, member);
+    }
+  }
+
   private noteKeepers(row: LogRow): void {
     const isComplete = learnersOf(row).length === 0;
     // Most buckets of a log share one list. Writes wait for this view, so each list is built once.
@@ -423,6 +431,8 @@ function assertRow(row: LogRow, before: LogRow | undefined, view: View): void {
   assert(new Set(replicas).size === replicas.length, 'a replica set has no server twice');
   const areMembers = [...replicas, ...target].every((server) => view.members.has(server));
   assert(areMembers, 'only members hold a log');
+  const isEmptied = replicas.some((server) => view.members.get(server)?.emptied);
+  assert(!isEmptied, 'a server that counts as empty takes no writes');
   if (row.epoch === view.epoch) {
     const isAlike = (other: LogRow): boolean =>
       other.epoch === row.epoch && other.replicas.join() === replicas.join();

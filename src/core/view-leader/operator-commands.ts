@@ -5,7 +5,7 @@ import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.
 import { replicasWanted } from '../view/key-location.js';
 import { type Removal, type RemovalContext, ServerRemoval } from './server-removal.js';
 import { serversForWrites, shardMembers } from './shard-commands.js';
-import { bucketsIn, learnersOf, type Member, MemberState } from '../view/view.js';
+import { bucketsIn, isDrained, learnersOf, type Member, MemberState } from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
 
 /** Number of replicas that a server has to hand over. */
@@ -174,7 +174,7 @@ export class OperatorCommands {
   /**
    * Returns to the table before the running view change: replicas that have moved move back, and
    * their former servers are no longer drained. A bucket continues as planned if it had fewer
-   * servers before, or if one of them is gone.
+   * servers before, or if one of them is gone, or may be because its drain has ended.
    */
   private cancel(): void {
     const { draft, leader } = this;
@@ -190,7 +190,8 @@ export class OperatorCommands {
       // Additional replicas are needed for safety, so they stay planned.
       if (row.before.length === 0 || row.before.length < row.target.length) continue;
       const former = row.before.map((ordinal) => draft.member(ordinal));
-      if (!former.every((member) => member && member.state !== MemberState.Replaced)) continue;
+      if (former.some((one) => !one || one.state === MemberState.Replaced || isDrained(one)))
+        continue;
       for (const member of former) {
         if (member?.drained === true) draft.setMember({ ...member, drained: false }, '');
       }

@@ -1,3 +1,4 @@
+import { mayHaveCausalWrites } from './drains.js';
 import type { NextView } from './next-view.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { type Heartbeat, type HeldCopy, isUnfinished } from '../protocol/messages.js';
@@ -23,6 +24,8 @@ export interface Removed {
   /** Buckets that begin again, empty, because no live server has a copy. */
   readonly lost: number;
   readonly older: readonly OlderCopies[];
+  /** Set if it may have causal writes that no other server has. */
+  readonly mayHaveCausalWrites?: true;
 }
 
 export type Removal = Removed | OperatorRefusal;
@@ -97,7 +100,10 @@ export class ServerRemoval {
     const objection = only.length === 0 ? null : this.objection(member, live, only, dryRun);
     if (objection !== null) return objection;
     const orphans = this.orphans(only, live);
-    const removed = this.outcome(bucketsIn(held), orphans);
+    const removed: Removed = {
+      ...this.outcome(bucketsIn(held), orphans),
+      ...(mayHaveCausalWrites(draft.view, member) && { mayHaveCausalWrites: true }),
+    };
     if (dryRun) return removed;
     if (orphans.length > 0 && !acceptLoss) {
       return cannot(

@@ -1,5 +1,6 @@
 import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import { domainWarnings } from './domain-warnings.js';
+import { drainObstacle } from './drains.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
@@ -25,6 +26,8 @@ import {
   bucketsIn,
   candidates,
   ChangePhase,
+  isDrained,
+  isDraining,
   isGivenUp,
   learnersOf,
   type Member,
@@ -61,6 +64,8 @@ export interface MemberStatus {
   readonly unheardSecondaries: Ordinal[];
   /** It is fetching damaged records from other replicas. */
   readonly isRepairing: boolean;
+  /** What its drain waits for, for people. Only `Member.emptied` shows the end. */
+  readonly drainWaitsFor: string;
   /** Records of the running view change, planned and done, to other servers and from them. */
   readonly recordsToSend: number;
   readonly recordsSent: number;
@@ -257,9 +262,10 @@ function silentServers(view: View, { isLive, isUnreachable, silentMs }: StatusIn
   const holders = new Set(
     Array.from(view.logs.values()).flatMap(({ replicas, target }) => [...replicas, ...target]),
   );
-  const silent = Array.from(view.members.values()).filter(({ ordinal, state, drained }) => {
+  const silent = Array.from(view.members.values()).filter((member) => {
+    const { ordinal, state } = member;
     if (state === MemberState.Replaced || isLive(ordinal) || isUnreachable(ordinal)) return false;
-    return holders.has(ordinal) || !drained;
+    return holders.has(ordinal) || !isDrained(member);
   });
   if (silent.length === 0) return '';
   const named = silent.slice(0, NAMED).map(({ ordinal }) => {
@@ -440,6 +446,7 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
         (other) => !report?.heard.includes(other),
       ),
       isRepairing: report?.isRepairing ?? false,
+      drainWaitsFor: isDraining(member) ? drainObstacle(view, member, report) : '',
       ...work(ordinal, vectors, change),
     };
   });
@@ -465,12 +472,14 @@ function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs)
 function isDropping(view: View, inputs: StatusInputs): boolean {
   const { copiesChangedAt, defersDrops, reports, isLive } = inputs;
   if (defersDrops) return true;
+  const members = Array.from(view.members.values());
+  if (members.some((member) => isDraining(member) && isLive(member.ordinal))) return true;
   const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
   for (const [server, { copies, unreleased, unproven }] of reports) {
-    // A lost key does not keep a move from ending (M1), but a drained server is not empty yet.
-    const kept = new Set(view.members.get(server)?.drained === true ? [] : unproven);
+    // A lost key does not keep a move from ending (M1).
+    const kept = new Set(unproven);
     const isUnwanted = copies.some(({ log }) => {
       if (kept.has(log)) return false;
       const { target = [], replicas = [] } = view.logs.get(log) ?? {};
@@ -564,7 +573,7 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
     replicasLeast: change.replicasLeast,
     elapsedMs: change.number === 0 ? 0 : Math.round(elapsedMs),
     stalledMs: inputs.change.stalledMs(inputs.now),
-    waitsFor: obstacle(view, inputs) || drainObstacle(view, inputs),
+    waitsFor: obstacle(view, inputs) || drainsWaitFor(view, inputs, missing),
     paused: parameters.rebalancePaused,
     rateBytes: parameters.rebalanceRateBytes,
   };
@@ -574,8 +583,12 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
   return { ...status, phase, secondsLeft: missing ? secondsLeft(status) : 0 };
 }
 
-function drainObstacle(view: View, inputs: StatusInputs): string {
-  return unprovenCopies(inputs).find(([server]) => view.members.get(server)?.drained)?.[1] ?? '';
+/** `isMoving`: copies are being made, which is progress and not a wait. */
+function drainsWaitFor(view: View, inputs: StatusInputs, isMoving: boolean): string {
+  const unproven = unprovenCopies(inputs).find(([server]) => view.members.get(server)?.drained);
+  const member = Array.from(view.members.values()).find(isDraining);
+  if (unproven !== undefined || member === undefined || isMoving) return unproven?.[1] ?? '';
+  return drainObstacle(view, member, inputs.reports.get(member.ordinal));
 }
 
 /** Estimates the seconds left from the speed so far. */

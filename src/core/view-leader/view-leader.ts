@@ -54,6 +54,7 @@ import {
   upgradeOf,
   type UpgradeStatus,
 } from './upgrade.js';
+import { endDrains } from './drains.js';
 import { UserCommands } from './user-commands.js';
 import { type FloorSettings, WriteFloors } from './write-floors.js';
 import {
@@ -214,7 +215,7 @@ export class ViewLeader {
     if (refusal !== null) return refusal;
     const ordinal = known?.ordinal ?? this.draft.nextOrdinal();
     const { id, address, zone, machine, weight, incarnation, build } = request;
-    const { drained = false, shard = 0, pinned = false, givenUp = 0 } = known ?? {};
+    const { drained = false, shard = 0, pinned = false, givenUp = 0, emptied } = known ?? {};
     const isNew = known?.incarnation !== incarnation || known.address !== address;
     this.reachability.registered(ordinal, isNew, now);
     const isLost = known !== undefined && this.reachability.lost.has(ordinal);
@@ -233,7 +234,7 @@ export class ViewLeader {
     let slowness = known?.slowness;
     if (slowness && isNew) slowness = afterRestart(slowness, now + this.wallOffsetMs);
     const kept = { drained, shard, pinned, givenUp, ...(slowness && { slowness }) };
-    const member = { ...self, ...kept, state, certificate: bound };
+    const member = { ...self, ...kept, ...(emptied && { emptied }), state, certificate: bound };
     const hasCrashed =
       this.starts.has(ordinal) && known?.incarnation !== incarnation && !this.leaving.has(ordinal);
     this.leaving.delete(ordinal);
@@ -353,6 +354,7 @@ export class ViewLeader {
     if (this.brake === '') this.planner.weigh(now, this.census);
     this.settle();
     this.change.tick(now);
+    endDrains(this.draft, this.reports);
     if (this.brake === '') this.floors.settle(now);
     else this.floors.restart();
   }

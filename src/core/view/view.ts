@@ -18,6 +18,11 @@ export interface Member extends FailureDomains {
   readonly incarnation: number;
   /** The server is to hold no data. It serves its buckets until other servers hold them. */
   readonly drained: boolean;
+  /**
+   * Set when a drain has ended, until the server runs and is to hold a bucket again. Other servers
+   * have all its data. None of its causal writes has a higher number than `lastWrite`.
+   */
+  readonly emptied?: { readonly lastWrite: number } | undefined;
   /** Number of its shard with the policy `shards`, from 1 on; 0: none. */
   readonly shard: number;
   /** True if an operator chose its shard, so that it is not moved to spread copies. */
@@ -287,6 +292,15 @@ export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
 /** True when the cluster neither waits for the server any more nor accepts its messages. */
 export function isGivenUp(view: View, server: Ordinal): boolean {
   return (view.members.get(server)?.givenUp ?? 0) > 0;
+}
+
+/** True if the drain of the server has ended, so that it may be stopped for good (D5). */
+export function isDrained(member: Pick<Member, 'drained' | 'emptied'> | undefined): boolean {
+  return member?.drained === true && member.emptied !== undefined;
+}
+
+export function isDraining(member: Pick<Member, 'drained' | 'emptied'> | undefined): boolean {
+  return member?.drained === true && member.emptied === undefined;
 }
 
 export function isUp(view: View, server: Ordinal): boolean {

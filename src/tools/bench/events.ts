@@ -39,10 +39,7 @@ export const DRAIN_SERVER: ClusterEvent = {
     const server = cluster.servers.at(-1)!;
     const { id } = server.ports!;
     await client.admin.servers.drain(id);
-    await cluster.waitForStatus('the drained server to be empty', MOVE_MS, (status) => {
-      const holds = status.members.some(({ member, buckets }) => member?.id === id && buckets > 0);
-      return !holds && status.viewChange?.phase === 'idle';
-    });
+    await cluster.drained(id, MOVE_MS);
     await server.stop();
     await settled(cluster);
   },

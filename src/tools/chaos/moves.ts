@@ -101,9 +101,7 @@ function victimOf(cluster: LocalCluster, receiver: Daemon, role: Role): Daemon {
 async function takeOut(cluster: LocalCluster, client: KvsClient, server: Daemon): Promise<void> {
   const id = server.ports?.id ?? '';
   await client.admin.servers.drain(id);
-  await cluster.waitForStatus('an empty server', SETTLE_MS, ({ members }) => {
-    return members.find(({ member }) => member?.id === id)?.buckets === 0;
-  });
+  await cluster.drained(id, SETTLE_MS);
   await server.stop();
   // A view leader that stood still has missed the server's leave.
   await cluster.waitForStatus(`${server.name} to be down`, SETTLE_MS, ({ members }) => {

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import type { ConnectOptions } from '../../client/index.js';
 import { ViewSource } from '../../client/view-source.js';
-import { MemberState } from '../../core/view/view.js';
+import { isDrained, MemberState } from '../../core/view/view.js';
 import { Daemon, environment, waitFor } from '../../embedded/daemon.js';
 import { ProcessCluster } from '../../embedded/process-cluster.js';
 import { BIN } from '../../embedded/programs.js';
@@ -126,6 +126,13 @@ export class LocalCluster extends ProcessCluster {
     }
     if (seen.status === null) throw new Error(`there is no status: ${seen.trouble}`);
     return seen.status;
+  }
+
+  /** Waits until the drain of the server with this id has ended. */
+  async drained(id: string, deadlineMs: number): Promise<void> {
+    await this.waitForStatus(`server ${id} to be drained`, deadlineMs, ({ members }) => {
+      return members.some(({ member }) => member?.id === id && isDrained(member));
+    });
   }
 
   /** Waits until `servers` servers are up, have buckets and are not slow, and nothing moves. */

@@ -566,8 +566,8 @@ class Run {
 
   /** True if all members are up. A server whose disk stalls may leave, which is no violation. */
   private allUp(): boolean {
-    const { view } = this.world;
-    const members = Array.from(view.members.keys());
+    const { view, retired } = this.world;
+    const members = Array.from(view.members.keys()).filter((server) => !retired.has(server));
     return members.every((server) => isUp(view, server) || isGivenUp(view, server));
   }
 

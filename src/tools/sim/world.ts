@@ -250,6 +250,8 @@ export class World implements ServerWorld, LeaderWorld {
   wanted: readonly SettingsChange[];
   /** Servers whose disks are lost, with all data that only they had. */
   readonly lost = new Set<Ordinal>();
+  /** Servers that were destroyed after their drain, which must lose nothing. */
+  readonly retired = new Set<Ordinal>();
   /** For checkers: called when a server has logged a change of a causal bucket. */
   onCausal: (server: Ordinal, change: CausalChange) => void = () => undefined;
   /** For checkers: called when a server starts that has lost its causal writes above `kept`. */
@@ -422,7 +424,7 @@ export class World implements ServerWorld, LeaderWorld {
   }
 
   newDisk(node: Node, random: Prng): Disk {
-    const life = String(this.lost.size).padStart(3, '0');
+    const life = String(this.lost.size + this.retired.size).padStart(3, '0');
     const id = `00000000-0000-4000-8${life}-${String(node).padStart(12, '0')}`;
     const { disk, slowness } = this.settings;
     const speed = slowness?.nodes.includes(node) === true ? slowness.disk : disk;

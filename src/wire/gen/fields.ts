@@ -245,6 +245,10 @@ export const FIELDS = {
     machine: [12, 'string'],
     pinned: [13, 'bool'],
     build: [14, 'Build'],
+    emptied: [15, 'Emptied'],
+  },
+  Emptied: {
+    lastWrite: [1, 'uint64'],
   },
   Build: {
     name: [1, 'string'],
@@ -746,6 +750,7 @@ export const FIELDS = {
     bucketsLost: [3, 'uint32'],
     older: [40, 'OlderCopies', 'repeated'],
     preview: [41, 'PreviewPlacementResponse'],
+    mayHaveCausalWrites: [42, 'bool'],
   },
   OlderCopies: {
     server: [1, 'string'],
@@ -1002,6 +1007,8 @@ export const FIELDS = {
     repairing: [51, 'bool'],
     unreleased: [52, 'uint32', 'repeated'],
     unproven: [53, 'uint32', 'repeated'],
+    handsOverTo: [60, 'uint32', 'repeated'],
+    lastCausalWrite: [61, 'uint64'],
   },
   CommitStall: {
     buckets: [1, 'uint32', 'repeated'],
@@ -1156,6 +1163,7 @@ export const FIELDS = {
     disk: [41, 'DiskUse'],
     unheardSecondaries: [42, 'uint32', 'repeated'],
     isRepairing: [43, 'bool'],
+    drainWaitsFor: [44, 'string'],
   },
   ViewChangeStatus: {
     phase: [1, 'string'],

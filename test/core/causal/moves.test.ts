@@ -1,7 +1,9 @@
 import { expect, test } from '@jest/globals';
 
+import { Code } from '../../../src/core/common/codes.js';
 import { STEPS } from '../../../src/core/common/session-context.js';
-import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
+import type { View } from '../../../src/core/view/view.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
 test('causal records count in previews, and as moved to a new replica only (V4)', () => {
@@ -36,27 +38,45 @@ test('a server that has left keeps a bucket until the holders have its writes (D
   expect(carts.cluster.node(3).store.buckets.size).toBe(0);
 });
 
-test.each([0, 1])(
-  'holders report that they wait for a drained server with %d writes (D5)',
-  (writes) => {
-    const carts = new Carts([1, 2, 3]);
-    const { cluster } = carts;
-    const awaited = () =>
-      [1, 2].map((server) => {
-        const sent = cluster.node(server).toLeaderMessages;
-        return sent.findLast((message) => message.type === 'heartbeat')?.unreleased;
-      });
-    carts.cut(3);
-    if (writes > 0) new Session(carts, 'anna').set(3, 'key', 'value');
-    const view = viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]);
-    const members = new Map(view.members).set(3, { ...view.members.get(3)!, drained: true });
-    cluster.adopt({ ...view, members });
-    cluster.pass(3000);
-    expect(awaited()).toEqual([[LOG], [LOG]]);
-    carts.heal();
-    expect(awaited()).toEqual([[], []]);
-  },
-);
+/** Returns the view with server 3 draining, or drained if `lastWrite` is given. */
+function withDrain(view: View, lastWrite?: number): View {
+  const emptied = lastWrite === undefined ? undefined : { lastWrite };
+  const member = { ...view.members.get(3)!, drained: true, emptied };
+  return { ...view, members: new Map(view.members).set(3, member) };
+}
+
+test('a draining server reports the holders that lack its writes, also after a crash (D5)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const awaited = () =>
+    cluster.node(3).toLeaderMessages.findLast((one) => one.type === 'heartbeat')?.handsOverTo;
+  carts.cut(2);
+  new Session(carts, 'anna').set(3, 'key', 'value');
+  cluster.adopt(withDrain(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3])));
+  cluster.restart(3, 2);
+  cluster.pass(3000);
+  expect(awaited()).toEqual([2]);
+  carts.heal();
+  expect(awaited()).toEqual([]);
+});
+
+test('no session waits for a drained server that is gone, whatever a holder has missed (D5)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  // Her write was to another bucket, and server 3 forgets this one, which is empty.
+  anna.context = { ...anna.context, epoch: 1, seen: new Map([[3, 2 ** 52]]) };
+  carts.cut(3);
+  cluster.adopt(withDrain(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3])));
+  cluster.pass(3000);
+  expect(anna.ask(1, 'key')).toBeUndefined();
+  cluster.adopt(withDrain(viewOfCarts(4, [1, 2], [1, 2], [1, 2, 3]), 2 ** 52));
+  cluster.restart(2, 2);
+  cluster.pass(3000);
+  expect(anna.ask(1, 'key')).toMatchObject({ code: Code.Ok });
+  anna.set(2, 'key', 'value');
+  expect(anna.get(2, 'key')).toBe('value');
+});
 
 test.each([
   ['does not wait for a server that has handed over', false, []],

@@ -342,7 +342,6 @@ describe('the status of a move', () => {
     harness.pass(500);
     expect(status().viewChange.phase).toBe('idle');
     expect(status().warnings).toContainEqual(expect.stringMatching(/^server 4 keeps a former/));
-    harness.copies.clear();
     harness.operator.drain('id 4', false);
     harness.pass(2000);
     harness.finish();
@@ -351,24 +350,6 @@ describe('the status of a move', () => {
     harness.pass(500);
     expect(status().viewChange.phase).toBe('dropping');
     expect(status().viewChange.waitsFor).toMatch(/^server 4 keeps a former/);
-  });
-
-  test('is not idle until the holders report that they do not wait for a drained server', () => {
-    const harness = founded(3);
-    const phase = (): string => harness.leader.status(harness.now).viewChange.phase;
-    harness.finish();
-    harness.behind.add(2);
-    harness.operator.drain('id 3', false);
-    harness.pass(10_000);
-    expect(harness.logs().map(({ replicas }) => replicas)).toEqual([[1, 2]]);
-    expect(phase()).toBe('dropping');
-    harness.behind.clear();
-    harness.unreleased = (server) => (server === 2 ? [...harness.view.logs.keys()] : []);
-    harness.pass(500);
-    expect(phase()).toBe('dropping');
-    harness.unreleased = () => [];
-    harness.pass(500);
-    expect(phase()).toBe('idle');
   });
 
   test('is not idle during a reshard that only drops copies', () => {

@@ -136,10 +136,7 @@ async function cause(event: (typeof EVENTS)[number], { cluster, client }: Stage)
     case 'drain': {
       const id = victim.ports!.id;
       await client.admin.servers.drain(id);
-      await cluster.waitForStatus(`${victim.name} to be empty`, SETTLE_MS, (status) => {
-        const own = status.members.find(({ member }) => member?.id === id);
-        return (own?.buckets ?? 0) === 0 && status.viewChange?.phase === 'idle';
-      });
+      await cluster.drained(id, SETTLE_MS);
       await victim.stop();
       return rm(victim.directory, { recursive: true });
     }

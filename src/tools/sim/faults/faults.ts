@@ -17,11 +17,11 @@ import {
 import { beginLeaderless } from './leaderless.js';
 import { fillDisk } from './full-disk.js';
 import { LINK_FAULTS } from './link-faults.js';
-import { OPERATOR_FAULTS, replaceDisk } from './operator-faults.js';
+import { OPERATOR_FAULTS, replaceDisk, retire } from './operator-faults.js';
 import { disturbRegrouping } from './regrouping-faults.js';
 import type { Settings } from '../settings.js';
 import { SLOW_FAULTS } from './slow-faults.js';
-import type { World } from '../world.js';
+import type { Host, World } from '../world.js';
 
 /** A fault that was injected, and when. */
 export interface Fault {
@@ -148,13 +148,14 @@ const drainServer: Injector = (world, random) => {
   return `drain server on host ${host.node} for ${forMs} ms`;
 };
 
+/** Time for which the gossip of a writer is lost, ms. */
+const UNHEARD_MS = 2_500;
+
 /**
- * Drains the next server that takes a causal write, and loses its gossip, so that only it has the
- * write. A cut would also hold up the release of its copy (M2).
+ * Loses the gossip of the next server that takes a causal write, so that only it has the write. A
+ * cut would also hold up the release of its copy (M2).
  */
-export const drainWriter: Injector = (world, _, defer) => {
-  const onHappened = defer();
-  const aloneMs = 2_500;
+function muteNextWriter(world: World, onMuted: (host: Host) => void): void {
   const { onCausal } = world;
   let isArmed = true;
   world.onCausal = (server, change) => {
@@ -162,13 +163,35 @@ export const drainWriter: Injector = (world, _, defer) => {
     const host = world.host(server);
     if (!isArmed || !host || !change.records.some(({ writer }) => writer === server)) return;
     isArmed = false;
-    onHappened();
+    if (world.clock.now >= world.settings.chaosMs) return;
     world.network.loses = (kind, from) => from === host.node && kind.startsWith('causal');
-    world.clock.after(aloneMs, () => (world.network.loses = null));
-    world.clock.after(200, () => world.leader.drain(host.disk.id, false));
-    world.clock.after(aloneMs + 1_000, () => world.leader.drain(host.disk.id, true));
+    world.clock.after(UNHEARD_MS, () => (world.network.loses = null));
+    onMuted(host);
   };
-  return `the next server with a causal write is drained, and its gossip lost for ${aloneMs} ms`;
+}
+
+export const drainWriter: Injector = (world, _, defer) => {
+  const onHappened = defer();
+  muteNextWriter(world, ({ disk }) => {
+    onHappened();
+    world.clock.after(200, () => world.leader.drain(disk.id, false));
+    world.clock.after(UNHEARD_MS + 1_000, () => world.leader.drain(disk.id, true));
+  });
+  return `the next server with a causal write is drained, and its gossip lost for ${UNHEARD_MS} ms`;
+};
+
+export const retireWriter: Injector = (world, random, defer) => {
+  const onHappened = defer();
+  muteNextWriter(world, (host) => {
+    world.clock.after(200, () => retire(world, host, random, onHappened));
+  });
+  return `the next server with a causal write is retired, and its gossip lost for ${UNHEARD_MS} ms`;
+};
+
+export const retireServer: Injector = (world, random, defer) => {
+  const host = random.pick(world.hosts);
+  retire(world, host, random, defer());
+  return `drain server on host ${host.node}, and destroy it when the drain ends`;
 };
 
 /** An operator cancels a rebalance, or pauses it and changes its rate. */
@@ -362,6 +385,7 @@ const COMBINED = [
   disturbRegrouping,
   disturbRegrouping,
   ...ELECTION_FAULTS,
+  retireServer,
 ];
 
 /** Every kind of fault that a run may draw. */

@@ -1,11 +1,13 @@
 import type { Ordinal } from '../../../core/common/ids.js';
 import { EntryKind } from '../../../core/protocol/entry.js';
 import type { ReplicaState } from '../../../core/replication/replica-state.js';
+import { isDrained } from '../../../core/view/view.js';
 import type { Prng } from '../../checkers/prng.js';
 import type { Injector } from './injector.js';
 import type { Host, World } from '../world.js';
 
 const LOOK_MS = 50;
+const RETIRE_MS = 5;
 const GIVE_UP_AGAIN_MS = 200;
 /** Time that an operator waits for a server to be alone, or for a precondition, ms. */
 const PATIENCE_MS = 4_000;
@@ -84,6 +86,36 @@ export function replaceDisk(world: World, host: Host, random: Prng, untilMs: num
     if (losesNothing(world, host)) world.leader.remove(id, () => losesNothing(world, host));
     world.clock.after(GIVE_UP_AGAIN_MS, () => replaceDisk(world, host, random, untilMs));
   }
+}
+
+/**
+ * Drains a server, destroys it as soon as the drain has ended, and starts a new one in its place.
+ * Unlike after `replaceDisk`, the checkers forgive no lost write, and it is not given up (D5).
+ */
+export function retire(world: World, host: Host, random: Prng, onRetired: () => void): void {
+  const { clock, settings } = world;
+  const { id, ordinal } = host.disk;
+  const isOver = (): boolean => clock.now >= settings.chaosMs || host.disk.id !== id;
+  if (isOver() || ordinal === 0) return;
+  // Another fault may have cancelled the drain just now, so that the server has buckets again.
+  const watch = (): void => {
+    if (world.view.members.get(ordinal)?.emptied) clock.after(GIVE_UP_AGAIN_MS, watch);
+    else giveUp(world, id, ordinal);
+  };
+  const look = (): void => {
+    if (isOver()) return;
+    if (host.broken || world.suspect === host || !isDrained(world.view.members.get(ordinal))) {
+      clock.after(RETIRE_MS, look);
+      return;
+    }
+    onRetired();
+    host.breakDown();
+    world.retired.add(ordinal);
+    host.repair(world.newDisk(host.node, random.fork('new disk')));
+    watch();
+  };
+  world.leader.drain(id, false);
+  look();
 }
 
 /** Repeats the removal until the view contains it. */

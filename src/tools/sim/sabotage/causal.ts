@@ -10,11 +10,12 @@ import { Serving } from '../../../core/operations/serving.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { separateServers } from '../faults/link-faults.js';
 import { CALM, Network } from '../network.js';
-import { crashAlone, crashSeveral, drainWriter, loseDisk } from '../faults/faults.js';
+import { crashAlone, crashSeveral, drainWriter, loseDisk, retireWriter } from '../faults/faults.js';
 import { ignoreStops } from './clocks.js';
-import { together, type Undo, wrap } from './patch.js';
+import { together, type Undo, wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 import { Result } from '../../../core/common/operation.js';
+import type { Settings } from '../settings.js';
 
 const CLIENTS = 4;
 
@@ -30,6 +31,19 @@ function lateCopies(): Undo {
     for (const lateMs of LATE_MS) self['clock'].after(lateMs, () => original(...args));
   });
 }
+
+const withPatientSession = ({ view, ...drawn }: Settings): Settings => ({
+  ...drawn,
+  servers: 4,
+  joinsLater: 0,
+  clients: 1,
+  view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
+  weather: CALM,
+  chaosMs: 30_000,
+  faultEveryMs: 5000,
+  thinkMs: 50,
+  attemptMs: 4000,
+});
 
 /** Sabotages of causal namespaces. */
 export const CAUSAL: readonly Sabotage[] = [
@@ -177,19 +191,16 @@ export const CAUSAL: readonly Sabotage[] = [
     // Gossip is much faster than a move, so a server leaves with writes only if its gossip is lost.
     // Any later write to the key hides the loss, so there is one session, whose reads are patient.
     causal: 1,
-    settings: ({ view, ...drawn }) => ({
-      ...drawn,
-      servers: 4,
-      joinsLater: 0,
-      clients: 1,
-      view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
-      weather: CALM,
-      chaosMs: 30_000,
-      faultEveryMs: 5000,
-      thinkMs: 50,
-      attemptMs: 4000,
-    }),
+    settings: withPatientSession,
     faults: [drainWriter],
-    install: () => wrap(CausalGossip.prototype, 'isDrained', () => true),
+    install: () => wrap(CausalGossip.prototype, 'awaited', () => []),
+  },
+  {
+    name: 'drained-too-early',
+    breaks: 'D5: a drain ends although holders lack causal writes of the server',
+    causal: 1,
+    settings: withPatientSession,
+    faults: [retireWriter],
+    install: () => wrapGetter(CausalServer.prototype, 'handsOverTo', () => []),
   },
 ];

@@ -91,7 +91,11 @@ export interface RemoveServerResponse {
   /** Buckets that continue from a copy that may be older. */
   older: OlderCopies[];
   /** Data that would move. Set only for a dry run. */
-  preview: PreviewPlacementResponse | undefined;
+  preview:
+    | PreviewPlacementResponse
+    | undefined;
+  /** The server may have causal writes that no other server has. */
+  mayHaveCausalWrites: boolean;
 }
 
 export interface OlderCopies {
@@ -505,13 +509,14 @@ export interface Heartbeat {
     | undefined;
   /** The server is fetching damaged records from other replicas. */
   repairing: boolean;
-  /**
-   * Logs that are to leave the server, and whose replicas may still need records from it. Also
-   * logs that stay, and for which the server may still need causal writes from a drained one.
-   */
+  /** Logs that are to leave the server, and whose replicas may still need records from it. */
   unreleased: number[];
   /** Unreleased logs that stay until their lost keys are written or deleted. */
   unproven: number[];
+  /** During a drain: the holders that may lack causal writes which this server has. */
+  handsOverTo: number[];
+  /** No causal write of the server has a higher number. */
+  lastCausalWrite: number;
 }
 
 /**
@@ -788,6 +793,8 @@ export interface MemberStatus {
   unheardSecondaries: number[];
   /** The server is fetching damaged records from other replicas. */
   isRepairing: boolean;
+  /** What the drain of the server waits for, for people. Only `Member.emptied` shows its end. */
+  drainWaitsFor: string;
 }
 
 export interface ViewChangeStatus {
@@ -1247,7 +1254,7 @@ export const RemoveServerRequest: MessageFns<RemoveServerRequest> = {
 };
 
 function createBaseRemoveServerResponse(): RemoveServerResponse {
-  return { epoch: 0, buckets: 0, bucketsLost: 0, older: [], preview: undefined };
+  return { epoch: 0, buckets: 0, bucketsLost: 0, older: [], preview: undefined, mayHaveCausalWrites: false };
 }
 
 export const RemoveServerResponse: MessageFns<RemoveServerResponse> = {
@@ -1266,6 +1273,9 @@ export const RemoveServerResponse: MessageFns<RemoveServerResponse> = {
     }
     if (message.preview !== undefined) {
       PreviewPlacementResponse.encode(message.preview, writer.uint32(330).fork()).join();
+    }
+    if (message.mayHaveCausalWrites !== false) {
+      writer.uint32(336).bool(message.mayHaveCausalWrites);
     }
     return writer;
   },
@@ -1323,6 +1333,14 @@ export const RemoveServerResponse: MessageFns<RemoveServerResponse> = {
             message.preview = PreviewPlacementResponse.decode(reader, reader.uint32());
             continue;
           }
+          case 42: {
+            if (tag !== 336) {
+              break;
+            }
+
+            message.mayHaveCausalWrites = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1347,6 +1365,7 @@ export const RemoveServerResponse: MessageFns<RemoveServerResponse> = {
     message.preview = (object.preview !== undefined && object.preview !== null)
       ? PreviewPlacementResponse.fromPartial(object.preview)
       : undefined;
+    message.mayHaveCausalWrites = object.mayHaveCausalWrites ?? false;
     return message;
   },
 };
@@ -5097,6 +5116,8 @@ function createBaseHeartbeat(): Heartbeat {
     repairing: false,
     unreleased: [],
     unproven: [],
+    handsOverTo: [],
+    lastCausalWrite: 0,
   };
 }
 
@@ -5213,6 +5234,16 @@ export const Heartbeat: MessageFns<Heartbeat> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    if (message.handsOverTo.length !== 0) {
+      writer.uint32(482).fork();
+      for (const v of message.handsOverTo) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.lastCausalWrite !== 0) {
+      writer.uint32(488).uint64(message.lastCausalWrite);
     }
     return writer;
   },
@@ -5524,6 +5555,32 @@ export const Heartbeat: MessageFns<Heartbeat> = {
 
             break;
           }
+          case 60: {
+            if (tag === 480) {
+              message.handsOverTo.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 482) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.handsOverTo.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 61: {
+            if (tag !== 488) {
+              break;
+            }
+
+            message.lastCausalWrite = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5571,6 +5628,8 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.repairing = object.repairing ?? false;
     message.unreleased = object.unreleased?.map((e) => e) || [];
     message.unproven = object.unproven?.map((e) => e) || [];
+    message.handsOverTo = object.handsOverTo?.map((e) => e) || [];
+    message.lastCausalWrite = object.lastCausalWrite ?? 0;
     return message;
   },
 };
@@ -7745,6 +7804,7 @@ function createBaseMemberStatus(): MemberStatus {
     disk: undefined,
     unheardSecondaries: [],
     isRepairing: false,
+    drainWaitsFor: "",
   };
 }
 
@@ -7804,6 +7864,9 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     }
     if (message.isRepairing !== false) {
       writer.uint32(344).bool(message.isRepairing);
+    }
+    if (message.drainWaitsFor !== "") {
+      writer.uint32(354).string(message.drainWaitsFor);
     }
     return writer;
   },
@@ -7967,6 +8030,14 @@ export const MemberStatus: MessageFns<MemberStatus> = {
             message.isRepairing = reader.bool();
             continue;
           }
+          case 44: {
+            if (tag !== 354) {
+              break;
+            }
+
+            message.drainWaitsFor = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -8003,6 +8074,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.unheardSecondaries = object.unheardSecondaries?.map((e) => e) || [];
     message.isRepairing = object.isRepairing ?? false;
+    message.drainWaitsFor = object.drainWaitsFor ?? "";
     return message;
   },
 };

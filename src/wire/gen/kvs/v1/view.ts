@@ -76,7 +76,17 @@ export interface Member {
   /** An operator chose its shard, so it is not moved to spread copies. */
   pinned: boolean;
   /** The build with which it registered last. */
-  build?: Build | undefined;
+  build?:
+    | Build
+    | undefined;
+  /** Set when a drain has ended, until the server runs and is to hold a bucket again. */
+  emptied?: Emptied | undefined;
+}
+
+/** The end of a drain: other servers have all data of the server, so it may be stopped for good. */
+export interface Emptied {
+  /** No causal write of the server has a higher number. */
+  lastWrite: number;
 }
 
 /** A release of kvs, and the range of protocol versions that it speaks. */
@@ -363,6 +373,7 @@ function createBaseMember(): Member {
     machine: "",
     pinned: false,
     build: undefined,
+    emptied: undefined,
   };
 }
 
@@ -412,6 +423,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.build !== undefined) {
       Build.encode(message.build, writer.uint32(114).fork()).join();
+    }
+    if (message.emptied !== undefined) {
+      Emptied.encode(message.emptied, writer.uint32(122).fork()).join();
     }
     return writer;
   },
@@ -549,6 +563,14 @@ export const Member: MessageFns<Member> = {
             message.build = Build.decode(reader, reader.uint32());
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.emptied = Emptied.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -583,6 +605,64 @@ export const Member: MessageFns<Member> = {
     message.machine = object.machine ?? "";
     message.pinned = object.pinned ?? false;
     message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
+    message.emptied = (object.emptied !== undefined && object.emptied !== null)
+      ? Emptied.fromPartial(object.emptied)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseEmptied(): Emptied {
+  return { lastWrite: 0 };
+}
+
+export const Emptied: MessageFns<Emptied> = {
+  encode(message: Emptied, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.lastWrite !== 0) {
+      writer.uint32(8).uint64(message.lastWrite);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Emptied {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEmptied();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.lastWrite = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Emptied>): Emptied {
+    return Emptied.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Emptied>): Emptied {
+    const message = createBaseEmptied();
+    message.lastWrite = object.lastWrite ?? 0;
     return message;
   },
 };

@@ -1,0 +1,67 @@
+import { describe, expect, test } from '@jest/globals';
+
+import { Mode } from '../../../src/core/view/namespace.js';
+import { isDrained } from '../../../src/core/view/view.js';
+import { founded, type LeaderHarness } from '../leader-harness.js';
+
+/** Returns a cluster whose server 4 has left all buckets, and still has writes for server 2. */
+function draining(mode: Mode = Mode.Causal): LeaderHarness {
+  const harness = founded(4);
+  harness.leader.namespaces.create('carts', mode, 0, 0, null, false);
+  harness.handsOverTo.set(4, [2]);
+  harness.operator.drain('id 4', false);
+  harness.finish();
+  return harness;
+}
+
+/** Lets moves end, and returns 'drained', or what the drain of server 4 waits for. */
+function outcome(harness: LeaderHarness): string {
+  harness.finish();
+  const { member, drainWaitsFor } = harness.leader.status(harness.now).members[3]!;
+  return isDrained(member) ? 'drained' : drainWaitsFor;
+}
+
+function successor(harness: LeaderHarness): LeaderHarness {
+  const next = harness.restart();
+  for (const server of [1, 2, 3]) next.register(server);
+  return next;
+}
+
+describe('a drain (D5)', () => {
+  test('waits for the hand-over, reported under the present view', () => {
+    const harness = draining();
+    const waitsFor = 'server 4 hands its causal writes over to server 2';
+    expect(outcome(harness)).toBe(waitsFor);
+    const { viewChange } = harness.leader.status(harness.now);
+    expect(viewChange).toMatchObject({ phase: 'dropping', waitsFor });
+    harness.handsOverTo.clear();
+    harness.behind.add(4);
+    expect(outcome(harness)).toMatch(/has not reported/);
+    harness.behind.clear();
+    expect(outcome(harness)).toBe('drained');
+  });
+
+  test('waits for a server that is down only if it may have causal writes', () => {
+    const [causal, strong] = [draining(), draining(Mode.Strong)];
+    for (const harness of [causal, strong]) harness.kill(4);
+    expect(outcome(strong)).toBe('drained');
+    expect(outcome(causal)).toMatch(/is down.*--accept-data-loss/);
+    expect(outcome(successor(causal))).toMatch(/is down/);
+    expect(causal.operator.remove('id 4', false)).toHaveProperty('mayHaveCausalWrites');
+  });
+
+  test('stays ended until the server runs and gets buckets', () => {
+    const first = draining();
+    first.handsOverTo.clear();
+    first.finish();
+    first.register(4, { incarnation: 2 });
+    const harness = successor(first);
+    expect(outcome(harness)).toBe('drained');
+    harness.operator.drain('id 4', true);
+    harness.finish();
+    expect(harness.operator.remove('id 4', false)).not.toHaveProperty('mayHaveCausalWrites');
+    harness.register(4, { incarnation: 3 });
+    harness.finish();
+    expect(harness.view.members.get(4)).not.toHaveProperty('emptied');
+  });
+});
