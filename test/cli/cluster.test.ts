@@ -336,11 +336,11 @@ describe('a server without buckets whose drain has not ended (D5)', () => {
     const own = { member: { ...draining, ...more }, buckets: 0, drainWaitsFor: 'a holder' };
     return { ...status, members: [first, { ...first, ...own }] };
   };
-  const view = viewOf(5, rowOf(1, [1, 3]), [1, 2, 3]);
+  const left = viewOf(5, rowOf(1, [1, 3]), [1, 2, 3]);
   const answer = { epoch: 6, buckets: 0, bucketsLost: 0, older: [], mayHaveCausalWrites: true };
   const command = (): Promise<unknown> => Promise.resolve(answer);
   const client = {
-    view: () => Promise.resolve({ ...view, members: new Map(view.members).set(2, draining) }),
+    view: () => Promise.resolve({ ...left, members: new Map(left.members).set(2, draining) }),
     admin: { servers: { drain: command, choose: command, remove: command } },
   };
 

@@ -1,6 +1,6 @@
 import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import { domainWarnings } from './domain-warnings.js';
-import { drainObstacle } from './drains.js';
+import { drainObstacle } from './server-removal.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';

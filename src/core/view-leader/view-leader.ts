@@ -54,7 +54,7 @@ import {
   upgradeOf,
   type UpgradeStatus,
 } from './upgrade.js';
-import { endDrains } from './drains.js';
+import { endDrains } from './server-removal.js';
 import { UserCommands } from './user-commands.js';
 import { type FloorSettings, WriteFloors } from './write-floors.js';
 import {

@@ -136,6 +136,7 @@ class Change {
       case SHRINK:
         await this.client.admin.servers.drain(id);
         await this.untilWhole(this.live.length - 1, step === SHRINK);
+        await cluster.drained(id, 60_000);
         await oldest.stop();
         return rm(oldest.directory, { recursive: true });
       case 'replace':

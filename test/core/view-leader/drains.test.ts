@@ -50,6 +50,19 @@ describe('a drain (D5)', () => {
     expect(causal.operator.remove('id 4', false)).toHaveProperty('mayHaveCausalWrites');
   });
 
+  test('that has ended is not undone with the rest of its view change', () => {
+    const harness = founded(6, { replicaCount: 1, minInSync: 1 });
+    harness.finish();
+    harness.operator.change(['id 1', 'id 2', 'id 3', 'id 5']);
+    for (let round = 0; round < 10; round += 1) {
+      for (const row of harness.logs()) if (row.replicas.includes(4)) harness.admit(row);
+      harness.pass(500);
+    }
+    harness.operator.steer({ cancel: true });
+    expect(outcome(harness)).toBe('drained');
+    expect(harness.view.members.get(6)?.drained).toBe(false);
+  });
+
   test('stays ended until the server runs and gets buckets', () => {
     const first = draining();
     first.handsOverTo.clear();

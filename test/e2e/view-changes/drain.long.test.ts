@@ -1,0 +1,33 @@
+import { expect, test } from '@jest/globals';
+
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
+
+const WAIT_MS = 120_000;
+
+test('a drain waits for a dead holder until it is removed, and then the server may die (D5)', async () => {
+  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off']);
+  await cluster.start(4);
+  await cluster.settled(4);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await client.admin.namespaces.create('carts', { kind: 'causal' });
+  const [leaving, holder] = [cluster.servers[0]!, cluster.servers[1]!];
+  const [id, holderId] = [leaving.ports!.id, holder.ports!.id];
+  await holder.kill();
+  const session = client.namespace('carts', { kind: 'causal' }).session();
+  const keys = Array.from({ length: 100 }, (_, at) => `key ${at}`);
+  for (const key of keys) await session.set(key, key);
+
+  await client.admin.servers.drain(id);
+  await cluster.waitForStatus('the wait for the holder', WAIT_MS, ({ viewChange }) => {
+    return viewChange!.waitsFor.includes('servers are down');
+  });
+  const { stdout } = await cluster.client(['server', 'drain', id, '--no-wait']);
+  expect(stdout.toString()).toContain('is draining');
+  expect(await client.admin.servers.remove(holderId)).toMatchObject({ mayHaveCausalWrites: true });
+  await cluster.drained(id, WAIT_MS);
+  await leaving.kill();
+
+  for (const key of keys) expect(await session.get(key)).not.toBeNull();
+  const { servers } = await client.admin.status();
+  expect(servers.filter(({ empty }) => empty)).toMatchObject([{ id }]);
+}, 300_000);
