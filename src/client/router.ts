@@ -83,8 +83,9 @@ class Call implements Asker, OrderedCall {
   bucketEpoch = 0;
   timeoutMs = 0;
   attempts = 0;
-  /** The log that the last attempt was for. */
+  /** The log that the last attempt was for, and the deadline at that time. */
   log: LogId = -1;
+  sentDeadlineMs = 0;
   /** When the first attempt was sent. */
   sentMs = Infinity;
   /** True once a sweep has found it unanswered `ATTEMPT_MS` after that. */
@@ -378,6 +379,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     call.timeoutMs = Math.max(1, Math.ceil(left - spare));
     call.bucketEpoch = view?.rows[bucket]?.epoch ?? 0;
     call.log = view?.rows[bucket]?.log ?? -1;
+    call.sentDeadlineMs = call.deadlineMs;
     call.sentMs = Math.min(call.sentMs, now);
     this.links.to(address, view?.clusterId).submit(call);
   }
@@ -450,7 +452,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Renews a call that waits in a queue. The server needs a repeat before the former deadline. */
   private onQueued(call: Call): void {
     const now = clock.now();
-    call.retryMs = call.deadlineMs - PROGRESS_MS;
+    call.retryMs = call.sentDeadlineMs - PROGRESS_MS;
     renew(call, now);
     this.wakeAt(dueOf(call), now);
   }
@@ -573,7 +575,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     const { operation, address } = call;
     const { view } = this.views;
     if (call.open === 0) return true;
-    const isDue = needsProgress(call) && call.deadlineMs - now <= PROGRESS_MS + SWEEP_MS;
+    const isDue = needsProgress(call) && call.sentDeadlineMs - now <= PROGRESS_MS + SWEEP_MS;
     if (isDue && sizeOf(operation.writes!) < LARGE_BYTES) return true;
     // A copy would wait behind the same bytes, or take their bandwidth.
     if (this.links.to(address, view?.clusterId).isBacklogged(now)) return false;

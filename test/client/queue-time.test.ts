@@ -248,6 +248,40 @@ test('writes of one key that a slow server takes in turn outlast the default tim
   expect([codes, ms > TIMEOUT_MS]).toEqual([['OK'], true]);
 });
 
+describe('writes of many keys in an overloaded log (R3)', () => {
+  const keysOf = (bucket: number, count: number): string[] =>
+    Array.from({ length: 1000 }, (_, at) => `many-${at}`)
+      .filter((key) => bucketOf(key, viewOfTwo()) === bucket)
+      .slice(0, count);
+
+  /** The first log serves four attempts in each round until `stopMs`, and the second none. */
+  async function overload(options: CallOptions, stopMs = Infinity) {
+    const { kvs, machines, cluster, ended } = start();
+    let left = 0;
+    machines.fate = ({ operation }) => (operation.key !== B && left-- > 0 ? 'served' : 'late');
+    const beganMs = cluster.now;
+    const silent = kvs.set(B, 'x').catch(() => cluster.now - beganMs);
+    const calls = keysOf(0, 200).map((key) => kvs.set(key, 'x', options));
+    const outcome = await ended(calls, (ms) => (left = ms < stopMs ? 4 : 0));
+    return { ...outcome, silentMs: await silent };
+  }
+
+  test('outlast the default timeout, unlike a write to a silent log', async () => {
+    const { codes, ms, silentMs } = await overload({});
+    expect([codes, ms > TIMEOUT_MS + 1000]).toEqual([['OK'], true]);
+    expect(silentMs).toBeLessThan(TIMEOUT_MS + 1000);
+  });
+
+  test.each([
+    ['at a timeout that the caller has set', { timeoutMs: TIMEOUT_MS }, Infinity, 0],
+    ['one timeout after the last success', {}, 3000, 3000],
+  ])('fail %s', async (_, options, stopMs, renewedMs) => {
+    const { codes, ms } = await overload(options, stopMs);
+    expect(codes).toContain('OUTCOME_UNKNOWN');
+    expect(ms).toBeLessThan(renewedMs + TIMEOUT_MS + 1000);
+  });
+});
+
 test('late causal writes all go to another replica, although theirs answers reads', async () => {
   const { kvs, machines, ended } = start();
   const causal = kvs.namespace('causal');

@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import { fromDecimal, toDecimal } from '../../core/common/decimal.js';
 import type { Key } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
 import {
   type ConditionalWrite,
   ConditionKind,
@@ -212,6 +213,7 @@ export class HashedStore implements Store {
     const { connection, factory } = this;
     const { under, signal, timeoutMs = connection.timeoutMs } = options;
     const isPatient = connection.isPatient && options.timeoutMs === undefined;
+    const lastMs = clock.now() + LIMITS.timeoutMs;
     let deadlineMs = clock.now() + timeoutMs;
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
     // The lock is in a namespace.
@@ -227,13 +229,16 @@ export class HashedStore implements Store {
           timeoutMs: isPatient ? timeoutMs : Math.max(1, Math.ceil(deadlineMs - clock.now())),
         };
         const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
+        const sentMs = clock.now();
         try {
           const numbered = (result: Result): T => read(result, operation.clientSequence);
           const order = this.isOrdered && attempt === 1 && keep;
           return await connection.send(operation, options, numbered, order);
         } catch (error) {
-          // The first attempt may have waited in a queue for longer than the timeout.
-          if (isPatient && attempt === 1) deadlineMs = clock.now() + timeoutMs;
+          // An attempt may have waited in a queue for longer than the timeout.
+          const now = clock.now();
+          const wasQueued = now - sentMs > timeoutMs && now < lastMs;
+          if (isPatient && (attempt === 1 || wasQueued)) deadlineMs = now + timeoutMs;
           if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
             throw error;
         }
