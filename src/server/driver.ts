@@ -176,8 +176,8 @@ export class Driver implements Outbox {
   }
 
   onRoom(room: RoomLevel): void {
-    this.run(() => this.machine.room.note(this.machine.self, room === 'none'));
     const isShort = room !== 'enough';
+    this.run(() => this.machine.room.note(this.machine.self, room === 'none', isShort));
     if (isShort === this.storage.isShort) return;
     this.storage.isShort = isShort;
     // A checkpoint frees space.

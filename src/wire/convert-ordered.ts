@@ -251,8 +251,8 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     case 'leases':
       return { request: { $case: 'leases', value: String(ordered.after) } };
     case 'timeToLive': {
-      const { lease, withKeys, after = '' } = ordered;
-      const value = { lease: String(lease), withKeys, after: fromBinary(after) };
+      const { lease, withKeys, after = '', joinedBy = 0 } = ordered;
+      const value = { lease: String(lease), withKeys, after: fromBinary(after), joinedBy };
       return { request: { $case: 'timeToLive', value } };
     }
   }
@@ -299,8 +299,9 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
     case 'leases':
       return { type: 'leases', after: int64Of(asked.value) };
     case 'timeToLive': {
-      const { after, ...rest } = leasedFromWire(asked.value);
-      return { type: 'timeToLive', ...rest, ...(after.length > 0 && { after: toBinary(after) }) };
+      const { after, joinedBy, ...rest } = leasedFromWire(asked.value);
+      const cursor = after.length > 0 && { after: toBinary(after) };
+      return { type: 'timeToLive', ...rest, ...cursor, ...(joinedBy > 0 && { joinedBy }) };
     }
   }
 }

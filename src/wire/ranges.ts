@@ -321,7 +321,7 @@ const OPERATIONS = {
   OrderedWatch: { after: NUMBER, waitMs: WAIT, within: many(LIMITS.watchedRanges) },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { ttlMs: LEASE_TTL },
-  LeaseInspection: { after: KEY },
+  LeaseInspection: { after: KEY, joinedBy: NUMBER },
   RestoredLease: {
     ttlMs: LEASE_TTL,
     leftMs: whole(0, LIMITS.leaseTtlMs),

@@ -74,6 +74,7 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
       type: fc.constant('timeToLive' as const),
       lease: id,
       withKeys: fc.boolean(),
+      joinedBy: fc.integer({ min: 1 }),
       after: binary.filter((key) => key !== ''),
     },
     { requiredKeys: ['type', 'lease', 'withKeys'] },

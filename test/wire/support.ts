@@ -380,6 +380,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     epoch,
     sentMs,
     isFull: flag,
+    isShort: flag,
     wallMs: epoch,
     machine: within(RANGES.BeaconAnswer.machine),
   }),

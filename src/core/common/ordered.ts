@@ -148,6 +148,9 @@ export interface RevisionFilter {
   readonly maxModified: Revision;
 }
 
+/** A read with `holdsHistory` keeps its history for at least this time and at most twice, ms. */
+export const HOLD_MS = 15_000;
+
 export interface ReadOptions {
   /** The state that this transaction left; 0: the newest one. */
   readonly revision: Revision;
@@ -161,7 +164,7 @@ export interface ReadOptions {
   readonly withLengths?: boolean;
   /**
    * For the pages of one answer, outside of transactions: the revision may be compacted if its
-   * history is still there, and a compaction then leaves that history for `HOLD_MS`.
+   * history is still there, and that history then stays for `HOLD_MS`.
    */
   readonly holdsHistory?: boolean;
   /** The result has no versions, and its count is that of `withTotal`. */
@@ -249,6 +252,8 @@ export type OrderedRequest =
       readonly lease: LeaseId;
       readonly withKeys: boolean;
       readonly after?: Key;
+      /** Leaves out keys that joined the lease after this revision, so the list never grows. */
+      readonly joinedBy?: Revision;
     }
   /** Drops the history before a revision. Refusals: `Compacted`, `FutureRevision`. */
   | { readonly type: 'compact'; readonly revision: Revision }

@@ -91,6 +91,12 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.lackOfRoom !== '';
   }
 
+  get isDiskShort(): boolean {
+    const { room, self } = this.host;
+    const counted = Array.from(this.primary.followers.values()).filter((one) => one.counted);
+    return room.isShort(self) || counted.some(({ ordinal }) => room.isShort(ordinal));
+  }
+
   get servedMs(): number {
     return this.primary.holdsLease ? this.host.now : this.primary.confirmedMs;
   }

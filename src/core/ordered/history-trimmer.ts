@@ -41,8 +41,8 @@ const ENOUGH = { rows: 512, bytes: 1024 * 1024 } as const;
 const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
-/** A read with `holdsHistory` keeps its history for at least this time and at most twice, ms. */
-export const HOLD_MS = 15_000;
+/** Holds give way from this part of a quota on. The rest takes the writes until space is freed. */
+const QUOTA_PART = 3 / 4;
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
 /** The effects that leave a row outside of their block. */
@@ -66,14 +66,14 @@ export class HistoryTrimmer {
   /** For each namespace, the last part that is known to have no values. */
   private readonly stripped = new Map<Key, number>();
   /** Until then, reads may not have renewed the holds that they had at a former primary. */
-  private readonly knowsHoldsMs: number;
+  private knowsHoldsMs: number;
 
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
   ) {
-    this.knowsHoldsMs = log.commitPoint > 0 ? host.now + HOLD_MS / 2 : 0;
+    this.knowsHoldsMs = log.commitPoint > 0 ? Infinity : 0;
   }
 
   /** Refuses reads before a revision from now on. The versions are removed later. */
@@ -86,7 +86,7 @@ export class HistoryTrimmer {
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
   }
 
-  /** Keeps the history after a revision despite compactions and age, up to its size limit. */
+  /** Keeps the history after a revision despite compactions, its age and its size (R3). */
   hold({ prefix }: Space, revision: Revision): void {
     const hold = this.holds.get(prefix);
     if (hold !== undefined) hold.lowest = Math.min(hold.lowest, revision);
@@ -95,19 +95,26 @@ export class HistoryTrimmer {
 
   /** Returns the lowest revision that a read holds. Holds give way when space is short. */
   heldIn({ prefix }: Space): Revision {
-    const { now, quotas } = this.host;
+    const { now, settings } = this.host;
     const hold = this.holds.get(prefix);
-    if (hold !== undefined && now - hold.sinceMs >= HOLD_MS) {
+    if (hold !== undefined && now - hold.sinceMs >= settings.holdMs) {
       Object.assign(hold, { sinceMs: now, lowest: Infinity, earlier: hold.lowest });
     }
     const lowest = hold === undefined ? Infinity : Math.min(hold.lowest, hold.earlier);
     if (lowest === Infinity) this.holds.delete(prefix);
-    if (this.log.isDiskFull || quotas.isFull(namespaceOf(prefix))) return Infinity;
+    if (this.isSpaceShort(prefix)) return Infinity;
     return now < this.knowsHoldsMs ? 0 : lowest;
   }
 
+  /** True well before writes are refused, so that a reader does not cause that (R2). */
+  private isSpaceShort(prefix: Key): boolean {
+    return this.log.isDiskShort || this.host.quotas.isFull(namespaceOf(prefix), QUOTA_PART);
+  }
+
+  /** Call only while the primary serves, because no hold can be renewed before that. */
   tick(space: KeptSpace): void {
-    const { now } = this.host;
+    const { now, settings } = this.host;
+    this.knowsHoldsMs = Math.min(this.knowsHoldsMs, now + settings.holdMs);
     const { isDiskFull } = this.log;
     const { rows } = this.spaces;
     if (!isDiskFull) this.whenFull.clear();
@@ -115,7 +122,8 @@ export class HistoryTrimmer {
       const { historyBytes } = rows.stateOf(space, false);
       this.whenFull.set(space.prefix, { historyBytes, partBytes: 0 });
     }
-    const isUrgent = isDiskFull && (this.isTooLarge(space) || this.delaysSweep(space));
+    const isUrgent =
+      this.isSpaceShort(space.prefix) && (this.isTooLarge(space) || this.delaysSweep(space));
     if (!isUrgent && now < (this.nextMs.get(space.prefix) ?? 0)) return;
     let hasMore = this.trim(space);
     for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
@@ -181,8 +189,8 @@ export class HistoryTrimmer {
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
-      const isNeeded = last > held || (last > next.compacted && !isOld);
-      if (isNeeded && !this.isTooLarge(space, next)) break;
+      const isNeeded = last > next.compacted && !isOld;
+      if (last > held || (isNeeded && !this.isTooLarge(space, next))) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);

@@ -28,6 +28,8 @@ export interface OrderedLog {
   readonly mayAct: boolean;
   /** True while the disk of a replica that commits wait for is nearly full. */
   readonly isDiskFull: boolean;
+  /** Like `isDiskFull`, but earlier: see `FullDisks.isShort`. */
+  readonly isDiskShort: boolean;
   /** See `StoppedTime.isInDoubt`. */
   readonly isTimeInDoubt: boolean;
   /** Renewals that arrived before this time wait for no beacon any more, monotonic ms. */

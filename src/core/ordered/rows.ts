@@ -410,6 +410,7 @@ export function leaseIn(row: string): LeaseId {
   return int64Of(bits);
 }
 
+/** The row has the revision at which the key joined the lease. */
 export function heldRow(lease: LeaseId, key: Key): string {
   return Row.held + nameOfLease(lease) + key;
 }

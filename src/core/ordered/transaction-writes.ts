@@ -56,6 +56,8 @@ interface MovedKey {
   readonly key: Key;
   readonly from: LeaseId;
   readonly to: LeaseId;
+  /** The transaction that moves it. Absent if the row is restored or rebuilt. */
+  readonly revision?: Revision;
 }
 
 /** A value of this part of the history begins a block. A block has a few hundred values. */
@@ -176,7 +178,8 @@ function packKeys(
       rows.push({ key: prefix + valueRow(key, position.revision), value: packed([], value) });
     }
     const formerLease = former?.lease ?? 0;
-    if (formerLease !== lease) moved.push({ key, from: formerLease, to: lease });
+    if (formerLease !== lease)
+      moved.push({ key, from: formerLease, to: lease, revision: position.revision });
     replacedBytes += former?.apartBytes ?? 0;
   }
   if (moved.length > 0) {
@@ -269,9 +272,9 @@ function effectsOf({ value }: KeyVersion, former: Former | null): number {
 export function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): EntryWrite[] {
   const rows: EntryWrite[] = [];
   const held = new Map<LeaseId, LeaseRow>();
-  const note = (lease: LeaseId, key: Key, isHeld: boolean): void => {
-    if (lease === 0) return;
-    rows.push({ key: heldRow(lease, key), value: isHeld ? EMPTY_ROW : null });
+  const note = (lease: LeaseId, key: Key, value: Uint8Array | null): void => {
+    const isHeld = value !== null;
+    rows.push({ key: heldRow(lease, key), value });
     const found = held.get(lease) ?? leaseOf(lease);
     if (found === undefined || (found === null && !isHeld)) return;
     const row = found ?? ENDED_LEASE;
@@ -283,9 +286,9 @@ export function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf
       start: isHeld ? startWith(key, row) : row.start,
     });
   };
-  for (const { key, from, to } of moved) {
-    note(from, key, false);
-    note(to, key, true);
+  for (const { key, from, to, revision = 0 } of moved) {
+    if (from !== 0) note(from, key, null);
+    if (to !== 0) note(to, key, packed([revision]));
   }
   for (const [lease, row] of held) {
     const isOver = row.keys === 0 && row.endsWithKeys;

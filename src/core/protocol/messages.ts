@@ -126,6 +126,8 @@ export interface BeaconAnswer extends ClockReading {
   readonly epoch: Epoch;
   /** The sender's disk has no room for more data. */
   readonly isFull: boolean;
+  /** See `FullDisks.isShort`. */
+  readonly isShort: boolean;
 }
 
 /** Measures how long a commit waits for the receiver; see `replication/pace-monitor.ts`. */

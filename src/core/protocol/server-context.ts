@@ -2,6 +2,7 @@ import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
+import { HOLD_MS } from '../common/ordered.js';
 import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
 import type { ServerClocks } from './server-clocks.js';
 import type { Slices } from './slices.js';
@@ -29,6 +30,8 @@ export interface ServerSettings {
    * primary gives it its whole time to live, because a failover uses up much of a short lease.
    */
   readonly leaseCheckpointMs: number;
+  /** See `HOLD_MS`. */
+  readonly holdMs: number;
   /** Learners that a server catches up at a time, and pages that it fetches at a time. */
   readonly transfersAtOnce: number;
   /** Bytes of a snapshot chunk. Pages of records have a multiple: see `TransferThrottle`. */
@@ -54,6 +57,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   gossipPaceMs: 10,
   intentAgeMs: 500,
   leaseCheckpointMs: 5000,
+  holdMs: HOLD_MS,
   transfersAtOnce: 8,
   chunkBytes: 64 * 1024,
   digestEveryMs: 10_000,
@@ -96,7 +100,7 @@ export interface ServerContext {
     admits(request: number, operation: Operation): boolean;
     /** Call when a write to the key is applied whose request another server has admitted. */
     onWritten(key: Key): void;
-    isFull(namespace: number): boolean;
+    isFull(namespace: number, part?: number): boolean;
   };
   /** True while this process has no processor time left. */
   readonly isBusy: boolean;

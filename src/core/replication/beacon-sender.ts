@@ -38,8 +38,8 @@ export class BeaconSender {
   /** Returns the answer of a secondary to its primary. */
   answerTo({ sentMs }: Beacon): BeaconAnswer {
     const { view, room, self, wallMs, clocks } = this.host;
-    const [isFull, { machine }] = [room.isFull(self), clocks];
-    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, wallMs, machine, isFull };
+    const [isFull, isShort, { machine }] = [room.isFull(self), room.isShort(self), clocks];
+    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, wallMs, machine, isFull, isShort };
   }
 
   send(primaries: ReadonlySet<Primary>): void {

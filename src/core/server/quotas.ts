@@ -103,10 +103,10 @@ export class Quotas {
     return this.measured(quota).bytes;
   }
 
-  /** True while the namespace accepts only writes that free space. */
-  isFull(namespace: number): boolean {
+  /** True while the namespace accepts only writes that free space, or uses `part` of its quota. */
+  isFull(namespace: number, part = 1): boolean {
     const bytes = this.usedBytes(namespace);
-    return bytes !== null && bytes >= this.all.get(namespace)!.maxBytes;
+    return bytes !== null && bytes >= part * this.all.get(namespace)!.maxBytes;
   }
 
   admits(request: number, operation: Operation): boolean {

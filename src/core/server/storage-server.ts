@@ -694,7 +694,7 @@ export class StorageServer implements ReplicationContext {
         this.lease.heard(from, this.now);
         if (this.lease.hasSent(message.sentMs)) this.onClock(from, message);
         for (const { serving } of this.replicas.primaries) serving.onBeaconAnswer();
-        this.room.note(from, message.isFull);
+        this.room.note(from, message.isFull, message.isShort);
         this.views.onEpoch(from, message.epoch);
         break;
       case 'pulse':

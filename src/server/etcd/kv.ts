@@ -16,13 +16,14 @@ import { piecesOf } from './encoders.js';
 import { ERRORS, etcdErrorOf } from './errors.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
 import type { Encoded, EtcdHandlers } from './handlers.js';
+import { HistoryHold, HOLD_LOST } from './history-hold.js';
 import { TAGS } from './key-values.js';
 import { LongAnswer } from './long-answer.js';
-import { holdHistory, readPatiently } from './range-pages.js';
+import { readPatiently } from './range-pages.js';
 import { areFew, listOf, optionsOf } from './ranges.js';
 import { transact } from './transactions.js';
 
-/** A read of the newest revision begins again at most this often after a compaction. */
+/** A read begins again at most this often if it loses its revision before the first byte. */
 const RESTARTS = 3;
 
 /** Reads are always linearizable, which `serializable` allows. */
@@ -64,9 +65,9 @@ function read(call: EtcdCall, request: RangeRequest, restarts: number): Promise<
   if (request.rangeEnd.length === 0) return call.ask(asked).then(onFirst);
   // Without a primary the call fails after the time of one operation, as in etcd.
   const answer = readPatiently(call, asked, () => call.served.findLeader()).then(onFirst);
-  if (options.revision > 0 || restarts === 0) return answer;
+  if (restarts === 0) return answer;
   return answer.catch((error: unknown) => {
-    if (error !== ERRORS.compacted) throw error;
+    if (error !== HOLD_LOST) throw error;
     call.release();
     return read(call, request, restarts - 1);
   });
@@ -87,7 +88,7 @@ function answerOf(
   const answer = new LongAnswer(call);
   const whole = { call, range, options: { ...options, revision }, tag: TAGS.rangeKvs, more: false };
   const list = listOf(answer, whole, versions, more);
-  if (list.rest !== null) holdHistory(call, range, revision);
+  if (list.rest !== null) answer.hold = new HistoryHold(call, range, revision);
   return answer.finish(() => {
     const value = { header, kvs: [], more: whole.more, count };
     return piecesOf({ $case: 'responseRange', value }, () => list);

@@ -6,6 +6,7 @@ import { STATUS } from '../../transport/grpc/call-error.js';
 import { PartedMessage } from '../../transport/grpc/parted-message.js';
 import { EtcdError, etcdErrorOf } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
+import type { HistoryHold } from './history-hold.js';
 import { fieldHead } from './key-values.js';
 import { untilTaken } from './memory-wait.js';
 
@@ -22,6 +23,15 @@ export const ANSWER_BYTES = {
 } as const;
 /** Without spare memory, a page is read only if this number fits, so small calls have room. */
 const FREE_PAGES = 3;
+/** Tag of field 15, which no answer has. Repeated, it is also the length and content of one. */
+const PADDING = 0x7a;
+const FILLER = Buffer.alloc(16 * 1024, PADDING);
+
+/** Yields unknown fields of this size, which clients skip. It is not 1, as no element is. */
+function* paddingOf(bytes: number): Generator<Buffer> {
+  yield Buffer.of(PADDING, (bytes - 2) % (PADDING + 2));
+  for (let left = bytes - 2; left > 0; left -= FILLER.length) yield FILLER.subarray(0, left);
+}
 
 /** Encoded elements of a list, and those that follow them. */
 export interface ListPage {
@@ -41,6 +51,8 @@ export class List {
   readonly kept: Buffer[] = [];
   rest: ListPages | null = null;
   restBytes = 0;
+  /** True if the second pass may lack elements of the first one. */
+  mayShrink = false;
 }
 
 /** Encoded fields of a message. */
@@ -64,6 +76,8 @@ export function asField(tag: number, pieces: readonly Piece[]): Piece[] {
  * memory, it holds only pages that fitted into the spare half, so calls cannot block each other.
  */
 export class LongAnswer {
+  /** Keeps the revisions of the lists that are not in memory. */
+  hold: HistoryHold | null = null;
   private readonly lists: List[] = [];
   private keptBytes = 0;
 
@@ -89,20 +103,21 @@ export class LongAnswer {
 
   /**
    * Reads the only list into memory, because it may change between two passes. It waits for that
-   * memory and holds none meanwhile. A list for which the port is too small is left to `finish`.
+   * memory and holds none meanwhile. On a port that is too small, it takes more than it waits for.
    */
   async keepWhole(list: List, all: ListPages): Promise<void> {
     const { page } = ANSWER_BYTES;
+    const mostBytes = Math.max(page, this.call.memory.mostSpare - (FREE_PAGES - 1) * page);
     await this.readAhead(list);
     while (list.rest !== null) {
       const bytes = encodedLength(list.kept) + (await list.rest.measure(0));
-      if (bytes + FREE_PAGES * page > this.call.memory.mostSpare) return;
       this.count(-this.keptBytes);
       list.kept.length = 0;
       list.rest = all;
       // The list is measured again if it has grown by more than a page.
-      await this.awaitRoom(bytes + page);
       let leftBytes = bytes + page;
+      await this.awaitRoom(Math.min(leftBytes, mostBytes));
+      this.count(leftBytes - this.keptBytes);
       while (list.rest !== null && leftBytes > 0) {
         const next: ListPage = await list.rest.read();
         list.kept.push(next.bytes);
@@ -155,6 +170,7 @@ export class LongAnswer {
     try {
       for (const piece of pieces) {
         for await (const part of piece instanceof List ? this.pagesOf(piece) : [piece]) {
+          this.hold?.awaitClient();
           const isLarge = part.length > ANSWER_BYTES.whole;
           if (small.length > 0 && (isLarge || smallBytes > ANSWER_BYTES.whole)) {
             yield Buffer.concat(small);
@@ -165,11 +181,13 @@ export class LongAnswer {
             small.push(part);
             smallBytes += part.length;
           }
+          this.hold?.onRead();
           left -= part.length;
           // The last part is sent after the end of this generator.
           if (piece instanceof List && left > 0) this.count(-part.length);
         }
       }
+      this.hold?.end();
       yield Buffer.concat(small);
     } catch (error) {
       throw this.errorOf(error);
@@ -187,7 +205,12 @@ export class LongAnswer {
       ahead = rest !== null && this.takeSpare(ANSWER_BYTES.page) ? this.read(rest) : null;
       // Nothing waits for it if the client is gone.
       ahead?.catch(() => undefined);
+      list.restBytes -= bytes.length;
       yield bytes;
+    }
+    for (const part of list.mayShrink && list.restBytes > 0 ? paddingOf(list.restBytes) : []) {
+      this.count(part.length);
+      yield part;
     }
   }
 
@@ -230,7 +253,7 @@ export interface CursorPage<Cursor> {
   readonly next: Cursor | undefined;
 }
 
-/** Pages of a list that has no revision. If it is read twice, a change of its size fails it. */
+/** Pages of a list that has no revision. */
 export class CursorPages<Cursor> implements ListPages {
   constructor(
     private readonly readAfter: (after: Cursor) => Promise<CursorPage<Cursor>>,
@@ -241,11 +264,21 @@ export class CursorPages<Cursor> implements ListPages {
     return this.pageOf(await this.readAfter(this.after));
   }
 
-  /** Resolves to the message of the fields in `head` and the list that begins with `first`. */
-  answer(call: EtcdCall, head: Buffer, first: CursorPage<Cursor>): Promise<PartedMessage | Buffer> {
+  /**
+   * Resolves to the message of the fields in `head` and the list that begins with `first`. A list
+   * that only `shrinks` may be read twice. One that is `bounded` by a limit is kept in memory.
+   */
+  answer(
+    call: EtcdCall,
+    head: Buffer,
+    first: CursorPage<Cursor>,
+    kind: 'shrinks' | 'bounded',
+  ): Promise<PartedMessage | Buffer> {
     const answer = new LongAnswer(call);
     const list = answer.add(this.pageOf(first), this);
-    return answer.keepWhole(list, this).then(() => answer.finish(() => [head, list]));
+    const finish = () => answer.finish(() => [head, list]);
+    list.mayShrink = kind === 'shrinks';
+    return list.mayShrink ? finish() : answer.keepWhole(list, this).then(finish);
   }
 
   private pageOf({ bytes, next }: CursorPage<Cursor>): ListPage {

@@ -14,11 +14,11 @@ import {
   type Revision,
   type Step,
 } from '../../core/common/ordered.js';
-import { HOLD_MS } from '../../core/ordered/history-trimmer.js';
-import { clock, sleep } from '../../runtime/clock.js';
+import { sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { EarlierWrites } from './earlier-writes.js';
 import { type EtcdCall, OPERATION } from './etcd-call.js';
+import { heldErrorOf } from './history-hold.js';
 import { encodeKeyValues, keyValueBytes } from './key-values.js';
 import type { ListPage, ListPages } from './long-answer.js';
 
@@ -40,24 +40,15 @@ export async function readPatiently(
       call.store.connection.release();
       return answer;
     } catch (error) {
-      if (!(error instanceof KvsError && error.retryable) || call.isLate) throw error;
+      if (!(error instanceof KvsError && error.retryable) || call.isLate) {
+        throw request.type === 'read' && request.options.holdsHistory ? heldErrorOf(error) : error;
+      }
       call.signal.throwIfAborted();
       if ((await continues?.()) === false) throw error;
     }
     timeoutMs = Math.min(2 * timeoutMs, LIMITS.timeoutMs);
     await sleep(RETRY_MS);
   }
-}
-
-/** Keeps a revision readable until the call ends, also while its client does not read. */
-export function holdHistory(call: EtcdCall, { start }: KeyRange, revision: number): void {
-  const options = { ...PLAIN_READ, revision, keysOnly: true, holdsHistory: true };
-  const renew = (): void => {
-    call.ask({ type: 'read', range: only(start), options }).catch(() => undefined);
-  };
-  if (call.signal.aborted) return;
-  const timer = clock.setInterval(renew, HOLD_MS / 3).unref();
-  call.signal.addEventListener('abort', () => clock.clear(timer));
 }
 
 /** A read of any number of pages. */

@@ -18,8 +18,8 @@ import { viewToWire } from '../../wire/convert-view.js';
 import { SnapshotResponse } from '../../wire/gen/etcd/rpc.js';
 import type { BackupEnd, BackupHeader, BackupHistory } from '../../wire/gen/kvs/v1/backup.js';
 import { type EtcdCall, OPERATION, type Send } from './etcd-call.js';
+import { heldErrorOf, HistoryHold } from './history-hold.js';
 import { fieldHead } from './key-values.js';
-import { holdHistory } from './range-pages.js';
 import { type Ask, askPatiently, newestRevision } from './streams/requests.js';
 
 const ALL_KEYS = { start: '', end: '' } as const;
@@ -38,17 +38,20 @@ const LEAST_PADDING_BYTES = 128;
 export async function sendSnapshot(call: EtcdCall, send: Send<SnapshotResponse>): Promise<void> {
   const ask = askPatiently(call, { countsPages: true });
   const oldest = await newestRevision(ask, ALL_KEYS);
-  holdHistory(call, ALL_KEYS, oldest);
+  const hold = new HistoryHold(call, ALL_KEYS, oldest);
   const fields = SnapshotResponse.create({ header: call.header(oldest) });
   const head = SnapshotResponse.encode(fields).finish();
   const writer = new BlockWriter({
-    write: (blob) => {
+    write: async (blob) => {
       // In parts, which saves two copies of the block.
       const before = Buffer.concat([head, fieldHead(BLOB_TAG, blob.length)]);
       const bytes = before.length + blob.length;
       const message = new PartedMessage(bytes, [before, blob]);
       call.keep(bytes);
-      return new Promise<void>((sent) => send([message], sent)).finally(() => call.keep(-bytes));
+      hold.awaitClient();
+      await new Promise<void>((sent) => send([message], sent));
+      hold.onRead();
+      call.keep(-bytes);
     },
   });
   const empty = { namespace: call.served.space.number, oldest, keys: [], changes: [], leases: [] };
@@ -89,7 +92,8 @@ function headerOf({ server, served }: EtcdCall, revision: Revision): BackupHeade
 async function* keysAt(ask: Ask, revision: Revision): AsyncGenerator<KeyVersion> {
   for (let after: string | undefined; ;) {
     const options = { ...PLAIN_READ, revision, holdsHistory: true, ...(after && { after }) };
-    const { ordered, more } = await ask({ type: 'read', range: ALL_KEYS, options }, OPERATION);
+    const page = ask({ type: 'read', range: ALL_KEYS, options }, OPERATION);
+    const { ordered, more } = await page.catch((error) => Promise.reject(heldErrorOf(error)));
     const versions = ordered.results[0]?.versions ?? [];
     yield* versions;
     if (!more) return;

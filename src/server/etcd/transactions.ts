@@ -39,9 +39,10 @@ import { type Answer, piecesOf } from './encoders.js';
 import { ERRORS, type EtcdError, etcdErrorOf, ownError } from './errors.js';
 import type { EtcdCall } from './etcd-call.js';
 import type { Encoded } from './handlers.js';
+import { HistoryHold } from './history-hold.js';
 import { TAGS } from './key-values.js';
 import { type List, LongAnswer } from './long-answer.js';
-import { holdHistory, includeWrites, type LongRead, readPatiently } from './range-pages.js';
+import { includeWrites, type LongRead, readPatiently } from './range-pages.js';
 import { areFew, listOf, optionsOf } from './ranges.js';
 
 /** Most comparisons, and most operations in a branch. Nested transactions share what is left. */
@@ -260,7 +261,7 @@ class Lists {
     const [oldest] = Array.from(lists.values())
       .flatMap(({ list, read }) => (list.rest === null ? [] : read))
       .toSorted((one, other) => one.options.revision - other.options.revision);
-    if (oldest !== undefined) holdHistory(call, oldest.range, oldest.options.revision);
+    if (oldest) this.answer.hold = new HistoryHold(call, oldest.range, oldest.options.revision);
     for (const { read, at } of this.merged) {
       await includeWrites(read, steps.slice(0, at), revision).catch((error: unknown) => {
         throw this.errorOf(error);

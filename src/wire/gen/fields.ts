@@ -171,6 +171,7 @@ export const FIELDS = {
     lease: [1, 'int64'],
     withKeys: [2, 'bool'],
     after: [3, 'bytes'],
+    joinedBy: [4, 'uint64'],
   },
   RestoredLease: {
     lease: [1, 'int64'],
@@ -1345,6 +1346,7 @@ export const FIELDS = {
     isFull: [3, 'bool'],
     wallMs: [4, 'double'],
     machine: [5, 'uint32'],
+    isShort: [6, 'bool'],
   },
   Pulse: {
     sentMs: [1, 'double'],

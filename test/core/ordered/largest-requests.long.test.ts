@@ -4,8 +4,7 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
-import type { OrderedRequest, Step } from '../../../src/core/common/ordered.js';
-import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
+import { HOLD_MS, type OrderedRequest, type Step } from '../../../src/core/common/ordered.js';
 import { COPIED_BYTES } from '../../../src/core/ordered/rows.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import type { EtcdCall } from '../../../src/server/etcd/etcd-call.js';

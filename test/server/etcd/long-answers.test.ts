@@ -6,16 +6,17 @@ import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { refused } from '../../../src/core/common/operation.js';
-import type { OrderedRequest } from '../../../src/core/common/ordered.js';
-import { HOLD_MS } from '../../../src/core/ordered/history-trimmer.js';
+import { HOLD_MS, type OrderedRequest } from '../../../src/core/common/ordered.js';
 import { clock } from '../../../src/runtime/clock.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { ENCODERS } from '../../../src/server/etcd/encoders.js';
 import { ERRORS } from '../../../src/server/etcd/errors.js';
 import { EtcdCall } from '../../../src/server/etcd/etcd-call.js';
 import type { EtcdServer } from '../../../src/server/etcd/etcd-server.js';
+import { codecOf } from '../../../src/server/etcd/json/codec.js';
 import { ANSWER_BYTES, CursorPages, LongAnswer } from '../../../src/server/etcd/long-answer.js';
 import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
+import { STATUS } from '../../../src/transport/grpc/call-error.js';
 import { PartedMessage } from '../../../src/transport/grpc/parted-message.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { TRUSTED } from '../../../src/transport/security/identity.js';
@@ -238,6 +239,60 @@ test('an answer outlasts the time that the history keeps, and the history then g
   expect(stateOf(store.cluster).trimmed).toBe(revision);
 });
 
+/** Replaces all values, which overflows a history of 1 MiB. */
+function overflow(store: Store): void {
+  for (let at = 0; at < KEYS; at += 1) store.ask(transaction([put(`k${10 + at}`, 'new')]));
+}
+
+/** Returns a function that lets time pass for the cluster and for the renewals of holds. */
+function renewalsOf(store: Store): (ms: number) => Promise<void> {
+  const timers = jest.spyOn(clock, 'setInterval');
+  undo.push(() => timers.mockRestore());
+  // Five times shorter, because the time of a cluster costs CPU time.
+  for (const { machine } of store.cluster.nodes.values()) {
+    Object.assign(machine, { settings: { ...machine.settings, holdMs: 3000 } });
+  }
+  return async (ms) => {
+    for (let left = ms; left > 0; left -= HOLD_MS / 3) {
+      // The primary forgets earlier renewals anyway.
+      if (left <= 3 * HOLD_MS) store.cluster.pass(1000);
+      for (const [renew] of timers.mock.calls) renew();
+      await nextTurn();
+    }
+  };
+}
+
+test('a slow client receives its answer although the history exceeds its size', async () => {
+  const store = new Store(300_000, 8 * MiB, ordered({ ms: 1000, bytes: MiB }));
+  const pass = renewalsOf(store);
+  const request = rpc.RangeRequest.create(ALL);
+  const answer = await store.call(KV.range, request, async (at) => {
+    if (at === 0) overflow(store);
+    if (at === 0 || at === 2) await pass(200_000);
+  });
+  expect(brief(answer)).toEqual(brief(await new Store(2).call(KV.range, request)));
+  store.cluster.pass(9000);
+  expect(stateOf(store.cluster).historyBytes).toBeLessThanOrEqual(MiB);
+});
+
+test.each([
+  ['server is cut off', Infinity, 0],
+  ['client stops reading', 0, 300_000],
+])('a call whose %s is UNAVAILABLE, and succeeds when repeated', async (_, failures, heldMs) => {
+  const store = new Store(300_000, 8 * MiB, ordered({ ms: 1000, bytes: MiB }));
+  const pass = renewalsOf(store);
+  const request = rpc.RangeRequest.create(ALL);
+  const failed = store.call(KV.range, request, async (at) => {
+    if (at !== 0) return;
+    overflow(store);
+    store.failures = failures;
+    await pass(heldMs + 3 * HOLD_MS);
+    store.failures = 0;
+  });
+  await expect(failed).rejects.toMatchObject({ code: STATUS.UNAVAILABLE });
+  expect((await store.call(KV.range, request)).kvs).toHaveLength(KEYS);
+});
+
 test('a transaction that has written waits for memory, also through a compaction', async () => {
   const [long, short] = [new Store(60_000), new Store(2)];
   const few = read({ rangeEnd: Buffer.from('k16') });
@@ -326,32 +381,86 @@ test('a lease and a sorted range list more keys than one page has', async () => 
   }
 });
 
-test.each([-1, 1])('lists of leases and of their keys may change by %d meanwhile', async (by) => {
-  const store = new Store(2, 64 * MiB);
+/** Grants leases, and gives the first one a key for each. */
+function withLeases(store: Store): number[] {
   const ids = Array.from({ length: 1100 }, (_, at) => 1000 + at);
   for (const lease of ids) store.ask({ type: 'grant', lease, ttlMs: 60_000 });
   for (let at = 0; at < ids.length; at += 250) {
     store.ask(transaction(ids.slice(at, at + 250).map((id) => put(`h${id}`, '', 1000))));
   }
-  // No memory is spare.
-  store.memory.used = 32 * MiB;
+  return ids;
+}
+
+test.each([
+  [-1, 64],
+  [1, 64],
+  [-1, 8],
+  [1, 8],
+])('the list of leases may change by %d meanwhile, on a port of %d MiB', async (by, portMiB) => {
+  const store = new Store(2, portMiB * MiB);
+  const ids = withLeases(store);
+  // No page is spare, or only a single one.
+  const usedBytes = portMiB > 8 ? 32 * MiB : 0;
+  store.memory.used = usedBytes;
   store.onAnswer = () => {
     const id = by < 0 ? ids.pop()! : ids[ids.push(ids.at(-1)! + 1) - 1]!;
     store.ask(by < 0 ? { type: 'revoke', lease: id } : { type: 'grant', lease: id, ttlMs: 60_000 });
-    store.ask(transaction([put(`h${id}`, '', by < 0 ? 0 : 1000)]));
   };
   const { leases } = await store.call(LEASE.leaseLeases, {});
   // The last change came after the last page.
-  const listed = () => (by < 0 ? [...ids, ids.at(-1)! + 1] : ids.slice(0, -1));
-  expect(leases.map(({ ID }) => Number(ID))).toEqual(listed());
-  const { keys } = await store.call(LEASE.leaseTimeToLive, { ID: '1000', keys: true });
-  expect(keys.map(String)).toEqual(listed().map((id) => `h${id}`));
-  expect(store.memory.used).toBe(32 * MiB);
+  const listed = by < 0 ? [...ids, ids.at(-1)! + 1] : ids.slice(0, -1);
+  expect(leases.map(({ ID }) => Number(ID))).toEqual(listed);
+  expect(store.memory.used).toBe(usedBytes);
+});
+
+test('a lease lists the keys that stay in it, while others join, leave and return', async () => {
+  const store = new Store(2, 8 * MiB);
+  const keys = withLeases(store).map((id) => `h${id}`);
+  const attach = (some: string[], lease: number) =>
+    store.ask(transaction(some.map((key) => put(key, 'new', lease))));
+  const [leaving, returning] = keys.splice(1090, 2) as [string, string];
+  store.onAnswer = () => {
+    if (store.requests.length === 1) attach([returning], 0);
+    if (store.requests.length !== 2) return;
+    attach([leaving], 0);
+    attach([returning, keys.at(-1)!], 1000);
+    // They fill whole pages.
+    for (const key of keys) attach([`h2080a${key}`, `h2080b${key}`], 1000);
+  };
+  const answer = await store.call(LEASE.leaseTimeToLive, { ID: '1000', keys: true });
+  expect(answer.keys.map(String)).toEqual(keys);
+  expect(store.memory.used).toBe(0);
+});
+
+test.each([3, 126, 127, 300_000])('gRPC and JSON skip %d bytes that a list lost', async (lost) => {
+  const { path, responseSerialize, responseDeserialize } = LEASE.leaseTimeToLive;
+  const wanted = rpc.LeaseTimeToLiveResponse.create({ keys: [Buffer.from('abc')] });
+  const sizes = [lost, 0];
+  const readAfter = () => Promise.resolve({ bytes: Buffer.alloc(sizes.shift()!), next: undefined });
+  const first = { bytes: responseSerialize(wanted), next: 1 };
+  const call = new Store(2, 8 * MiB).newCall();
+  const answer = await new CursorPages(readAfter, 0).answer(
+    call,
+    Buffer.alloc(0),
+    first,
+    'shrinks',
+  );
+  const parts: Uint8Array[] = [Buffer.alloc(5)];
+  for await (const part of (answer as PartedMessage).parts) parts.push(part);
+  const message = Buffer.concat(parts);
+  message.writeUInt32BE(message.length - 5, 1);
+  expect(answer).toMatchObject({ bytes: message.length - 5 });
+  expect(responseDeserialize(message.subarray(5))).toEqual(wanted);
+  const source = {
+    taken: 0,
+    take: (most: number): Uint8Array => message.subarray(source.taken, (source.taken += most)),
+  };
+  expect(Array.from(codecOf(path).textOf(source)).join('')).toBe('{"keys":["YWJj"]}');
 });
 
 test.each([
   { what: 'grows beyond its reservation', pages: [4, 12], peakMiB: 16 },
-  { what: 'is too large for the port', pages: [30, 30], peakMiB: 4 },
+  { what: 'exceeds the spare memory and grows', pages: [26, 27], peakMiB: 30 },
 ])('a list without a revision that $what is sent whole', async ({ pages, peakMiB }) => {
   const store = new Store(2, 64 * MiB);
   store.memory.used = 32 * MiB;
@@ -362,7 +471,7 @@ test.each([
     return Promise.resolve({ bytes: Buffer.alloc(MiB, at), next: isLast ? undefined : at + 1 });
   };
   const list = new CursorPages(readAfter, 0);
-  const answer = await list.answer(store.newCall(), Buffer.alloc(0), await readAfter(0));
+  const answer = await list.answer(store.newCall(), Buffer.alloc(0), await readAfter(0), 'bounded');
   const { bytes, parts } = answer as PartedMessage;
   const sent: number[] = [];
   for await (const part of parts) if (part.length > 0) sent.push(part[0]!);

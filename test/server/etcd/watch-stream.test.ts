@@ -17,8 +17,10 @@ import {
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
 import { covers, inside } from '../../../src/core/records/range-lists.js';
+import { clock } from '../../../src/runtime/clock.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { keyValueOf } from '../../../src/server/etcd/convert.js';
+import { HistoryHold } from '../../../src/server/etcd/history-hold.js';
 import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
 import {
   eventBytesAtMost,
@@ -229,6 +231,8 @@ class Client {
         memory: share,
         quota: null,
         ask: primary.ask,
+        hold: (...held) =>
+          new HistoryHold({ ask: primary.ask, signal: this.controller.signal }, ...held),
         send: (responses, written) => {
           const [first] = responses;
           if (first instanceof PartedMessage) return void this.receive(first).then(written);
@@ -718,6 +722,20 @@ describe('a large revision', () => {
     while (counts().includes(undefined)) await primary.settle();
     expect(counts()).toEqual(all.map(() => 5000));
     expect(Math.max(...all.map(({ peakBytes }) => peakBytes))).toBeLessThan(32 * MIB);
+  });
+
+  test('is held while a slow client reads it, and no longer', async () => {
+    const { primary, client } = await deleted(5000, 2500, { fragment: true });
+    const [timers, cleared] = [jest.spyOn(clock, 'setInterval'), jest.spyOn(clock, 'clear')];
+    client.isReading = false;
+    await primary.settle();
+    primary.requests.length = 0;
+    for (const [renew] of timers.mock.calls) renew();
+    expect(primary.requests).toMatchObject([{ options: { revision: 2, holdsHistory: true } }]);
+    client.read();
+    await primary.settle();
+    expect(cleared.mock.calls.flat()).toContain(timers.mock.results[0]!.value);
+    jest.restoreAllMocks();
   });
 
   test('comes in fragments on request, with no other response between them', async () => {

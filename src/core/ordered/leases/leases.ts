@@ -38,6 +38,7 @@ import {
 } from '../rows.js';
 import type { SpaceWriter } from '../space-writer.js';
 import { keysShownBy, loggedBytes } from '../transaction-writes.js';
+import { Unpacker } from '../../records/packing.js';
 import { deletionOf, meets } from '../../records/range-lists.js';
 import { justAfter } from '../../records/scan-pages.js';
 
@@ -356,7 +357,7 @@ export class Leases {
   /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
   timeToLive(request: number, operation: Operation, space: Space, asked: TimeToLive): void {
     const { host, log } = this;
-    const { lease, withKeys, after = '' } = asked;
+    const { lease, withKeys, after = '', joinedBy = Infinity } = asked;
     if (this.access.admitted(request, operation, space, [lease]) === null) return;
     // Throws if the lease is lost, which `report` must not do after a page.
     this.spaces.rows.leaseOf(space, lease);
@@ -368,10 +369,13 @@ export class Leases {
     const start = heldRow(lease, '');
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { identity } = operation;
-      const held = rows?.map(({ name }) => heldKeyIn(name)) ?? null;
+      const joined = rows?.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
+      const held = joined?.map(({ name }) => heldKeyIn(name)) ?? null;
+      const last = rows?.at(-1);
       if (held === null || !this.areCertain(space, held))
         host.onDamaged(request, operation, log.id);
       else if (!log.mayAnswer(request)) host.route(request, operation);
+      else if (held.length === 0 && hasMore && last !== undefined) readAfter(last.name);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         const page = { held, isFirst: after === '', hasMore };
         this.report(request, operation, space, lease, page);
@@ -380,7 +384,9 @@ export class Leases {
         host.refuse(request, log.id, Code.NotAllowed, why);
       }
     };
-    this.reader.names(space, start + after, onPage, LIMITS.scanRecords, false, justAfter(start));
+    const readAfter = (name: string): void =>
+      this.reader.names(space, name, onPage, LIMITS.scanRecords, false, justAfter(start));
+    readAfter(start + after);
   }
 
   /** False if one of the keys may have been deleted: see `SpaceState.doubted`. */

@@ -117,7 +117,13 @@ function* piecesOf(schema: DescMessage, source: ByteSource, length: number): Pie
       continue;
     }
     const size = yield* numberOf(source);
-    const field = schema.fields.find((one) => one.number === number)!;
+    const field = schema.fields.find((one) => one.number === number);
+    if (field === undefined) {
+      // Padding of a list that has shrunk.
+      yield* nextBytes(source, size);
+      yield '';
+      continue;
+    }
     if (field.message === undefined && field.scalar !== ScalarType.BYTES) {
       others.uint32(tag).bytes(yield* nextBytes(source, size));
       continue;

@@ -11,6 +11,7 @@ import {
   PLAIN_READ,
 } from '../../../core/common/ordered.js';
 import { covers, NO_RANGES } from '../../../core/records/range-lists.js';
+import type { HistoryHold } from '../history-hold.js';
 import { BACKLOG_BYTES, type BacklogSource } from './backlog.js';
 import {
   eventBytesAtMost,
@@ -60,6 +61,9 @@ const passes = new WeakMap<Change, Map<string, Pass>>();
  * the name of the user. All methods reject like `ask`.
  */
 export class LargeRevision {
+  /** Keeps the revision before it while its events are sent. */
+  hold: HistoryHold | null = null;
+
   constructor(
     private readonly source: BacklogSource & { readonly user: string },
     readonly change: Change,
@@ -118,6 +122,7 @@ export class LargeRevision {
     for await (const events of this.read(this.askHolding)) {
       const bytes = eventBytesAtMost(events);
       memory.add(bytes);
+      this.hold?.awaitClient();
       try {
         yield events;
       } finally {

@@ -52,11 +52,12 @@ export const LEASE: EtcdHandlers<typeof LeaseService> = {
       keys: [],
     };
     if (!withKeys) return response;
+    const joinedBy = first.ordered.revision;
     const pages = new CursorPages(
-      async (after: string) => heldIn(await readPatiently(call, { ...asked, after })),
+      async (after: string) => heldIn(await readPatiently(call, { ...asked, after, joinedBy })),
       '',
     );
-    return pages.answer(call, encodeTimeToLive(response), heldIn(first));
+    return pages.answer(call, encodeTimeToLive(response), heldIn(first), 'shrinks');
   },
 
   async leaseLeases(call) {
@@ -66,7 +67,7 @@ export const LEASE: EtcdHandlers<typeof LeaseService> = {
       0,
     );
     const head = encodeLeases({ header: call.header(first.ordered.revision), leases: [] });
-    return pages.answer(call, head, leasesIn(first));
+    return pages.answer(call, head, leasesIn(first), 'bounded');
   },
 };
 

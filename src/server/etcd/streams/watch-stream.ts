@@ -12,6 +12,7 @@ import {
 } from '../../../wire/gen/etcd/rpc.js';
 import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
+import type { HistoryHold } from '../history-hold.js';
 import { untilTaken } from '../memory-wait.js';
 import { Backlog, BACKLOG_BYTES, memoryOf, type BacklogPart } from './backlog.js';
 import {
@@ -65,6 +66,7 @@ export interface WatchHost extends ResponseHost {
   readonly memory: Pick<MemoryShare, 'add' | 'hasRoom' | 'takeLasting'>;
   /** Reads with the identity of the user. */
   readonly ask: Ask;
+  hold(range: KeyRange, revision: Revision): HistoryHold;
   /** Returns another object whenever `mayRead` may have changed. */
   permissions(): object;
   /** Epoch of the view that has these permissions. */
@@ -467,6 +469,7 @@ export class WatchStream implements FollowingStream {
         } catch (error) {
           for (const watcher of watchers) this.onRefused(watcher, error);
         }
+        large.hold?.end();
       }
       this.flush();
     }
@@ -500,6 +503,8 @@ export class WatchStream implements FollowingStream {
       return serve(watchers, (one) => events.length > 0 && responses.addEvents(one, delivery));
     }
     this.flush();
+    large.hold = this.host.hold(Array.from(watchers)[0]!.range, revision - 1);
+    large.hold.awaitClient();
     const fragmented = Array.from(watchers).filter(({ wantsFragments }) => wantsFragments);
     await serve(fragmented, (one) => responses.sendFragments(one, large));
     if (watchers.size === 0) return;

@@ -9,6 +9,7 @@ import type { WatchResponse, WatchService } from '../../../wire/gen/etcd/rpc.js'
 import { ERRORS, etcdErrorOf } from '../errors.js';
 import type { EtcdCall, Send } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
+import { HistoryHold } from '../history-hold.js';
 import type { ServedStore } from '../served-store.js';
 import { ALL_WATCHERS } from './follower.js';
 import { askOnce, askPatiently, storeFor } from './requests.js';
@@ -46,6 +47,7 @@ function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
     memory,
     quota,
     ask: askPatiently(call),
+    hold: (range, revision) => new HistoryHold(call, range, revision),
     // `ENCODERS` has the encoder for these responses.
     send: send as Send<unknown>,
     header: (revision) => call.header(revision),

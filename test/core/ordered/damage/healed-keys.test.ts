@@ -6,12 +6,12 @@ import { Code } from '../../../../src/core/common/codes.js';
 import { Operation } from '../../../../src/core/common/operation.js';
 import { OperationKind } from '../../../../src/core/common/operation-kinds.js';
 import {
+  HOLD_MS,
   only,
   type OrderedRequest,
   PLAIN_READ,
   type Step,
 } from '../../../../src/core/common/ordered.js';
-import { HOLD_MS } from '../../../../src/core/ordered/history-trimmer.js';
 import { deletedRow } from '../../../../src/core/ordered/rows.js';
 import type { Cluster } from '../../cluster.js';
 import {
@@ -88,7 +88,7 @@ test('a lost deletion is not forgotten with an earlier deletion of its key', () 
   const history = [FIVE, deleting(only('c')), again, deleting(only('c'))];
   const cluster = loseRows(withSmallPages(history), [deletedRow('c')]);
   // Until then, the new primary removes no history.
-  cluster.pass(HOLD_MS / 2);
+  cluster.pass(HOLD_MS);
   expect(ask(cluster, read(only('c'), 4)).code).toBe(Code.Damaged);
   ask(cluster, { type: 'compact', revision: 4 });
   expect(ask(cluster, read(only('c'), 4)).code).toBe(Code.Damaged);

@@ -295,6 +295,8 @@ export interface LeaseInspection {
    */
   withKeys: boolean;
   after: Buffer;
+  /** If not 0, keys that joined the lease after this revision are left out. */
+  joinedBy: number;
 }
 
 export interface RestoredLease {
@@ -2335,7 +2337,7 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
 };
 
 function createBaseLeaseInspection(): LeaseInspection {
-  return { lease: "0", withKeys: false, after: Buffer.alloc(0) };
+  return { lease: "0", withKeys: false, after: Buffer.alloc(0), joinedBy: 0 };
 }
 
 export const LeaseInspection: MessageFns<LeaseInspection> = {
@@ -2348,6 +2350,9 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
     }
     if (message.after.length !== 0) {
       writer.uint32(26).bytes(message.after);
+    }
+    if (message.joinedBy !== 0) {
+      writer.uint32(32).uint64(message.joinedBy);
     }
     return writer;
   },
@@ -2389,6 +2394,14 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
             message.after = Buffer.from(reader.bytes());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.joinedBy = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2409,6 +2422,7 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
     message.lease = object.lease ?? "0";
     message.withKeys = object.withKeys ?? false;
     message.after = object.after ?? Buffer.alloc(0);
+    message.joinedBy = object.joinedBy ?? 0;
     return message;
   },
 };

@@ -244,6 +244,8 @@ export interface BeaconAnswer {
   wallMs: number;
   /** Hash of the name of the sender's machine, whose processes share a clock. */
   machine: number;
+  /** The sender's disk has less than twice the free space at which `is_full` is set. */
+  isShort: boolean;
 }
 
 /** Measures how long a commit waits for the receiver. */
@@ -2752,7 +2754,7 @@ export const Beacon: MessageFns<Beacon> = {
 };
 
 function createBaseBeaconAnswer(): BeaconAnswer {
-  return { epoch: 0, sentMs: 0, isFull: false, wallMs: 0, machine: 0 };
+  return { epoch: 0, sentMs: 0, isFull: false, wallMs: 0, machine: 0, isShort: false };
 }
 
 export const BeaconAnswer: MessageFns<BeaconAnswer> = {
@@ -2771,6 +2773,9 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     }
     if (message.machine !== 0) {
       writer.uint32(40).uint32(message.machine);
+    }
+    if (message.isShort !== false) {
+      writer.uint32(48).bool(message.isShort);
     }
     return writer;
   },
@@ -2828,6 +2833,14 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
             message.machine = reader.uint32();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isShort = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2850,6 +2863,7 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     message.isFull = object.isFull ?? false;
     message.wallMs = object.wallMs ?? 0;
     message.machine = object.machine ?? 0;
+    message.isShort = object.isShort ?? false;
     return message;
   },
 };
