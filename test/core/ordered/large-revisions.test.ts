@@ -5,6 +5,7 @@ import { deletedKeysOf } from '../../../src/client/ordered/deleted-keys.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Key } from '../../../src/core/common/ids.js';
 import {
+  HOLD_MS,
   isInRange,
   type KeyRange,
   only,
@@ -184,7 +185,7 @@ test.each([1, 2, 3, 4, 5, 6].slice(0, sweep(6)))(
     model.cluster.pass(2000);
     const revision = model.states.length - 1;
     answerOf(model.cluster, model.primary, asked({ type: 'compact', revision }));
-    model.cluster.pass(8000);
+    model.cluster.pass(HOLD_MS + 500);
     const { records } = model.cluster.node(2).store.page(0, PREFIX, Infinity);
     const rows = (start: string) => records.filter(({ key }) => key.startsWith(PREFIX + start));
     const leases = [...model.states[revision]!.values()];
@@ -232,7 +233,7 @@ test('the end of a large lease deletes its lost keys, and no other lost key (D7)
 
 test('a read with a hold passes a compaction only if it has begun before', () => {
   const cluster = withLargeLease();
-  cluster.pass(8000);
+  cluster.pass(HOLD_MS + 500);
   for (const value of ['1', '2', '3']) settled(cluster, asked(transaction([put('k10', value)])));
   const codeAt = (revision: number) => {
     const options = {
@@ -252,7 +253,7 @@ test('a read with a hold passes a compaction only if it has begun before', () =>
 
 test('a hidden key that one transaction writes twice is swept once', () => {
   const cluster = withLargeLease();
-  cluster.pass(8000);
+  cluster.pass(HOLD_MS + 500);
   const release = holdSweeps();
   const { revision } = settled(cluster, asked({ type: 'revoke', lease: 7 }))!.ordered!;
   settled(cluster, asked({ type: 'compact', revision }));

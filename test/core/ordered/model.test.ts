@@ -127,7 +127,7 @@ test.each([1, 2, 3, 4, 5, 6].slice(0, sweep(6)))(
       else model.watch();
     }
     // Long enough for the last removal from the history to reach all replicas.
-    cluster.pass(10_000);
+    cluster.pass(20_000);
     expect(stateOf(cluster).revision).toBe(model.states.length - 1);
     const [one, other] = [1, 2].map((at) => cluster.node(at).store.page(0, '', 1e6).records);
     expect(one?.map(({ key, version }) => [key, version])).toEqual(
