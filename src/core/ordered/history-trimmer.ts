@@ -175,7 +175,7 @@ export class HistoryTrimmer {
         const last = this.lastOfBlock(space, first);
         // It stays as long as any block, because a replica that is down may have a copy.
         const isDue = last <= next.compacted || this.isOldAfter(space, beyondGaps(next, last));
-        if (!isDue && !this.isTooLarge(space, next)) break;
+        if (last > held || (!isDue && !this.isTooLarge(space, next))) break;
         if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
         removed.push({ key: name, value: null });
         next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
