@@ -548,7 +548,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     for (const [, call] of this.calls.entries()) {
       const isWaiting = call.place?.isWaiting === true;
       call.isSlow = !call.isLongPoll && readMs - call.sentMs >= ATTEMPT_MS;
-      if (call.isSlow) renew(call, this.movedMs.get(call.log) ?? -Infinity);
+      if (call.isSlow && mayQueue(call)) renew(call, this.movedMs.get(call.log) ?? -Infinity);
       if (readMs >= (isWaiting ? call.lastMs : call.deadlineMs)) {
         this.timeOut(call);
         continue;
@@ -734,6 +734,11 @@ function wallMs(): number {
 function renew(call: Call, fromMs: number): void {
   const deadlineMs = Math.min(call.lastMs, fromMs + call.operation.timeoutMs);
   call.deadlineMs = Math.max(call.deadlineMs, deadlineMs);
+}
+
+/** False for a write in an outage, and for a grant, whose time to live counts from the call. */
+function mayQueue({ operation, lastRefusal }: Call): boolean {
+  return operation.ordered?.type !== 'grant' && lastRefusal?.code !== Code.NotEnoughReplicas;
 }
 
 /** True for the operations that `failFast` ends. Watches and leases outlast an outage. */

@@ -10,6 +10,8 @@ export const PART_MS = 5;
 const QUANTUM_MS = 1;
 /** Most turns in a row without bulk steps of new connections, while more are accepted. */
 export const ACCEPTING_TURNS = 16;
+/** Meanwhile, the interval of the other bulk steps, ms. Turns can be long on a busy machine. */
+export const ACCEPTING_MS = 15;
 
 type Steps = FairQueue<() => void>;
 
@@ -30,6 +32,7 @@ export class Scheduler {
   private isScheduled = false;
   private hasAccepted = false;
   private acceptingTurns = 0;
+  private bulkDueMs = 0;
   /** The queue and the connection whose steps run, and when their time ends. */
   private steps = this.prompt;
   private current: Share | undefined;
@@ -112,11 +115,12 @@ export class Scheduler {
 
   private endPart(): void {
     this.current = undefined;
-    if (this.steps === this.prompt) {
+    if (this.steps === this.prompt && (!this.hasAccepted || this.now() >= this.bulkDueMs)) {
+      this.bulkDueMs = this.now() + ACCEPTING_MS;
       this.beginPart(this.bulk);
       return;
     }
-    if (this.steps === this.bulk) {
+    if (this.steps !== this.newBulk) {
       const isAccepting = this.hasAccepted && this.acceptingTurns < ACCEPTING_TURNS;
       this.hasAccepted = false;
       this.acceptingTurns = isAccepting ? this.acceptingTurns + 1 : 0;

@@ -258,12 +258,19 @@ describe('writes of many keys in an overloaded log (R3)', () => {
   async function overload(options: CallOptions, stopMs = Infinity) {
     const { kvs, machines, cluster, ended } = start();
     let left = 0;
-    machines.fate = ({ operation }) => (operation.key !== B && left-- > 0 ? 'served' : 'late');
+    let silentMs = 0;
     const beganMs = cluster.now;
-    const silent = kvs.set(B, 'x').catch(() => cluster.now - beganMs);
+    machines.fate = (asker) => {
+      // While an attempt is late, each step of a promise takes a round of virtual time.
+      if ('finished' in asker && asker.finished === true) return 'lost';
+      if (asker.operation.key !== B) return left-- > 0 ? 'served' : 'late';
+      silentMs = cluster.now - beganMs;
+      return 'late';
+    };
+    kvs.set(B, 'x').catch(() => undefined);
     const calls = keysOf(0, 200).map((key) => kvs.set(key, 'x', options));
     const outcome = await ended(calls, (ms) => (left = ms < stopMs ? 4 : 0));
-    return { ...outcome, silentMs: await silent };
+    return { ...outcome, silentMs };
   }
 
   test('outlast the default timeout, unlike a write to a silent log', async () => {

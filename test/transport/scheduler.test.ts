@@ -3,7 +3,12 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from '@jest/globals';
 
 import { Semaphore } from '../../src/transport/fair-queue.js';
-import { ACCEPTING_TURNS, PART_MS, Scheduler } from '../../src/transport/scheduler.js';
+import {
+  ACCEPTING_MS,
+  ACCEPTING_TURNS,
+  PART_MS,
+  Scheduler,
+} from '../../src/transport/scheduler.js';
 
 /** Returns a scheduler whose time passes only by work. */
 function open() {
@@ -75,7 +80,7 @@ test('new connections share one turn', async () => {
 test('only the backlog of new connections waits while more are accepted, and not for ever', async () => {
   const { scheduler, done, work } = open();
   scheduler.run({ ownerName: 'a', isNew: true, isNewBulk: true }, () => done.push('new'));
-  void work('a', 3, PART_MS);
+  void work('a', 3, ACCEPTING_MS);
   let turns = 0;
   for (; !done.includes('new'); turns += 1) {
     scheduler.onAccepted();

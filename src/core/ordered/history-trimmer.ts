@@ -43,8 +43,11 @@ const ENOUGH = { rows: 512, bytes: 1024 * 1024 } as const;
 const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
-/** Holds give way from this part of a quota on. The rest takes the writes until space is freed. */
-const QUOTA_PART = 3 / 4;
+/**
+ * Holds keep at most `bytes` beyond the size of the history, and nothing from `quotaPart` of a
+ * quota on. The rest of the quota takes the writes until space is freed.
+ */
+export const OVERDRAFT = { bytes: 4 * 1024 ** 3, quotaPart: 3 / 4 };
 /** On a full disk, deletes may add this much to the history, and large deletes as much again. */
 const SPARE_BYTES = 8 * 1024 * 1024;
 /** The effects that leave a row outside of their block. */
@@ -95,22 +98,24 @@ export class HistoryTrimmer {
     else this.holds.set(prefix, { sinceMs: this.host.now, lowest: revision, earlier: Infinity });
   }
 
-  /** Returns the lowest revision that a read holds. Holds give way when space is short. */
+  /** Returns the lowest revision that a read holds. Holds give way when no space is left. */
   heldIn({ prefix }: Space): Revision {
-    const { now, settings } = this.host;
+    const { now, settings, quotas } = this.host;
     const hold = this.holds.get(prefix);
     if (hold !== undefined && now - hold.sinceMs >= settings.holdMs) {
       Object.assign(hold, { sinceMs: now, lowest: Infinity, earlier: hold.lowest });
     }
     const lowest = hold === undefined ? Infinity : Math.min(hold.lowest, hold.earlier);
     if (lowest === Infinity) this.holds.delete(prefix);
-    if (this.isSpaceShort(prefix)) return Infinity;
+    if (this.log.isDiskFull || quotas.isFull(namespaceOf(prefix))) return Infinity;
     return now < this.knowsHoldsMs ? 0 : lowest;
   }
 
   /** True well before writes are refused, so that a reader does not cause that (R2). */
   private isSpaceShort(prefix: Key): boolean {
-    return this.log.isDiskShort || this.host.quotas.isFull(namespaceOf(prefix), QUOTA_PART);
+    return (
+      this.log.isDiskShort || this.host.quotas.isFull(namespaceOf(prefix), OVERDRAFT.quotaPart)
+    );
   }
 
   /** Call only while the primary serves, because no hold can be renewed before that. */
@@ -173,6 +178,11 @@ export class HistoryTrimmer {
     };
     let next = state;
     let removedBytes = 0;
+    const heldBytes = this.isSpaceShort(space.prefix) ? 0 : space.historyBytes + OVERDRAFT.bytes;
+    const stays = (last: Revision, isNeeded: boolean): boolean =>
+      this.isTooLarge(space, next)
+        ? last > held && next.historyBytes < heldBytes
+        : last > held || isNeeded;
     while (removed.length < ENOUGH.rows && removedBytes < ENOUGH.bytes) {
       const first = beyondGaps(next, next.trimmed) + 1;
       const name = blockRow(first);
@@ -182,7 +192,7 @@ export class HistoryTrimmer {
         const last = this.lastOfBlock(space, first);
         // It stays as long as any block, because a replica that is down may have a copy.
         const isDue = last <= next.compacted || this.isOldAfter(space, beyondGaps(next, last));
-        if (last > held || (!isDue && !this.isTooLarge(space, next))) break;
+        if (stays(last, !isDue)) break;
         remove(next.kept);
         remove(first);
         next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
@@ -196,8 +206,7 @@ export class HistoryTrimmer {
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
-      const isNeeded = last > next.compacted && !isOld;
-      if (last > held || (isNeeded && !this.isTooLarge(space, next))) break;
+      if (stays(last, last > next.compacted && !isOld)) break;
       remove(next.kept);
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);

@@ -138,6 +138,7 @@ export class LongAnswer {
         list.restBytes = (await list.rest?.measure(encodedLength(list.kept))) ?? 0;
       }
     } catch (error) {
+      this.hold?.end();
       throw this.errorOf(error);
     }
     const pieces = piecesOf();

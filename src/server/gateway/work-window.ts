@@ -125,6 +125,7 @@ export class WorkWindow {
     const load = loads.get(this.user);
     if (load !== undefined) {
       const tookMs = Math.min(QUEUED_MS.most, this.movedMs - beganMs);
+      // A fast refusal may not have passed the queue.
       load.delayMs = Math.max(tookMs, load.delayMs * (answerBytes === null ? 1 : DECAY));
     }
     if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
@@ -137,8 +138,9 @@ export class WorkWindow {
     if (load === undefined) return true;
     // Windows do not slow a client that sends requests and closes. While there is a queue, a new
     // connection therefore waits here first, where its requests are dropped if it closes.
-    const mayLeave = this.connection.isNew && load.delayMs >= QUEUED_MS.least;
-    if (mayLeave && clock.now() - this.openedMs < load.delayMs) return false;
+    const isQueue = load.bytes >= LEAST_BYTES && load.delayMs >= QUEUED_MS.least;
+    if (isQueue && this.connection.isNew && clock.now() - this.openedMs < load.delayMs)
+      return false;
     if (load.bytes < USER_BYTES) return true;
     // A flood of new connections gets one operation each, and the rest goes when they close.
     if (this.isKnown) return this.usedBytes < LEAST_BYTES;
@@ -179,7 +181,7 @@ export class WorkWindow {
       this.timer = null;
       return;
     }
-    if (clock.now() - this.movedMs >= STALL_MS) {
+    if (this.usedBytes > 0 && clock.now() - this.movedMs >= STALL_MS) {
       this.round += 1;
       this.count(-this.usedBytes);
       if (!this.isLarge) this.expectedBytes >>= 1;

@@ -1,8 +1,9 @@
 // A hold keeps the history for a large answer (R3), but not at the cost of writes (R2).
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { HOLD_MS, only, PLAIN_READ } from '../../../src/core/common/ordered.js';
+import { OVERDRAFT } from '../../../src/core/ordered/history-trimmer.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import type { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
@@ -49,6 +50,26 @@ test.each([1, 3])('a hold gives way before the disk of server %d is full', (serv
   cluster.pass(1000);
   expect(stateOf(cluster).historyBytes).toBeLessThanOrEqual(HISTORY.bytes);
   expect([write(cluster), renew(cluster)]).toEqual([Code.Ok, Code.Compacted]);
+});
+
+test('a reader that renews its hold for ever keeps a bounded history', () => {
+  const cluster = held();
+  const replaced = jest.replaceProperty(OVERDRAFT, 'bytes', HISTORY.bytes);
+  cluster.pass(2000);
+  replaced.restore();
+  expect(stateOf(cluster).historyBytes).toBeLessThanOrEqual(2 * HISTORY.bytes);
+  expect(renew(cluster)).toBe(Code.Compacted);
+});
+
+test('a hold within the size of the history outlasts a compaction while space is short', () => {
+  const cluster = ordered(HISTORY);
+  cluster.node(1).machine.room.note(1, false, true);
+  write(cluster);
+  renew(cluster);
+  write(cluster);
+  expect(answerOf(cluster, 1, asked({ type: 'compact', revision: 3 }))?.code).toBe(Code.Ok);
+  cluster.pass(2000);
+  expect(renew(cluster)).toBe(Code.Ok);
 });
 
 test('a hold gives way before the quota refuses a write', () => {
