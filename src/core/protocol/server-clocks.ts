@@ -141,7 +141,9 @@ export class ServerClocks {
   get mayBeOneMachine(): boolean {
     const { view } = this.host;
     for (const { machine } of this.readings.values()) if (machine !== this.machine) return false;
-    const members = Array.from(view.members.values()).filter(({ givenUp }) => givenUp === 0);
+    const members = Array.from(view.members.values()).filter(({ ordinal, givenUp, emptied }) => {
+      return givenUp === 0 && (emptied === undefined || isUp(view, ordinal));
+    });
     return members.every(({ machine }) => machine === members[0]!.machine);
   }
 

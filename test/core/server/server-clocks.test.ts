@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { ServerClocks, VIEW_LEADER, votesOf } from '../../../src/core/protocol/server-clocks.js';
+import { MemberState } from '../../../src/core/view/view.js';
 import { rowOf, viewOf } from '../views.js';
 
 function started(servers = [1, 2, 3]) {
@@ -49,4 +50,16 @@ test('the processes of a machine have one vote, unless there is no other machine
     [1, 9],
     [1, 9, 9],
   ]);
+});
+
+test.each([
+  ['is empty and down', true, { state: MemberState.Down, emptied: { lastWrite: 0 } }],
+  ['is empty and up', false, { emptied: { lastWrite: 0 } }],
+  ['is down during its drain', false, { state: MemberState.Down }],
+])('if the only other machine %s, one machine confirms the time: %s', (_, isConfirmed, more) => {
+  const { host, clocks } = started([1, 2]);
+  const other = { ...host.view.members.get(2)!, machine: 'other', drained: true, ...more };
+  host.view = { ...host.view, members: new Map(host.view.members).set(2, other) };
+  clocks.onReading(VIEW_LEADER, { sentMs: 0, wallMs: host.wallMs, machine: 1 });
+  expect(clocks.isConfirmed).toBe(isConfirmed);
 });
