@@ -446,7 +446,9 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
         (other) => !report?.heard.includes(other),
       ),
       isRepairing: report?.isRepairing ?? false,
-      drainWaitsFor: isDraining(member) ? drainObstacle(view, member, report) : '',
+      drainWaitsFor: isDraining(member)
+        ? drainObstacle(view, member, inputs.reports.get(ordinal))
+        : '',
       ...work(ordinal, vectors, change),
     };
   });

@@ -50,6 +50,14 @@ describe('a drain (D5)', () => {
     expect(causal.operator.remove('id 4', false)).toHaveProperty('mayHaveCausalWrites');
   });
 
+  test('does not end because a server with the last intact copy of a record goes down (M2)', () => {
+    const harness = draining(Mode.Strong);
+    harness.unproven = (server) => (server === 4 ? [...harness.view.logs.keys()] : []);
+    harness.pass(500);
+    harness.kill(4);
+    expect(outcome(harness)).toMatch(/is down.*last intact copy/);
+  });
+
   test('that has ended is not undone with the rest of its view change', () => {
     const harness = founded(6, { replicaCount: 1, minInSync: 1 });
     harness.finish();
