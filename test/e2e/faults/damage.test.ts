@@ -114,7 +114,12 @@ test('with damage on every replica, only a key without an intact copy fails, als
   }
   const servers = [...cluster.servers];
   const addresses = servers.map(({ listen }) => listen);
-  // A server that stops hands over its causal writes first.
+  // A replica that stops does not wait for causal writes that are still on their way to it.
+  for (const address of addresses) {
+    await waitFor(`the causal writes on ${address}`, THROUGH_FAULTS_MS, async () => {
+      return (await scanByGateway(address, 'causal', 10, false)).listed.length === 5;
+    });
+  }
   await Promise.all(servers.map((server) => server.stop()));
   for (const [at, server] of servers.entries()) {
     for (const kind of kinds) {
