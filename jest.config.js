@@ -17,6 +17,7 @@ const SUITES = {
   short: ['test/**/!(*.long|*.soak).test.ts'],
   all: ['test/**/!(*.soak).test.ts'],
   soak: ['test/**/*.soak.test.ts'],
+  failing: ['test/known-failures.failing.ts'],
 };
 
 /** Needs NODE_OPTIONS=--experimental-vm-modules: `make test` or `npm test` set it. */

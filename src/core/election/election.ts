@@ -321,7 +321,9 @@ export class Election {
     const probe = succession.probe(rank, link.answeredMs, ranMs);
     if (probe !== null) this.outbox.probe(probe);
     const mustWait = this.isLongAway || this.challenge();
-    const why = mustWait ? '' : succession.verdict(rank, link.answeredMs, ranMs);
+    // A standby that no server has called may reach none, so the other standbys claim first.
+    const turn = this.callers.count(ranMs) > 0 ? rank : Infinity;
+    const why = mustWait ? '' : succession.verdict(turn, link.answeredMs, ranMs);
     if (why !== '' && link.wanted === null) {
       const reason = this.recovers ? 'this view leader is to recover the view' : why;
       this.outbox.note(`claiming the active role, because ${reason}`);

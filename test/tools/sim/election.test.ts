@@ -5,24 +5,8 @@ import { NO_RECORD } from '../../../src/core/election/record.js';
 import { isUp } from '../../../src/core/view/view.js';
 import { CLIENTS } from '../../../src/tools/sim/network.js';
 import { HEALTHY } from '../../../src/tools/sim/view-store.js';
-import { Weather } from './weather.js';
-
-function threeMachines(viewLeaders = 3): Weather {
-  const weather = new Weather({}, 3, 1, viewLeaders);
-  weather.writeEveryMs = 100;
-  weather.readEveryMs = 100;
-  weather.pass(1000);
-  return weather;
-}
-
-function cut({ world }: Weather, one: readonly number[], other: readonly number[]): void {
-  for (const from of one) {
-    for (const to of other.filter((node) => !one.includes(node))) {
-      world.network.cut(from, to);
-      world.network.cut(to, from);
-    }
-  }
-}
+import { cut, threeMachines, waitAfterLoss } from './machines.js';
+import type { Weather } from './weather.js';
 
 function claimOf({ world }: Weather): number {
   return world.leaders.store.found.record.claim;
@@ -46,17 +30,6 @@ function expectNoTakeover(weather: Weather): void {
   expect(claimOf(weather)).toBe(claim);
 }
 
-/** Silences the active view leader and the primary, and returns the longest wait of a key. */
-function waitAfterLoss(weather: Weather): number {
-  const { leader, leaders } = weather.world;
-  for (const { node } of leaders.all) cut(weather, [leader.node], [node]);
-  leader.crash();
-  weather.host(weather.row.replicas[0]!).crash();
-  const { longest, longestRead } = weather.pass(8000);
-  expect(weather.row.replicas).toHaveLength(2);
-  return Math.max(longest, longestRead);
-}
-
 function quicken(weather: Weather): void {
   weather.writeEveryMs = 100;
   weather.readEveryMs = 100;
@@ -76,6 +49,14 @@ describe('the loss of a machine stops no key for 3 s', () => {
     }
     expect(versions.size).toBeLessThan(8);
     quicken(weather);
+    expect(waitAfterLoss(weather)).toBeLessThan(3000);
+  });
+
+  test.each([0, 1])('while standby %i reaches no server', (at) => {
+    const weather = threeMachines();
+    const { leader, leaders, hosts } = weather.world;
+    const standby = leaders.all.filter((one) => one !== leader)[at]!;
+    for (const { node } of hosts) cut(weather, [standby.node], [node]);
     expect(waitAfterLoss(weather)).toBeLessThan(3000);
   });
 

@@ -6,8 +6,8 @@ export interface KnownFailure {
   readonly title: string;
   readonly promises: readonly string[];
   readonly cause: string;
-  /** A shell command, and a part of its output when it fails; null if there is no check yet. */
-  readonly check: { readonly command: string; readonly sign: string } | null;
+  /** A shell command, and a part of its output when it fails. */
+  readonly check: { readonly command: string; readonly sign: string };
 }
 
 /** Returns the entries of docs/known-failures.md. Throws if one lacks a field. */
@@ -22,9 +22,6 @@ function entryOf(section: string): KnownFailure {
     if (value === undefined) throw new Error(`the known failure "${title}" lacks "${name}"`);
     return value;
   };
-  const check =
-    field('Check') === 'none in the repository yet'
-      ? null
-      : { command: field('Check', '`(.+)`'), sign: field('Fails with', '`(.+)`') };
+  const check = { command: field('Check', '`(.+)`'), sign: field('Fails with', '`(.+)`') };
   return { title, promises: field('Promises').split(', '), cause: field('Cause'), check };
 }

@@ -6,7 +6,6 @@ import process from 'node:process';
 import { type KnownFailure, knownFailures } from './list.js';
 
 function verdictOf({ check }: KnownFailure): string {
-  if (check === null) return 'no check yet';
   process.stdout.write(`$ ${check.command}\n`);
   const options = { shell: true, encoding: 'utf8', maxBuffer: Infinity } as const;
   const { status, stdout, stderr } = spawnSync(check.command, options);
