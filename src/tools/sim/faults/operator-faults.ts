@@ -99,7 +99,7 @@ export function retire(world: World, host: Host, random: Prng, onRetired: () => 
   if (isOver() || ordinal === 0) return;
   // Another fault may have cancelled the drain just now, so that the server has buckets again.
   const watch = (): void => {
-    if (world.view.members.get(ordinal)?.emptied) clock.after(GIVE_UP_AGAIN_MS, watch);
+    if (isDrained(world.view.members.get(ordinal))) clock.after(GIVE_UP_AGAIN_MS, watch);
     else giveUp(world, id, ordinal);
   };
   const look = (): void => {
