@@ -73,6 +73,8 @@ export class CausalHistory {
    * values live as long as their TTL, although one clock may still be wrong.
    */
   isCalm = false;
+  /** True if one of only two machines has a wrong clock. Values may then end late (TTL). */
+  areClocksTied = false;
   /**
    * False if several clocks were wrong at a time. A value with a TTL may then end too early, or
    * return after it has expired.
@@ -102,6 +104,7 @@ export class CausalHistory {
     const ttlMs = this.byValue.get(toText(value) ?? '')?.ttlMs ?? 0;
     const errorMs = expires / STEPS - wallMs - ttlMs;
     if (!this.isCalm || ttlMs === 0 || Math.abs(errorMs) < END_ERROR_MS) return;
+    if (this.areClocksTied && errorMs > 0) return;
     this.violated(key, `a value with a TTL of ${ttlMs} ms ends ${errorMs.toFixed(0)} ms late`);
   }
 

@@ -45,6 +45,7 @@ import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import {
   answeredWithinMs,
   drawSettings,
+  locationOf,
   type Settings,
   withSlowAfter,
   withSlowness,
@@ -346,7 +347,11 @@ class Run {
       return;
     }
     world.clock.after(HEARD_MS, () => {
+      const machineOf = ({ node }: { node: number }) => locationOf(this.settings, node).machine;
+      const machines = new Set([world.leader, ...right].map(machineOf));
       this.causal.isCalm = true;
+      this.causal.areClocksTied =
+        machines.size === 1 && world.hosts.some((host) => !machines.has(machineOf(host)));
     });
   }
 
