@@ -150,5 +150,6 @@ async function heal(
       `${(bytes / 1024).toFixed(0)} KiB crossed the wire, ` +
       `${times.toFixed(2)} x the ${KEYS} differing records`,
   );
-  if (timed && times > MOST_BYTES_TIMES) throw new Error(`${times.toFixed(2)} x the differing bytes`);
+  if (timed && times > MOST_BYTES_TIMES)
+    throw new Error(`${times.toFixed(2)} x the differing bytes`);
 }
