@@ -746,8 +746,8 @@ export function failsFast(operation: Operation): boolean {
   return !isLongPoll(operation) && operation.ordered?.type !== 'renew';
 }
 
-function mayYetSucceed({ operation }: Call, { code }: Result): boolean {
-  return isWrite(operation) && !isRecordedAbort(operation, code);
+function mayYetSucceed({ operation }: Call, refusal: Result): boolean {
+  return isWrite(operation) && !isRecordedAbort(operation, refusal);
 }
 
 /** True for a write of which an attempt may have taken effect, or still may. */

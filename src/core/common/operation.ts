@@ -425,7 +425,7 @@ export function refused(
  * True when the primary recorded the refusal under the request's number before it answered. Such a
  * refusal holds for every attempt (D3, D4).
  */
-export function isRecordedAbort(operation: Operation, code: Code): boolean {
+export function isRecordedAbort(operation: Operation, { code, participants }: Result): boolean {
   const { Conflict, ConditionNotMet, LeaseEnded, LockLost } = Code;
   const type = operation.ordered?.type;
   if (type === 'grant') return code === Code.LeaseExists;
@@ -433,7 +433,8 @@ export function isRecordedAbort(operation: Operation, code: Code): boolean {
   if (type === 'compact') return code === Code.Compacted || code === Code.FutureRevision;
   const aborted =
     code === Conflict || code === ConditionNotMet || code === LockLost || code === LeaseEnded;
-  return aborted && operation.kind === OperationKind.SetR;
+  // Only the answer from a logged decision counts participants, whatever the reason of the abort.
+  return (aborted || participants > 0) && operation.kind === OperationKind.SetR;
 }
 
 /**
@@ -442,7 +443,7 @@ export function isRecordedAbort(operation: Operation, code: Code): boolean {
  */
 export function afterDoubt(operation: Operation, result: Result): Result {
   if (!isWrite(operation) || !CODES[result.code].noEffect) return result;
-  if (isRecordedAbort(operation, result.code)) return result;
+  if (isRecordedAbort(operation, result)) return result;
   const { code, epoch, bucket, server } = result;
   // A lease ends with its namespace, whatever the earlier attempt did.
   const isGone = code === Code.WrongNamespace || code === Code.WrongCluster;

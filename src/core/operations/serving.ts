@@ -428,12 +428,9 @@ export class Serving {
     if (this.parksIfAnyLocked(request, operation, keys)) return;
     if (this.awaitsReader(request, operation, asked)) return;
     const excess = this.replaced.excessOf(asked);
-    if (excess !== '') {
-      this.host.refuse(request, state.id, Code.TooLarge, excess);
-      return;
-    }
-    this.endWhatIsDue(keys);
-    const abort = this.abortOf(operation, asked);
+    const fits = excess === '';
+    if (fits) this.endWhatIsDue(keys);
+    const abort = fits ? this.abortOf(operation, asked) : { code: Code.TooLarge, detail: excess };
     const commit = abort === null;
     const writes = commit ? this.stored(asked) : [];
     const version = state.version + 1;

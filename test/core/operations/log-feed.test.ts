@@ -2,7 +2,7 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, type Result } from '../../../src/core/common/operation.js';
+import { afterDoubt, Operation, type Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import type { Follow } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
@@ -266,6 +266,17 @@ describe('previous values', () => {
     for (const key of far) cluster.run(1, named(cluster.set(key, LARGE)));
     expect([setr(far), setr([...near, ...far])]).toEqual([Code.TooLarge, Code.TooLarge]);
     expect(setr(far.slice(0, 3))).toBe(Code.Ok);
+  });
+
+  test.each([1, 2])('beyond the limit abort every attempt of a setr over %i logs (D4)', (logs) => {
+    const cluster = withSpace(two());
+    const node = cluster.node(1);
+    const keys = KEYS.filter((key) => bucketOf(key, node.machine.view) >= 2 - logs);
+    for (const key of keys) cluster.run(1, named(cluster.set(key, LARGE)));
+    const setr = named(cluster.setr(keys.map((key) => write(key))));
+    expect(afterDoubt(setr, cluster.run(1, setr)!).code).toBe(Code.TooLarge);
+    for (const key of keys) cluster.run(1, named(cluster.delete(key)));
+    expect(cluster.run(1, setr)?.code).toBe(Code.Conflict);
   });
 
   test('delay further writes while 8 MiB of them are not committed', () => {
