@@ -2,7 +2,8 @@ import type { HashedStore } from '../../../client/store/hashed-store.js';
 import type { ChangeBatch } from '../../../client/store/store.js';
 import { untilAnswered } from '../../../client/signals.js';
 import { Code, CODES } from '../../../core/common/codes.js';
-import type { BucketId, Key } from '../../../core/common/ids.js';
+import type { BucketId, Key, LogId } from '../../../core/common/ids.js';
+import type { Entry } from '../../../core/protocol/entry.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
 import type { KeyRange, KeyVersion } from '../../../core/common/ordered.js';
 import { intentFor } from '../../../core/operations/entry-changes.js';
@@ -189,12 +190,19 @@ export class KeyWatcher {
  * intent has the writes, and may be much older than the watch.
  */
 function isIntentDeleted({ hosts }: World, after: number): boolean {
-  const logged = hosts
-    .flatMap(({ disk }) => disk.log.last(Infinity))
-    .flatMap((record) => {
-      if (record.type !== 'entries') return [];
-      return record.run.entries.map((entry) => ({ log: record.log, entry }));
-    });
+  const logged = hosts.flatMap(({ disk }) => {
+    let valid: { log: LogId; entry: Entry }[] = [];
+    for (const record of disk.log.last(Infinity)) {
+      if (record.type === 'entries') {
+        for (const entry of record.run.entries) valid.push({ log: record.log, entry });
+      } else if (record.type === 'cut') {
+        valid = valid.filter(
+          ({ log, entry }) => log !== record.log || entry.sequence <= record.sequence,
+        );
+      }
+    }
+    return valid;
+  });
   const kept = new Set(logged.map(({ log, entry }) => `${log}/${entry.sequence}`));
   return logged.some(({ log, entry }) => {
     const intent = intentFor(entry);
