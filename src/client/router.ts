@@ -610,9 +610,11 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Ends a call whose time is over, and reports the known reason. */
   private giveUp(call: Call, reason = this.reasonFor(call)): void {
     const { lastRefusal } = call;
-    const told = lastRefusal?.code;
-    const isTold =
-      told === Code.NotEnoughReplicas || told === Code.Overloaded || told === Code.NotAllowed;
+    const { code: told = Code.Unavailable, epoch = 0 } = lastRefusal ?? {};
+    // A server with an older view may lack the permission, which must not end a watch (W1).
+    const isOld = epoch > 0 && epoch < (this.views.view?.epoch ?? 0);
+    const isDenied = told === Code.NotAllowed && !isOld;
+    const isTold = told === Code.NotEnoughReplicas || told === Code.Overloaded || isDenied;
     const silent = this.views.replaced === undefined ? Code.Unavailable : Code.WrongCluster;
     const code = isUnknown(call) ? Code.OutcomeUnknown : isTold ? told : silent;
     this.finish(call, refused(code, reason, lastRefusal ?? {}));

@@ -155,6 +155,15 @@ describe('the router', () => {
     expect(attempts).toBe(2);
   });
 
+  test('reports an outage if only servers with an older view refuse a permission', async () => {
+    const { router, views } = routerOf(
+      await serverOf((_, answer) => answer(resultOf(Code.NotAllowed))),
+    );
+    Object.assign(views.view!, { epoch: 2 });
+    const get = Operation.of({ kind: OperationKind.Get, key: 'k', timeoutMs: 500 });
+    expect((await ask(router, get)).code).toBe(Code.Unavailable);
+  });
+
   test('reports a final refusal of a second attempt as unknown, if the first may have been done', async () => {
     let attempts = 0;
     const address = await serverOf((_, answer) => {

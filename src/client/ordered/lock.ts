@@ -428,7 +428,10 @@ export async function* holdersOf(
       }
     } catch (error) {
       // Changes whose history is gone are skipped.
-      if (!hasCode(error, 'COMPACTED')) throw error;
+      if (hasCode(error, 'COMPACTED')) continue;
+      // An observer that has begun outlasts an outage, as a watch does.
+      if (shown === undefined || !isPassing(error)) throw error;
+      await untilAborted(sleep(backoffMs(0, AGAIN_MS), { ref: false }), options.signal);
     }
   }
 }

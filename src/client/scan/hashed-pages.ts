@@ -75,13 +75,15 @@ export class HashedPages implements Pages {
   async fetch(): Promise<readonly FoundKey[]> {
     const { start, end } = this.position.range;
     if (end !== '' && start >= end) return this.merge([]);
-    const untilMs = clock.now() + this.timeoutMs;
+    let untilMs: number | undefined;
     do {
       const streams = (this.streams ??= this.open());
       const filled = await Promise.all(streams.map((one) => this.fill(one)));
       if (!filled.includes(false)) return this.merge(streams);
       // An answer from a newer view makes the client fetch that view.
       this.streams = null;
+      // From now, because the requests have their own timeouts, and may have outlasted an outage.
+      untilMs ??= clock.now() + this.timeoutMs;
       await sleep(REGROUP_MS);
     } while (clock.now() < untilMs);
     const why = 'the scan did not end in time, because the servers are regrouping their buckets';

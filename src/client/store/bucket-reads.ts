@@ -62,11 +62,15 @@ export class BucketReads {
   }
 
   /** Yields the records whose key starts with `prefix`. `onLost`: see `HashedPages`. */
-  async *export(prefix: Key, onLost?: (key: Key) => void): AsyncGenerator<FoundKey> {
+  async *export(
+    prefix: Key,
+    onLost?: (key: Key) => void,
+    regroupWaitMs = REGROUP_WAIT_MS,
+  ): AsyncGenerator<FoundKey> {
     const start = plainKey(prefix);
     const scope = new TokenScope('', this.namespace);
     const position = new ScanPosition({ start, end: justAfter(start) }, {}, false, scope);
-    const pages = new HashedPages(this, position, start, REGROUP_WAIT_MS, onLost);
+    const pages = new HashedPages(this, position, start, regroupWaitMs, onLost);
     for (let next: Promise<readonly FoundKey[]> | null = pages.fetch(); next !== null;) {
       const records = await next;
       next = position.isDone ? null : pages.fetch();

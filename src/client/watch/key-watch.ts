@@ -153,7 +153,8 @@ export class KeyWatch {
     const key = onlyKeyOf(range);
     if (key === null) {
       const prefix = keyIn(this.namespace, commonStart(range));
-      for await (const found of reads.export(prefix)) yield versionOf(found);
+      // A watch outlasts every outage (W1).
+      for await (const found of reads.export(prefix, undefined, Infinity)) yield versionOf(found);
       return;
     }
     const stored = keyIn(this.namespace, key);
