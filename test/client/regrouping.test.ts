@@ -40,7 +40,7 @@ test('the snapshot of a watch waits without a limit (W1)', async () => {
     views,
     tokens,
     { start: '', end: '' },
-    { snapshot: true },
+    { snapshot: true, signal: new AbortController().signal },
   );
   const batches = watch.run(5000);
   await batches.next();
