@@ -1,4 +1,4 @@
-// V4: a process dies at every step of a view change; enumerated, not sampled.
+// V4: a process dies at a step of a view change.
 import { expect, test } from '@jest/globals';
 
 import { isCaughtByChecker } from '../../../src/tools/sim/assertions.js';
@@ -8,6 +8,7 @@ import {
   crashAtEveryStep,
   loseAtEveryStep,
   REGROUPINGS,
+  SCENES,
   type StepOutcome,
 } from '../../../src/tools/sim/steps.js';
 
@@ -24,7 +25,7 @@ async function allOf(outcomes: AsyncIterable<StepOutcome>): Promise<StepOutcome[
   return all;
 }
 
-// `make sim-steps` takes every step, also in the other placement policies.
+// `make sim-steps` takes every step. These tests take some, and the first of each kind.
 test('a crash at a step changes nothing', async () => {
   const outcomes = await allOf(crashAtEveryStep('ring', HONEST, 8));
   expect(outcomes.flatMap(told)).toEqual([]);
@@ -34,6 +35,15 @@ test('a crash at a step changes nothing', async () => {
     expect(kinds).toContain(kind);
   }
 });
+
+test.each(SCENES.filter((scene) => scene !== 'ring'))(
+  'a crash at a step changes nothing in the scene %s',
+  async (scene) => {
+    const outcomes = await allOf(crashAtEveryStep(scene, HONEST, Infinity));
+    expect(outcomes.flatMap(told)).toEqual([]);
+    expect(outcomes.length).toBeGreaterThan(10);
+  },
+);
 
 test.each(REGROUPINGS)(
   'a %s needs neither the view leader nor a removed server (V3)',
