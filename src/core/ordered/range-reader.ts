@@ -37,12 +37,10 @@ import { doubtOf, type SpaceRows } from './space-rows.js';
 
 const NO_BYTES = new Uint8Array(0);
 const PAGE_BYTES = 512 * 1024;
-/** Rows of the first page of a range. Each further one has up to four times as many. */
+/** Rows of the first page of a range. Each further one has four times as many, up to the limit. */
 const FIRST_ROWS = 32;
 /** At a former revision. The version of each of them may have to be read from the history. */
 const MOST_ROWS = 256;
-/** Large values that a page should name, if they are read. Each may block for 0.1 ms or more. */
-const PAGE_VALUES = 64;
 
 /** A row without the prefix of its namespace. */
 export interface NamedRow {
@@ -56,12 +54,6 @@ export interface NamedRow {
 export interface Vantage {
   /** A committed state. A lost row that no later transaction has written belongs to it. */
   readonly since?: SpaceState;
-}
-
-interface WalkOptions extends Vantage {
-  readonly isReverse?: boolean;
-  /** Counts the large values that the visits read. Pages shrink if they are many. */
-  readonly meter?: { readonly valuesRead: number };
 }
 
 /** `rows`: null if they are damaged. */
@@ -201,7 +193,7 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
-    { isReverse = false, since, meter = { valuesRead: 0 } }: WalkOptions = {},
+    { isReverse = false, since }: Vantage & { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
     const { sweep, doubt, doubted, revision: newest } = this.rows.stateOf(space, true);
@@ -236,12 +228,9 @@ export class RangeReader {
       const onPage: OnKeys = (page) => {
         const ends = () =>
           page!.rows.some((row) => isInRange(keyOfNewest(row.name), part) && !visitRow(row));
-        const before = meter.valuesRead;
         const isEnd = page && this.unlessDamaged(ends);
-        const growth = Math.min(4, PAGE_VALUES / (meter.valuesRead - before));
-        const rows = Math.min(Math.ceil(growth * limit), mostRows);
         if (page === null || isEnd !== false) done(isEnd === true);
-        else next(page.last === null ? at + 1 : at, page.last, rows);
+        else next(page.last === null ? at + 1 : at, page.last, Math.min(4 * limit, mostRows));
       };
       const from = last ?? (isReverse ? newestRow(part.end) : beforeNewest(part.start));
       const until = newestRow(isReverse ? part.start : part.end);

@@ -47,7 +47,6 @@ export interface Sources {
 
 class MeteredBase implements Base {
   workBytes = 0;
-  valuesRead = 0;
   private turnEnd = TURN_BYTES;
 
   constructor(
@@ -84,7 +83,6 @@ class MeteredBase implements Base {
     const { rows, space } = this;
     let whole = version;
     if (version.value === APART) {
-      this.valuesRead += 1;
       const name = valueRow(version.key, version.modified);
       whole = {
         ...version,
@@ -214,6 +212,6 @@ export class Readings {
       else done(isWhole ? 0 : null);
     };
     base.beginTurn();
-    this.reader.read(run.space, range, revision, visit, onRead, { ...run, isReverse, meter: base });
+    this.reader.read(run.space, range, revision, visit, onRead, { ...run, isReverse });
   }
 }

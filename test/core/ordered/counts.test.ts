@@ -3,7 +3,6 @@ import { afterEach, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { type KeyRange, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
-import { RangeReader } from '../../../src/core/ordered/range-reader.js';
 import type { Cluster } from '../cluster.js';
 import { ALL, answerOf, asked, loseRows, ordered, put, settled, transaction } from './namespace.js';
 
@@ -142,21 +141,4 @@ test('leases end between the reservations of a queue of transactions', () => {
   const ends = [7, 8].map((lease) => cluster.submit(1, asked({ type: 'revoke', lease })));
   while (done(ends) < 2 && done(queue) < 30) cluster.step();
   expect(done(queue)).toBeLessThan(10);
-});
-
-test('a listing reads few large values in one turn, and many keys if it needs no values', () => {
-  const cluster = ordered();
-  for (let first = 0; first < 1000; first += 250) {
-    const steps = Array.from({ length: 250 }, (_, at) => put(nameOf(first + at), 'v'.repeat(1100)));
-    settled(cluster, asked(transaction(steps)));
-  }
-  cluster.pass(1500);
-  const scans = jest.spyOn(RangeReader.prototype, 'names');
-  const largestPage = (keysOnly: boolean): number => {
-    scans.mockClear();
-    const request = asked({ type: 'read', range: RANGE, options: { ...PLAIN_READ, keysOnly } });
-    expect(answerOf(cluster, 1, request)!.ordered!.results[0]!.versions).toHaveLength(1000);
-    return Math.max(...scans.mock.calls.map((call) => call[3]!));
-  };
-  expect([largestPage(false), largestPage(true)]).toEqual([64, 1024]);
 });
