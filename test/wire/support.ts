@@ -385,7 +385,11 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     machine: within(RANGES.BeaconAnswer.machine),
   }),
   pulse: of('pulse', { sentMs }),
-  pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
+  pulseAnswer: of('pulseAnswer', {
+    sentMs,
+    isWorking: flag,
+    turnMs: within(RANGES.PulseAnswer.turnMs),
+  }),
   sizeReport: of('sizeReport', {
     sizes: some(fc.record({ log, namespace: few, records: small, bytes: small })),
   }),

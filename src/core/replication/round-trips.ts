@@ -17,6 +17,8 @@ export class RoundTrips {
   tailMs = 0;
   /** True if the server reported a high CPU load in the last window. */
   wasWorking = false;
+  /** Median of the turns that the server reported with the round trips of `medianMs`. */
+  medianTurnMs = 0;
   /** False until the first answer. */
   hasAnswered = false;
   /** Unanswered pulses, oldest first, with the time that the sender had been awake by then. */
@@ -27,6 +29,8 @@ export class RoundTrips {
    */
   private timed: { readonly sentMs: number; readonly stalledMs: number } | null = null;
   private window: number[] = [];
+  private turns: number[] = [];
+  private formerTurnMs = 0;
   private longestMs = 0;
   private isWorking = false;
   private readonly longest: number[] = [];
@@ -43,7 +47,7 @@ export class RoundTrips {
   }
 
   /** Records an answer. Links keep the order, so earlier pulses are answered or lost. */
-  answered({ sentMs, isWorking }: PulseAnswer, now: number, stalledMs: number): void {
+  answered({ sentMs, isWorking, turnMs }: PulseAnswer, now: number, stalledMs: number): void {
     const { open, timed } = this;
     if (sentMs > now || sentMs < (open[0]?.sentMs ?? Infinity)) return;
     while (open.length > 0 && open[0]!.sentMs <= sentMs) open.shift();
@@ -54,7 +58,9 @@ export class RoundTrips {
     if (timed === null || sentMs < timed.sentMs) return;
     this.timed = null;
     const tookMs = Math.max(0, this.lastMs - (stalledMs - timed.stalledMs));
-    if (this.window.length < MOST_KEPT) this.window.push(tookMs);
+    if (this.window.length === MOST_KEPT) return;
+    this.window.push(tookMs);
+    this.turns.push(turnMs);
   }
 
   /** Records a delay for the tail. */
@@ -84,12 +90,20 @@ export class RoundTrips {
     return Math.max(this.tailMs, this.longestMs, this.longest.at(-1) ?? 0);
   }
 
+  /** The longest turn that the server has reported in the present or the last window. */
+  get longestTurnMs(): number {
+    return Math.max(this.formerTurnMs, ...this.turns);
+  }
+
   /** Ends a window, and computes its median and the tail. */
   endWindow(): void {
     this.medianMs = this.window.length < LEAST_TIMED ? null : medianOf(this.window);
     this.wasWorking = this.isWorking;
     if (this.longest.push(this.longestMs) > TAIL_WINDOWS) this.longest.shift();
     this.tailMs = medianOf(this.longest);
+    this.medianTurnMs = medianOf(this.turns);
+    this.formerTurnMs = Math.max(0, ...this.turns);
+    this.turns = [];
     this.window = [];
     this.longestMs = 0;
     this.isWorking = false;
