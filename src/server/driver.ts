@@ -227,7 +227,6 @@ export class Driver implements Outbox {
     isCounted = true,
   ): void {
     const arrivedMs = monotonicMs();
-    this.load.servedMs = arrivedMs;
     // Most writes do not read a record first, but those of ordered namespaces do.
     if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {
       this.storage.store.prefetch(operations);
@@ -507,8 +506,6 @@ export class Driver implements Outbox {
     // Inputs that the end of a batch causes form the next batch. The flush alone does not.
     if (this.drain() > 1) this.endBatchSoon();
     this.network.flush();
-    this.load.endTurn(monotonicMs());
-    this.machine.turnMs = this.load.turnMs;
     if (this.machine.ticks.dueMs < this.tickDueMs) this.tickSoon();
   }
 

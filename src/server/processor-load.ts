@@ -10,24 +10,12 @@ const WORKING = 0.25;
 const HIGH_MS = 30_000;
 const LOW_MS = 300_000;
 const INTERVAL_MS = 1000;
-/** Shorter turns are measured together, because a sample costs a system call. */
-const LEAST_TURN_MS = 2;
-/** Time over which turns are averaged. */
-const TURNS_MS = 100;
 
-/** Measures the CPU load of this process: in one turn, in a second, and over minutes. */
+/** Tells if the process has had no processor time left for a while. */
 export class ProcessorLoad {
   isBusy = false;
   /** True if the process used much CPU time in the last interval. */
   isWorking = false;
-  /**
-   * Mean CPU time of recent turns of the event loop, weighted by their duration. It is 0 without
-   * clients, so that it does not excuse a machine that is too weak for replication alone.
-   */
-  turnMs = 0;
-  /** Set it to the time when an operation of a client arrives. */
-  servedMs = -Infinity;
-  private readonly turn = { endedMs: -Infinity, cpuMs: 0, activeMs: 0 };
   private sampledMs = -Infinity;
   /** When the share was last on the other side of the limit that counts now. */
   private sinceMs = -Infinity;
@@ -40,18 +28,6 @@ export class ProcessorLoad {
     /** Returns the time in which the event loop was not idle, ms. */
     private readonly active: () => number = () => performance.eventLoopUtilization().active,
   ) {}
-
-  /** Call at the end of each turn of the event loop in which the server had input. */
-  endTurn(now: number): void {
-    const { turn } = this;
-    const passed = now - turn.endedMs;
-    if (passed < LEAST_TURN_MS) return;
-    const [cpuMs, activeMs] = [this.cpu(), this.active()];
-    const workedMs = Math.max(0, Math.min(cpuMs - turn.cpuMs, activeMs - turn.activeMs));
-    [turn.endedMs, turn.cpuMs, turn.activeMs] = [now, cpuMs, activeMs];
-    if (now - this.servedMs > INTERVAL_MS || passed === Infinity) this.turnMs = 0;
-    else this.turnMs += (workedMs - this.turnMs) * Math.min(1, passed / TURNS_MS);
-  }
 
   /** Call at least every second. */
   tick(now: number): void {

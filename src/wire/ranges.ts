@@ -560,7 +560,7 @@ const PEERS = {
   Beacon: { epoch: EPOCH, sentMs: TIME },
   BeaconAnswer: { epoch: EPOCH, sentMs: TIME, wallMs: TIME, machine: SMALL },
   Pulse: { sentMs: TIME },
-  PulseAnswer: { sentMs: TIME, turnMs: SMALL },
+  PulseAnswer: { sentMs: TIME },
   SizeReport: { sizes: many(MOST_SIZES) },
   LearnProbe: ROLE,
   LearnState: {

@@ -22,16 +22,6 @@ class Process {
     }
     return this.load.isBusy;
   }
-
-  /** Runs turns of 50 ms for two seconds, and returns their CPU time as the load reports it. */
-  turns(cpu: number, active: number, hasClients = true): number {
-    for (let turn = 0; turn < 40; turn += 1) {
-      if (hasClients) this.load.servedMs = this.now;
-      this.run(1 / 20, cpu, active);
-      this.load.endTurn(this.now);
-    }
-    return Math.round(this.load.turnMs);
-  }
 }
 
 test('a process is busy after half a minute of CPU saturation', () => {
@@ -55,12 +45,4 @@ test('a pause ends the half minute', () => {
 test('neither waiting for a CPU nor work of other threads makes a process busy', () => {
   expect(new Process().run(100, 0.5, 1)).toBe(false);
   expect(new Process().run(100, 3, 0.5)).toBe(false);
-});
-
-test('a turn counts with its own CPU time, and only while the server has clients', () => {
-  const one = new Process();
-  expect(one.turns(1, 1)).toBe(50);
-  expect(one.turns(0.1, 1)).toBe(5);
-  expect(one.turns(3, 0.2)).toBe(10);
-  expect(one.turns(1, 1, false)).toBe(0);
 });

@@ -385,11 +385,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     machine: within(RANGES.BeaconAnswer.machine),
   }),
   pulse: of('pulse', { sentMs }),
-  pulseAnswer: of('pulseAnswer', {
-    sentMs,
-    isWorking: flag,
-    turnMs: within(RANGES.PulseAnswer.turnMs),
-  }),
+  pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
   sizeReport: of('sizeReport', {
     sizes: some(fc.record({ log, namespace: few, records: small, bytes: small })),
   }),

@@ -143,8 +143,6 @@ export interface PulseAnswer {
   readonly sentMs: number;
   /** The CPU load of the sender may explain a late answer. */
   readonly isWorking: boolean;
-  /** CPU time of a recent turn of the sender's event loop; 0 if it serves no clients. */
-  readonly turnMs: number;
 }
 
 /** Primary to learner: requests a `LearnState`. */

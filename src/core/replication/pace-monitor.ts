@@ -75,7 +75,7 @@ export class PaceMonitor {
   private isDistant = false;
 
   constructor(
-    private readonly host: ReplicationContext & Pick<PulseAnswer, 'isWorking' | 'turnMs'>,
+    private readonly host: ReplicationContext & { readonly isWorking: boolean },
     private readonly primaries: () => ReadonlySet<Primary>,
   ) {
     this.own = new Mate(host.self, 0);
@@ -117,8 +117,7 @@ export class PaceMonitor {
 
   onPulse(from: Ordinal, { sentMs }: Pulse): void {
     const isWorking = this.host.isWorking && !this.isDistant;
-    const turnMs = Math.floor(this.host.turnMs);
-    this.host.outbox.sendAfter(from, { type: 'pulseAnswer', sentMs, isWorking, turnMs });
+    this.host.outbox.sendAfter(from, { type: 'pulseAnswer', sentMs, isWorking });
   }
 
   onAnswer(from: Ordinal, answer: PulseAnswer): void {
@@ -234,8 +233,7 @@ export class PaceMonitor {
       const othersMs = this.ofOthers(mate, (other) => other.recentMs(now));
       // A load that has just begun is not in the tail yet, and reaches the primary first.
       const tailMs = this.ofOthers(mate, (other) => (patience > 1 ? other.worstMs : other.tailMs));
-      const usualMs = Math.max(tailMs, patience > 1 ? this.excused(trips.longestTurnMs) : 0);
-      const isFar = waitedMs >= FAR * othersMs && waitedMs >= patience * BEYOND_TAIL * usualMs;
+      const isFar = waitedMs >= FAR * othersMs && waitedMs >= patience * BEYOND_TAIL * tailMs;
       if (isFar) this.report(mate, waitedMs, othersMs);
     }
     // The answer to a later pulse makes up for one that was lost.
@@ -321,23 +319,14 @@ export class PaceMonitor {
   /** True when the mate was far behind for most of the last window. */
   private isBehind(mate: Mate): boolean {
     const { now, view } = this.host;
-    const { medianMs, medianTurnMs, wasWorking } = mate.trips;
+    const { medianMs, wasWorking } = mate.trips;
     // A primary that is busy with clients answers late, and so would its successor.
     if (medianMs === null || (wasWorking && mate.leads)) return false;
     const patience = Math.min(1, this.patienceWith(mate));
     mate.othersMs = this.ofOthers(mate, (other) => other.medianMs ?? other.recentMs(now));
-    const usualMs = Math.max(mate.othersMs, this.excused(medianTurnMs));
-    const leastMs = FAR * usualMs + patience * LASTING_SHARE * view.parameters.slowAfterMs;
+    const leastMs = FAR * mate.othersMs + patience * LASTING_SHARE * view.parameters.slowAfterMs;
     const tailMs = this.ofOthers(mate, (other) => other.tailMs);
     return medianMs > leastMs && medianMs > (this.patienceWith(mate) * tailMs) / 2;
-  }
-
-  /**
-   * Returns the delay that a server's work for clients explains. A pulse needs up to three turns of
-   * its event loop. The bound keeps a lasting lag near `slowAfterMs`, whatever the server reports.
-   */
-  private excused(turnMs: number): number {
-    return Math.min(turnMs, this.host.view.parameters.slowAfterMs / FAR);
   }
 
   /** Sends a report, and repeats it in each epoch and after each `slowAfterMs`. */

@@ -17,8 +17,6 @@ export class RoundTrips {
   tailMs = 0;
   /** True if the server reported a high CPU load in the last window. */
   wasWorking = false;
-  /** Median of the turns that the server reported with the round trips of `medianMs`. */
-  medianTurnMs = 0;
   /** False until the first answer. */
   hasAnswered = false;
   /** Unanswered pulses, oldest first, with the time that the sender had been awake by then. */
@@ -29,8 +27,6 @@ export class RoundTrips {
    */
   private timed: { readonly sentMs: number; readonly stalledMs: number } | null = null;
   private window: number[] = [];
-  private turns: number[] = [];
-  private formerTurnMs = 0;
   private longestMs = 0;
   private isWorking = false;
   private readonly longest: number[] = [];
@@ -47,7 +43,7 @@ export class RoundTrips {
   }
 
   /** Records an answer. Links keep the order, so earlier pulses are answered or lost. */
-  answered({ sentMs, isWorking, turnMs }: PulseAnswer, now: number, stalledMs: number): void {
+  answered({ sentMs, isWorking }: PulseAnswer, now: number, stalledMs: number): void {
     const { open, timed } = this;
     if (sentMs > now || sentMs < (open[0]?.sentMs ?? Infinity)) return;
     while (open.length > 0 && open[0]!.sentMs <= sentMs) open.shift();
@@ -58,9 +54,7 @@ export class RoundTrips {
     if (timed === null || sentMs < timed.sentMs) return;
     this.timed = null;
     const tookMs = Math.max(0, this.lastMs - (stalledMs - timed.stalledMs));
-    if (this.window.length === MOST_KEPT) return;
-    this.window.push(tookMs);
-    this.turns.push(turnMs);
+    if (this.window.length < MOST_KEPT) this.window.push(tookMs);
   }
 
   /** Records a delay for the tail. */
@@ -90,20 +84,12 @@ export class RoundTrips {
     return Math.max(this.tailMs, this.longestMs, this.longest.at(-1) ?? 0);
   }
 
-  /** The longest turn that the server has reported in the present or the last window. */
-  get longestTurnMs(): number {
-    return Math.max(this.formerTurnMs, ...this.turns);
-  }
-
   /** Ends a window, and computes its median and the tail. */
   endWindow(): void {
     this.medianMs = this.window.length < LEAST_TIMED ? null : medianOf(this.window);
     this.wasWorking = this.isWorking;
     if (this.longest.push(this.longestMs) > TAIL_WINDOWS) this.longest.shift();
     this.tailMs = medianOf(this.longest);
-    this.medianTurnMs = medianOf(this.turns);
-    this.formerTurnMs = Math.max(0, ...this.turns);
-    this.turns = [];
     this.window = [];
     this.longestMs = 0;
     this.isWorking = false;

@@ -115,8 +115,6 @@ export class StorageServer implements ReplicationContext {
   isBusy = false;
   /** Set it to true while this process has a CPU load that explains late answers. */
   isWorking = false;
-  /** Set it for `PulseAnswer.turnMs`. */
-  turnMs = 0;
   /** Set it to true while too much waits to be written to the state store. */
   isDiskBehind = false;
   /** Set it to report the space of the data directory. */

@@ -1363,7 +1363,6 @@ export const FIELDS = {
   PulseAnswer: {
     sentMs: [1, 'double'],
     isWorking: [2, 'bool'],
-    turnMs: [3, 'uint32'],
   },
   LearnProbe: {
     log: [1, 'uint32'],

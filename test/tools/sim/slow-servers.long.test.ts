@@ -58,21 +58,6 @@ describe('a secondary', () => {
     expect(weather.row.replicas).toEqual(replicas);
   });
 
-  test.each([
-    ['stays if its turns for clients explain its lag', 25, stutter(45, 5), false],
-    ['leaves if its turns are too short to explain its lag', 3, stutter(45, 5), true],
-    ['leaves if its disk is slower than its turns explain', 10, slowDisk(50), true],
-    ['leaves after one pause, however long its turns are', 10_000, STUTTER, true],
-  ])('%s', (_, turnMs, fault, leaves) => {
-    const weather = new Weather();
-    const server = weather.row.replicas[2]!;
-    weather.host(server).process!.machine.turnMs = turnMs;
-    weather.pass(2000);
-    fault(weather, server);
-    expect(weather.pass(4000).longest).toBeLessThan(150);
-    expect(weather.slow).toEqual(leaves ? [server] : []);
-  });
-
   test('delays the first write after an idle time for 150 ms', () => {
     const weather = new Weather();
     weather.writeEveryMs = Infinity;
@@ -195,20 +180,6 @@ describe('a primary', () => {
     stutter(45, 5)(weather, row.replicas[0]!);
     weather.pass(6000);
     expect(weather.epoch).toBe(epoch);
-  });
-
-  test.each([
-    [0, 300, 1],
-    [30, 300, 0],
-    [10_000, 500, 1],
-  ])('with turns of %d ms and a pause of %d ms gets %d marks', (turnMs, pauseMs, marks) => {
-    const weather = new Weather();
-    const process = weather.host(weather.row.replicas[0]!).process!;
-    process.machine.turnMs = turnMs;
-    weather.pass(2000);
-    process.pause(pauseMs);
-    weather.pass(1500);
-    expect(weather.slow).toHaveLength(marks);
   });
 
   test('that answers late once stays if its secondaries have just begun to be late, too', () => {

@@ -259,8 +259,6 @@ export interface PulseAnswer {
   sentMs: number;
   /** The CPU load of the sender may explain a late answer. */
   isWorking: boolean;
-  /** CPU time of a recent turn of the sender's event loop; 0 if it serves no clients. */
-  turnMs: number;
 }
 
 export interface LearnProbe {
@@ -2926,7 +2924,7 @@ export const Pulse: MessageFns<Pulse> = {
 };
 
 function createBasePulseAnswer(): PulseAnswer {
-  return { sentMs: 0, isWorking: false, turnMs: 0 };
+  return { sentMs: 0, isWorking: false };
 }
 
 export const PulseAnswer: MessageFns<PulseAnswer> = {
@@ -2936,9 +2934,6 @@ export const PulseAnswer: MessageFns<PulseAnswer> = {
     }
     if (message.isWorking !== false) {
       writer.uint32(16).bool(message.isWorking);
-    }
-    if (message.turnMs !== 0) {
-      writer.uint32(24).uint32(message.turnMs);
     }
     return writer;
   },
@@ -2972,14 +2967,6 @@ export const PulseAnswer: MessageFns<PulseAnswer> = {
             message.isWorking = reader.bool();
             continue;
           }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.turnMs = reader.uint32();
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2999,7 +2986,6 @@ export const PulseAnswer: MessageFns<PulseAnswer> = {
     const message = createBasePulseAnswer();
     message.sentMs = object.sentMs ?? 0;
     message.isWorking = object.isWorking ?? false;
-    message.turnMs = object.turnMs ?? 0;
     return message;
   },
 };
