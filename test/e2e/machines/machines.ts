@@ -87,9 +87,11 @@ export class Machines {
     return this.untilSuccess(`${call} | grep '"value"'`);
   }
 
+  /** Returns the servers that are not replaced. `untilWell` checks their health. */
   async serverIds(): Promise<string[]> {
-    const ids = await this.run(`kvs-client members -o wide | awk '$4 == "up" { print $2 }'`);
-    return ids.trim().split('\n');
+    const lines = (await this.run('kvs-client members -o json')).trim().split('\n');
+    const members = lines.map((line) => JSON.parse(line) as { id: string; state: string });
+    return members.filter(({ state }) => state !== 'replaced').map(({ id }) => id);
   }
 
   /** Gives the operator the package of version 0.2.0, which has a further protocol version. */
