@@ -59,8 +59,8 @@ const TABLES = 64;
 const MOST_SPARED = 32;
 /** Below the limit, the hand begins a round when this part of the memory was filled in the last. */
 const ROUND_PART = 1 / 4;
-/** Below the limit, a search leaves a segment after this number of rows, so that it is short. */
-const MOST_VISITED = 4096;
+/** Below the limit, a search leaves a segment after its share of these rows, so that it is short. */
+const MOST_VISITED = 2 ** 18;
 
 /** Up to this number of words, a loop copies faster than a call. */
 const MOST_LOOPED_WORDS = 64;
@@ -451,6 +451,7 @@ export class RowMemory {
   private makeRoom(bytes: number): RowPlace {
     const cells = Math.ceil(bytes / CELL_BYTES);
     const isFull = this.bytes >= this.limitBytes;
+    const mostVisited = MOST_VISITED / this.segments.length;
     let spared = 0;
     let visited = 0;
     let passed = 0;
@@ -466,7 +467,7 @@ export class RowMemory {
         this.roundBytes += bytes;
         return (this.segment * SEGMENT_CELLS) | start;
       }
-      if (this.hand === segment.cells || (!isFull && visited === MOST_VISITED)) {
+      if (this.hand === segment.cells || (!isFull && visited >= mostVisited)) {
         if (free > 0) words[(this.hand - free) * 2] = free;
         free = 0;
         visited = 0;

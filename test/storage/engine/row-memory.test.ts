@@ -200,8 +200,8 @@ describe('rows far below the limit', () => {
     const memory = new RowMemory(1024 * MiB);
     const names = Array.from({ length: 4000 }, (_, at) => `key${at}`);
     const segments = new Set<ArrayBufferLike>();
-    // More than a search passes, so the first segment is never used again.
-    for (let at = 0; at < 5000; at += 1) write(memory, 2, `first${at}`, valueOf(8, 1), 1);
+    // A search must pass these rows to reach the free space.
+    for (let at = 0; at < 50_000; at += 1) write(memory, 2, `first${at}`, valueOf(8, 1), 1);
     for (const [at, name] of names.entries()) {
       write(memory, 1, name, value, 1);
       segments.add(memory.keyBytes(memory.find(1, name)).buffer);
@@ -211,7 +211,7 @@ describe('rows far below the limit', () => {
       memory.release();
     }
     // Without reuse, the 400 MB would take six segments of 64 MiB.
-    expect(segments.size).toBe(2);
+    expect(segments.size).toBe(1);
     for (const [at, name] of names.entries()) {
       expect(found(memory, 0, name)).toBe(at % 10 === 0 ? `${at}: 07` : undefined);
       expect(found(memory, 1, name) ?? null).toBeNull();
