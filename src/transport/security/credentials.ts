@@ -1,5 +1,10 @@
 import { isIP, type Socket } from 'node:net';
-import { connect as connectTls, type TLSSocket } from 'node:tls';
+import {
+  connect as connectTls,
+  createSecureContext,
+  type SecureContext,
+  type TLSSocket,
+} from 'node:tls';
 
 import { clock, type Timer } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -92,6 +97,8 @@ export class TlsCredentials implements Credentials {
   readonly authorization: string;
   /** Open connections with the certificates of their servers. */
   private readonly open = new Map<Socket, Chain>();
+  /** The parsed certificates. To parse them takes milliseconds, also if a connection is refused. */
+  private readonly contexts = new WeakMap<Partial<Pem>, SecureContext>();
   private timer: Timer | undefined;
 
   constructor(
@@ -109,12 +116,15 @@ export class TlsCredentials implements Credentials {
   }
 
   connect(host: string, port: number, name = host, over?: Socket): Socket {
+    const { content } = this.certificates;
+    const options = { ...content, minVersion: 'TLSv1.3' } as const;
+    if (!this.contexts.has(content)) this.contexts.set(content, createSecureContext(options));
     const socket = connectTls({
-      ...this.certificates.content,
+      ...options,
+      secureContext: this.contexts.get(content),
       host,
       port,
       socket: over,
-      minVersion: 'TLSv1.3',
       ALPNProtocols: ['h2'],
       // The certificate must have the name, or the address if there is none.
       ...(name !== '' && isIP(name) === 0 && { servername: name }),
