@@ -40,7 +40,15 @@ import {
   provisional,
   type Vector,
 } from '../common/version-vector.js';
-import { isDraining, isGivenUp, isUp, type LogRow, type View } from '../view/view.js';
+import {
+  hasLeft,
+  isDraining,
+  isGivenUp,
+  isUp,
+  type LogRow,
+  type Member,
+  type View,
+} from '../view/view.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
 const TELL_MS = 1000;
@@ -95,6 +103,8 @@ export class CausalServer {
   private readonly proofs: ContextProofs;
   /** Time at which each server was last seen up. */
   private readonly upMs = new Map<Ordinal, number>();
+  /** Servers that have left, and whose marks are shared. One that returns is another object. */
+  private readonly shared = new WeakSet<Member>();
   private toldMs: number;
   /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
   private givenUp: Epoch = 0;
@@ -468,10 +478,12 @@ export class CausalServer {
   /** Adds the marks of servers that stay down to the vectors, so that other holders get them. */
   private shareMarks(): void {
     const { view, now } = this.host;
-    for (const server of view.members.keys()) {
+    for (const [server, member] of view.members) {
       if (isUp(view, server) || !this.upMs.has(server)) this.upMs.set(server, now);
-      const isDue = now - this.upMs.get(server)! >= AWAY_MS;
+      const isDue = now - this.upMs.get(server)! >= AWAY_MS && !this.shared.has(member);
       if (!isDue || isUp(view, server) || isGivenUp(view, server)) continue;
+      // Only the marks of replicas count, so this server adds no further ones.
+      if (hasLeft(member)) this.shared.add(member);
       this.reads.marks.keepIn(this.buckets, view);
       for (const bucket of this.buckets.values()) {
         const upTo = bucket.marked.get(server) ?? 0;

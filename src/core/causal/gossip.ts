@@ -5,7 +5,7 @@ import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
-import { isGivenUp, isUp, type LogRow } from '../view/view.js';
+import { isGivenUp, isUp, type LogRow, remainingMembers } from '../view/view.js';
 
 /** Maximum number of records in one message, and of their bytes. */
 const PUSH_RECORDS = 512;
@@ -271,7 +271,7 @@ export class CausalGossip {
       for (const [to, link] of this.links) this.repeatLost(to, link);
     }
     if (this.callbacks.markable() === 0 && !hasCausal(view)) return;
-    for (const server of view.members.keys()) this.mark(server);
+    for (const { ordinal } of remainingMembers(view)) this.mark(ordinal);
   }
 
   /** Queues the buckets again whose last push was lost, or had no effect. */

@@ -1,7 +1,7 @@
 import type { Ordinal } from '../common/ids.js';
 import type { CausalProbe } from '../protocol/causal-messages.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { isGivenUp } from '../view/view.js';
+import { hasLeft, isGivenUp } from '../view/view.js';
 import type { PeerStarts } from './peer-starts.js';
 
 /** A probe that is not answered yet. */
@@ -55,8 +55,10 @@ export class Probes {
     for (const [server, probe] of this.open) {
       if (now - probe.sentMs < settings.resendMs) continue;
       probe.sentMs = now;
-      if (!view.members.has(server) || isGivenUp(view, server)) this.open.delete(server);
-      else this.send(server, probe.number, false);
+      const member = view.members.get(server);
+      if (member === undefined || isGivenUp(view, server)) this.open.delete(server);
+      // The probe stays open, because a drained server may return.
+      else if (!hasLeft(member)) this.send(server, probe.number, false);
     }
   }
 

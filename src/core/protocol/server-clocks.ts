@@ -1,6 +1,6 @@
 import { murmur3 } from '../common/hash.js';
 import type { Ordinal } from '../common/ids.js';
-import { isGivenUp, isUp, type View } from '../view/view.js';
+import { isGivenUp, isUp, type View, remainingMembers } from '../view/view.js';
 import type { ClockReading } from './messages.js';
 
 /** Stands for the view leader among the ordinals of servers. */
@@ -141,9 +141,7 @@ export class ServerClocks {
   get mayBeOneMachine(): boolean {
     const { view } = this.host;
     for (const { machine } of this.readings.values()) if (machine !== this.machine) return false;
-    const members = Array.from(view.members.values()).filter(({ ordinal, givenUp, emptied }) => {
-      return givenUp === 0 && (emptied === undefined || isUp(view, ordinal));
-    });
+    const members = remainingMembers(view);
     return members.every(({ machine }) => machine === members[0]!.machine);
   }
 

@@ -4,7 +4,7 @@ import type { Ordinal } from '../common/ids.js';
 import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
 import { ENOUGH_CLOCKS } from '../protocol/server-clocks.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
-import { MemberState } from '../view/view.js';
+import { MemberState, remainingMembers } from '../view/view.js';
 import type { Primary } from './primary.js';
 
 /** Number of beacons in the time of one lease. */
@@ -53,7 +53,7 @@ export class BeaconSender {
     }
     for (const ordinal of this.receivers) peers.add(ordinal);
     // Every replica accepts causal writes, so it must know whether the other replicas have room.
-    if (hasCausal(view)) for (const ordinal of view.members.keys()) peers.add(ordinal);
+    if (hasCausal(view)) for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);
     peers.add(this.neighbourOf(self));
     this.addClocks(peers);
     peers.delete(self);

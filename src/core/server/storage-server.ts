@@ -83,7 +83,15 @@ import { ViewExchange } from './view-exchange.js';
 import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
-import { type LogRow, ChangePhase, isAwaited, isUp, NO_VIEW, type View } from '../view/view.js';
+import {
+  type LogRow,
+  ChangePhase,
+  hasLeft,
+  isAwaited,
+  isUp,
+  NO_VIEW,
+  type View,
+} from '../view/view.js';
 
 /** Commit points wait up to this time for entries to travel with. Then all are sent together. */
 const TELL_COMMIT_MS = 200;
@@ -818,6 +826,9 @@ export class StorageServer implements ReplicationContext {
     if (view.epoch <= this.view.epoch) return;
     const before = this.view;
     this.view = view;
+    for (const [server, member] of view.members) {
+      if (server !== this.self && hasLeft(member)) this.room.note(server, false);
+    }
     this.clocks.refresh();
     this.scrub.onUse();
     this.revocations.onView(before.users);

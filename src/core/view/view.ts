@@ -294,6 +294,19 @@ export function isGivenUp(view: View, server: Ordinal): boolean {
   return (view.members.get(server)?.givenUp ?? 0) > 0;
 }
 
+/**
+ * True if the server is given up, or is down after its drain. It stays in the view, so periodic work
+ * must skip it: that work would otherwise grow with the age of the cluster.
+ */
+export function hasLeft({ givenUp, emptied, state }: Member): boolean {
+  return givenUp > 0 || (emptied !== undefined && state !== MemberState.Up);
+}
+
+/** Returns the members that have not left. One that is down may be cut off, and still serve. */
+export function remainingMembers({ members }: View): Member[] {
+  return Array.from(members.values()).filter((member) => !hasLeft(member));
+}
+
 /** True if the drain of the server has ended, so that it may be stopped for good (D5). */
 export function isDrained(member: Pick<Member, 'drained' | 'emptied'> | undefined): boolean {
   return member?.drained === true && member.emptied !== undefined;

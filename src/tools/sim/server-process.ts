@@ -226,6 +226,7 @@ export class ServerProcess implements Outbox {
   // Outbox
 
   send(to: Ordinal, message: PeerMessage): void {
+    this.world.watch.sent(this.machine, to, message.type, this.world.clock.now);
     const arriving = this.shortened(this.world.codec.peer(message));
     this.world.toServer(this.node, to, message.type, (process) => {
       process.receive(this.machine.self, arriving, this.start);

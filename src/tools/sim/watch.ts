@@ -5,8 +5,11 @@ import { isRead } from '../../core/common/operation-kinds.js';
 import { Code } from '../../core/common/codes.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
 import { describeSlow, isSlow } from '../../core/view/slow-members.js';
-import type { View } from '../../core/view/view.js';
+import { hasLeft, type View } from '../../core/view/view.js';
 import type { Violation } from '../checkers/history.js';
+
+/** Number of different seconds in which a server may send to one that has left and is silent. */
+const MOST_SECONDS = 5;
 
 /** A running server and the time on its own clock. */
 export interface Watched {
@@ -22,6 +25,8 @@ export class Watch {
   private readonly known = new WeakSet<View>();
   private newest: View | null = null;
   private readonly told = new Set<string>();
+  /** By receiver and sender: the seconds with messages to a server that has left. */
+  private readonly unanswered = new Map<Ordinal, Map<StorageServer, Set<number>>>();
 
   /** Called every few milliseconds of virtual time. */
   look(running: readonly Watched[], virtualMs: number): void {
@@ -51,6 +56,21 @@ export class Watch {
     const replicas = `${row.replicas.length} of ${row.floor} replicas`;
     const what = `server ${self} acknowledged a write with ${replicas}`;
     this.report(`floor ${self}`, 'D2', what);
+  }
+
+  /** Checks that a server that has left causes no lasting traffic. */
+  sent(sender: StorageServer, to: Ordinal, type: string, virtualMs: number): void {
+    const { self, view } = sender;
+    this.unanswered.delete(self);
+    const member = view.members.get(to);
+    if (member === undefined || !hasLeft(member)) return;
+    // After a cancelled drain, the server is expected back.
+    if (view.rows.some(({ target }) => target.includes(to))) return;
+    const senders = this.unanswered.get(to) ?? new Map<StorageServer, Set<number>>();
+    const seconds = (senders.get(sender) ?? new Set<number>()).add(Math.floor(virtualMs / 1000));
+    this.unanswered.set(to, senders.set(sender, seconds));
+    if (seconds.size <= MOST_SECONDS) return;
+    this.report('left', 'M1', `server ${self} still sends ${type} to server ${to}, which has left`);
   }
 
   /** The server's disk was replaced by an older one, so it may use an older view for a moment. */

@@ -74,6 +74,32 @@ test.each(['link', 'disk'])('only probes and marks are repeated while a %s is st
   for (let at = 0; at < 500; at += 1) expect(anna.get(3, `key ${at}`)).toBe('value');
 });
 
+test.each([
+  ['drained', { drained: true, emptied: { lastWrite: 0 } }],
+  ['given up', { givenUp: 2 }],
+])('a server that is %s and down gets no messages, and its disk is forgotten (M1)', (_, left) => {
+  const carts = new Carts(THREE, [4], viewWith(8, 1, FOUR));
+  const { cluster } = carts;
+  const { room } = cluster.node(1).machine;
+  carts.cut(4);
+  writeMany(carts);
+  cluster.pass(3000);
+  room.note(4, true);
+  const view = withDown(viewWith(8, 2), 4);
+  const members = new Map(view.members).set(4, { ...view.members.get(4)!, ...left });
+  cluster.adopt({ ...view, members }, THREE);
+  cluster.pass(1000);
+  const types = new Set<string>();
+  const { lost } = cluster;
+  cluster.lost = (packet) => {
+    if (packet.to === 4) types.add(packet.message.type);
+    return lost(packet);
+  };
+  cluster.pass(15_000);
+  expect([...types]).toEqual([]);
+  expect(room.isAnyFull).toBe(false);
+});
+
 test('a new epoch compares no records, and earlier marks still count', () => {
   const carts = new Carts(THREE, [4], viewWith(DEFAULT_BUCKETS, 1));
   const anna = writeMany(carts);

@@ -203,4 +203,16 @@ export const CAUSAL: readonly Sabotage[] = [
     faults: [retireWriter],
     install: () => wrapGetter(CausalServer.prototype, 'handsOverTo', () => []),
   },
+  {
+    name: 'marks-to-former-members',
+    breaks: 'M1: a server that was drained and stopped gets messages for ever',
+    causal: 1,
+    settings: withPatientSession,
+    faults: [retireWriter],
+    install: () =>
+      wrap(CausalGossip.prototype, 'tick', (original, self) => {
+        original();
+        for (const server of self['host'].view.members.keys()) self.mark(server);
+      }),
+  },
 ];
