@@ -59,7 +59,7 @@ const TABLES = 64;
 const MOST_SPARED = 32;
 /** Below the limit, the hand begins a round when this part of the memory was filled in the last. */
 const ROUND_PART = 1 / 4;
-/** Below the limit, a search leaves a segment after its share of these rows, so that it is short. */
+/** Below the limit, a search leaves a segment after its share of these rows, to stay short. */
 const MOST_VISITED = 2 ** 18;
 
 /** Up to this number of words, a loop copies faster than a call. */
