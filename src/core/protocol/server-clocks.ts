@@ -1,6 +1,6 @@
 import { murmur3 } from '../common/hash.js';
 import type { Ordinal } from '../common/ids.js';
-import { isGivenUp, isUp, type View, remainingMembers } from '../view/view.js';
+import { hasLeft, isUp, type View, remainingMembers } from '../view/view.js';
 import type { ClockReading } from './messages.js';
 
 /** Stands for the view leader among the ordinals of servers. */
@@ -168,7 +168,7 @@ export class ServerClocks {
     const { self, view, wallMs } = this.host;
     const all = new Map([[self, { machine: this.machine, leastMs: wallMs, mostMs: wallMs }]]);
     for (const [from, reading] of this.readings) {
-      if (from !== VIEW_LEADER && isGivenUp(view, from)) this.readings.delete(from);
+      if (hasLeft(view.members.get(from))) this.readings.delete(from);
       else all.set(from, this.present(reading));
     }
     return all;

@@ -7,7 +7,7 @@ import {
   votesOf,
 } from '../protocol/server-clocks.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { isGivenUp, isUp } from '../view/view.js';
+import { hasLeft, isUp } from '../view/view.js';
 import type { ReplicaState } from './replica-state.js';
 import {
   type Expiring,
@@ -134,7 +134,7 @@ export class StoppedTime {
     for (const [process, offsetMs] of offsetsMs) {
       const one = known.get(process);
       if (one !== undefined) gaps.push({ ...one, ms: one.leastMs - offsetMs - clockMs });
-      else if (process === VIEW_LEADER || !isGivenUp(view, process)) unread.push(process);
+      else if (!hasLeft(view.members.get(process))) unread.push(process);
     }
     const votes = votesOf(gaps, isOneMachine);
     const skipMs = votes.length > 1 ? Math.max(0, Math.floor(lowerMedian(votes))) : 0;

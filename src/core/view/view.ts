@@ -298,7 +298,9 @@ export function isGivenUp(view: View, server: Ordinal): boolean {
  * True if the server is given up, or is down after its drain. It stays in the view, so periodic
  * work must skip it: that work would otherwise grow with the age of the cluster.
  */
-export function hasLeft({ givenUp, emptied, state }: Member): boolean {
+export function hasLeft(member: Member | undefined): boolean {
+  if (member === undefined) return false;
+  const { givenUp, emptied, state } = member;
   return givenUp > 0 || (emptied !== undefined && state !== MemberState.Up);
 }
 

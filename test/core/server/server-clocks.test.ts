@@ -63,3 +63,17 @@ test.each([
   clocks.onReading(VIEW_LEADER, { sentMs: 0, wallMs: host.wallMs, machine: 1 });
   expect(clocks.isConfirmed).toBe(isConfirmed);
 });
+
+test('the clocks of servers that were drained and stopped lose their votes', () => {
+  const { host, clocks } = started([1, 2, 3]);
+  clocks.onReading(VIEW_LEADER, { sentMs: 0, wallMs: host.wallMs, machine: 9 });
+  const members = new Map(host.view.members);
+  for (const from of [2, 3]) {
+    clocks.onReading(from, { sentMs: 0, wallMs: host.wallMs - 60_000, machine: from });
+    const left = { drained: true, state: MemberState.Down, emptied: { lastWrite: 0 } };
+    members.set(from, { ...members.get(from)!, ...left });
+  }
+  host.view = { ...host.view, members };
+  clocks.refresh();
+  expect(clocks.wallMs).toBe(host.wallMs);
+});
