@@ -141,3 +141,13 @@ test('the lag of a watch is the age of the first change that it gets', () => {
   expect(lags.list([], 30_000)).toMatchObject([{ namespace: 'default', lagMs: 19_000 }]);
   expect([lags.largestMs(31_000), lags.largestMs(100_000)]).toEqual([19_000, 0]);
 });
+
+test('the lags of watches do not keep the ranges of a request, which may have megabytes', () => {
+  const lags = new WatchLags(threeServers().node(1).machine);
+  const range = { start: 'a', end: '' };
+  const within = [{ start: 'narrow', end: '' }];
+  const ordered = { type: 'changes', range, within, after: 1, waitMs: 0, previous: false } as const;
+  lags.onRequest(Operation.of({ kind: OperationKind.OrderedRead, key: '', ordered }), 0);
+  expect(lags.list([], 0)).toHaveLength(1);
+  expect(JSON.stringify([lags['recent'], ...lags['feeds']])).not.toContain('narrow');
+});

@@ -33,6 +33,11 @@ interface Own {
   readonly key: Key;
 }
 
+/** Estimates the memory of a remembered write. */
+function bytesOf({ key }: Own): number {
+  return 96 + key.length;
+}
+
 /**
  * One replica of the causal half of a bucket. The store has the last-writer-wins records, this
  * object their summary. Only `apply` and `Marks` change it, so a replay of the log restores it.
@@ -71,6 +76,8 @@ export class CausalBucket {
   dirty = false;
   /** The damaged records that writes have met, until the server takes them. */
   readonly damage: DamagedBucket[] = [];
+  /** Memory of the own writes that are remembered for gossip. */
+  rememberedBytes = 0;
   /** No record in the store has a later clock. */
   private clock = 0;
   private own: Own[] = [];
@@ -205,8 +212,7 @@ export class CausalBucket {
       this.known.clear();
       this.marked = NOTHING_SEEN;
       this.former.clear();
-      this.own = [];
-      this.ownFrom = 0;
+      this.begin();
       this.horizon = 0;
       this.whole = false;
       return;
@@ -246,6 +252,7 @@ export class CausalBucket {
   /** Call at the start, and after a promotion of own writes. Gossip continues from digests. */
   begin(): void {
     this.own = [];
+    this.rememberedBytes = 0;
     this.ownFrom = this.ownLast;
   }
 
@@ -344,19 +351,23 @@ export class CausalBucket {
   }
 
   private remember({ number, key }: CausalRecord): void {
-    this.own.push({ number, key });
-    if (this.own.length >= 2 * REMEMBERED) this.keepOwn(REMEMBERED);
+    const write = { number, key };
+    this.own.push(write);
+    this.rememberedBytes += bytesOf(write);
+    if (this.own.length >= 2 * REMEMBERED) this.forgetOlderHalf();
   }
 
-  /** Number of own writes that are remembered for gossip. */
-  get remembered(): number {
-    return this.own.length;
+  forgetOlderHalf(): void {
+    this.forgetUpTo(this.own[this.own.length >> 1]?.number ?? 0);
   }
 
-  /** Forgets durable own writes, except for the newest `count`. */
-  keepOwn(count: number): void {
-    const forgotten = this.own.splice(0, this.own.length - this.unsafe.size - count);
-    this.ownFrom = Math.max(this.ownFrom, forgotten.at(-1)?.number ?? 0);
+  /** Forgets the durable own writes up to `number`. A holder that lacks them compares digests. */
+  forgetUpTo(number: number): void {
+    const count = Math.min(this.indexAfter(number), this.own.length - this.unsafe.size);
+    for (const write of this.own.splice(0, count)) {
+      this.rememberedBytes -= bytesOf(write);
+      this.ownFrom = Math.max(this.ownFrom, write.number);
+    }
   }
 }
 

@@ -54,8 +54,6 @@ import {
 const TELL_MS = 1000;
 /** The marks of a server are shared when it has been down for longer than a restart takes. */
 const AWAY_MS = 10_000;
-/** Own writes that all buckets together remember for gossip. At twice as many, old ones go. */
-const ALL_REMEMBERED = 2 ** 20;
 
 /** The change of a row in a new view. Many buckets share it. */
 interface Step {
@@ -432,15 +430,6 @@ export class CausalServer {
     this.repair.tick();
     this.antiEntropy.tick();
     this.graves.tick();
-    this.limitRemembered();
-  }
-
-  private limitRemembered(): void {
-    const { buckets } = this;
-    let all = 0;
-    for (const { remembered } of buckets.values()) all += remembered;
-    if (all < 2 * ALL_REMEMBERED) return;
-    for (const bucket of buckets.values()) bucket.keepOwn(Math.ceil(ALL_REMEMBERED / buckets.size));
   }
 
   adopt(before: View): void {

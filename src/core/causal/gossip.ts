@@ -19,6 +19,8 @@ const BATCH_MESSAGES = 256;
 const PAUSE_CAP_MS = 1600;
 /** An unchanged mark is repeated after this time, because it may get lost. */
 const MARK_AGAIN_MS = 500;
+/** Bound of the own writes that all buckets together remember for holders that lack them. */
+const REMEMBERED_BYTES = 128 * 1024 * 1024;
 
 /** State of another holder of a bucket. */
 interface Peer {
@@ -269,9 +271,23 @@ export class CausalGossip {
     if (now - this.searchedMs >= settings.resendMs / 2) {
       this.searchedMs = now;
       for (const [to, link] of this.links) this.repeatLost(to, link);
+      this.forgetWrites();
     }
     if (this.callbacks.markable() === 0 && !hasCausal(view)) return;
     for (const { ordinal } of remainingMembers(view)) this.mark(ordinal);
+  }
+
+  /** Forgets the writes that every holder has acknowledged, and the oldest beyond the bound. */
+  private forgetWrites(): void {
+    let bytes = 0;
+    for (const [id, bucket] of this.buckets) {
+      if (bucket.rememberedBytes === 0) continue;
+      const peers = this.peers.get(id);
+      bucket.forgetUpTo(Math.min(...this.others(id).map((one) => peers?.get(one)?.acked ?? 0)));
+      bytes += bucket.rememberedBytes;
+    }
+    if (bytes <= REMEMBERED_BYTES) return;
+    for (const bucket of this.buckets.values()) bucket.forgetOlderHalf();
   }
 
   /** Queues the buckets again whose last push was lost, or had no effect. */

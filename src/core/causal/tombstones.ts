@@ -21,8 +21,10 @@ const RECORDS_PER_TICK = 100_000;
 const GONE_AT_ONCE = 1024;
 /** Tombstones remembered for a bucket. A new sweep finds the rest when these are gone. */
 const MOST_TOMBS = 8192;
-/** Tombstones remembered for all buckets, which get equal shares. */
-const ALL_TOMBS = 2 ** 19;
+/** Memory for the tombstones of all buckets, which get equal shares. */
+const ALL_BYTES = 128 * 1024 * 1024;
+/** Estimated memory of a tombstone without its key. */
+const TOMB_BYTES = 256;
 
 /** A tombstone, or an expired record that counts as one. */
 interface Tomb {
@@ -31,6 +33,22 @@ interface Tomb {
   readonly need: Vector;
   /** Their vector at that time. This server must have these writes, too. */
   rest: Vector | null;
+}
+
+/** The tombstones of a bucket, oldest first. */
+class Tombs extends Map<Key, Tomb> {
+  bytes = 0;
+
+  override set(key: Key, tomb: Tomb): this {
+    if (!this.has(key)) this.bytes += TOMB_BYTES + key.length;
+    return super.set(key, tomb);
+  }
+
+  override delete(key: Key): boolean {
+    const had = super.delete(key);
+    if (had) this.bytes -= TOMB_BYTES + key.length;
+    return had;
+  }
 }
 
 /** The causal half of the server, as tombstones use it. */
@@ -57,7 +75,7 @@ interface Callbacks {
  * becomes a tombstone first, because the holder with that disk may lack writes for a long time.
  */
 export class Tombstones {
-  private readonly tombs = new Map<BucketId, Map<Key, Tomb>>();
+  private readonly tombs = new Map<BucketId, Tombs>();
   /** Earliest time at which a record of the bucket may be removed. */
   private readonly due = new Map<BucketId, number>();
   /** Buckets with more tombstones than are remembered. */
@@ -155,14 +173,15 @@ export class Tombstones {
   }
 
   private bury(id: BucketId, record: CausalRecord, need: Vector): void {
-    const tombs = this.tombs.get(id) ?? new Map<Key, Tomb>();
+    const tombs = this.tombs.get(id) ?? new Tombs();
     this.tombs.set(id, tombs);
     const { key } = record;
     const present = tombs.get(key);
     // A late write that was superseded needs no tombstone.
     if (present !== undefined && !replaces(record, present.record)) return;
     tombs.delete(key);
-    if (tombs.size >= Math.min(MOST_TOMBS, ALL_TOMBS / this.buckets.size)) this.crowded.add(id);
+    const isFull = tombs.size >= MOST_TOMBS || tombs.bytes >= ALL_BYTES / this.buckets.size;
+    if (isFull) this.crowded.add(id);
     // An expired value may be large, and is not needed here.
     else tombs.set(key, { record: { ...record, value: null, past: need }, need, rest: null });
   }

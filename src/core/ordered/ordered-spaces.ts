@@ -21,6 +21,7 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { DamagedBucket } from '../protocol/outbox.js';
+import { countedBytes } from '../protocol/slices.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
@@ -62,6 +63,7 @@ import { covers, deletes, type RangeList } from '../records/range-lists.js';
 interface Logged {
   readonly prefix: Key;
   readonly answer: OrderedAnswer;
+  readonly answerBytes: number;
   readonly change: Change | null;
   /** For a write of one key: the version that it replaces, or 0. */
   readonly replaced: Revision;
@@ -82,6 +84,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly counts: KeyCounts;
   private readonly reads: RangeReads;
   private readonly logged = new WindowMap<Logged>();
+  answerBytes = 0;
   private readonly feed: ChangeFeed;
   private readonly leases: Leases;
   private readonly history: HistoryTrimmer;
@@ -307,6 +310,7 @@ export class OrderedSpaces implements SpaceWriter {
 
   /** Call after the requests that waited for the entry are answered. */
   forget({ sequence }: Entry): void {
+    this.answerBytes -= this.logged.get(sequence)?.answerBytes ?? 0;
     this.logged.delete(sequence);
   }
 
@@ -389,6 +393,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.counts.forget();
     this.readSets.clear();
     this.logged.clear();
+    this.answerBytes = 0;
   }
 
   /** True while the newest logged state has the key of the lock: see `lockOf`. */
@@ -604,7 +609,9 @@ export class OrderedSpaces implements SpaceWriter {
       assert(revision === change.revision, 'each logged transaction raises the revision by one');
       this.readSets.onLogged(prefix, change);
     }
-    this.logged.set(entry.sequence, { prefix, answer, change, replaced });
+    const answerBytes = answer.results.reduce((sum, one) => sum + countedBytes(one.versions), 0);
+    this.logged.set(entry.sequence, { prefix, answer, answerBytes, change, replaced });
+    this.answerBytes += answerBytes;
     return entry;
   }
 

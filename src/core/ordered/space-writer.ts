@@ -11,6 +11,8 @@ import type { SpaceRows } from './space-rows.js';
 export interface SpaceWriter {
   readonly rows: SpaceRows;
   readonly readSets: ReadSets;
+  /** Size of the answers that wait for the commit of their entries. */
+  readonly answerBytes: number;
   /** Returns the newest versions that are not committed; undefined if more than `most`. */
   uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined;
   /** Returns the last uncommitted entry that changes a key of the ranges; 0 if there is none. */

@@ -34,6 +34,9 @@ import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
 
+/** Above this size of uncommitted answers, each namespace logs one transaction at a time. */
+const ANSWER_BYTES = 64 * 1024 * 1024;
+
 const CHANGES_TOO_MUCH =
   'the keys and values that the transaction changes are too large for one entry of the log; ' +
   'nothing was changed; divide it';
@@ -83,6 +86,12 @@ export class OrderedTransactions {
     const { sweep } = spaces.rows.stateOf(space, false);
     if (sweep !== null && this.awaited.get(operation) === sweep.revision) {
       spaces.awaitSweep(request, operation, space);
+      spaces.release(space, request);
+      return;
+    }
+    const pending = isWrite && spaces.answerBytes > ANSWER_BYTES ? spaces.rows.pendingIn(space) : 0;
+    if (pending > 0) {
+      log.awaits(pending, request, operation, 'again');
       spaces.release(space, request);
       return;
     }

@@ -1,4 +1,4 @@
-import type { Operation } from '../../core/common/operation.js';
+import { Operation } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { primaryFor } from '../../core/server/diagnosis.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
@@ -66,9 +66,10 @@ export class WatchLags {
   constructor(private readonly machine: StorageServer) {}
 
   /** Call when an operation has arrived that may be a request for changes. */
-  onRequest(operation: Operation, now: number): void {
-    const name = this.feedOf(operation);
+  onRequest(request: Operation, now: number): void {
+    const name = this.feedOf(request);
     if (name === null) return;
+    const operation = keptPartOf(request);
     let feed = this.feeds.get(name);
     if (feed === undefined) {
       feed = { operation, askedMs: now, heads: [] };
@@ -86,7 +87,7 @@ export class WatchLags {
     if (heads === undefined) return;
     const before = heads.findLastIndex(({ position }) => position < first);
     const lagMs = now - (heads[before + 1]?.atMs ?? now);
-    if (lagMs >= NOTE_MS) this.lagging.add({ operation, atMs: now, lagMs });
+    if (lagMs >= NOTE_MS) this.lagging.add({ operation: keptPartOf(operation), atMs: now, lagMs });
   }
 
   /** Returns the key in `feeds`; null unless the operation requests changes of this primary. */
@@ -147,6 +148,12 @@ export class WatchLags {
     }
     return Array.from(watches.values()).toSorted((left, right) => right.lagMs - left.lagMs);
   }
+}
+
+/** Returns the request without its list of ranges, which may have megabytes. */
+function keptPartOf({ kind, key, bucket, prefix, identity, ordered }: Operation): Operation {
+  const small = ordered?.type === 'changes' ? { ...ordered, within: [] } : ordered;
+  return Operation.of({ kind, key, bucket, prefix, identity, ordered: small });
 }
 
 /** True if a client requests the changes after a position. */

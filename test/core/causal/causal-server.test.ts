@@ -52,6 +52,18 @@ test('a checkpoint keeps the marks of a bucket apart from its vector', () => {
 });
 
 describe('a tombstone', () => {
+  test('with a long key counts against a bound in bytes', () => {
+    const all = Array.from({ length: 1024 }, (_, id) => new CausalBucket(id, 1));
+    const host = { view: viewOf(1, rowOf(1, [1]), [1]) } as never;
+    const clock = { time: 1, isConfirmed: true };
+    const graves = new Tombstones(host, clock, new Map(all.entries()), null as never);
+    for (let at = 0; at < 100; at += 1) {
+      graves.onRecords(all[0]!, [recordOf({ key: `${KEY}${at}`.padEnd(4096) })]);
+    }
+    // The share of the bucket is 128 KiB.
+    expect([graves['tombs'].get(0)!.size, graves['crowded'].has(0)]).toEqual([31, true]);
+  });
+
   test('stays until what it has to beat has come (D5)', () => {
     const store = new MapStore();
     const bucket = new CausalBucket(5, 1);

@@ -43,3 +43,41 @@ test('a server that leaves a bucket for the second time hands on its new writes 
   carts.heal();
   expect(anna.get(1, 'key')).toBe('new');
 });
+
+/** Returns the bytes of the keys that server 1 remembers for gossip. */
+function rememberedKeyBytes({ cluster }: Carts): number {
+  const bucket = cluster.node(1).machine.causal['buckets'].get(0)!;
+  const own: { key: string }[] = bucket['own'];
+  return own.reduce((sum, { key }) => sum + key.length, 0);
+}
+
+test('a server remembers a write until every holder has acknowledged it', () => {
+  const carts = new Carts([1, 2, 3]);
+  carts.cut(3);
+  new Session(carts, 'anna').set(1, 'key', 'value');
+  carts.cluster.pass(1000);
+  expect(rememberedKeyBytes(carts)).toBeGreaterThan(0);
+  carts.heal();
+  expect(rememberedKeyBytes(carts)).toBe(0);
+});
+
+test('the only holder of a bucket remembers no write', () => {
+  const carts = new Carts([1]);
+  new Session(carts, 'anna').set(1, 'key', 'value');
+  carts.cluster.pass(1000);
+  expect([carts.held('key'), rememberedKeyBytes(carts)]).toEqual([['value'], 0]);
+});
+
+test('remembered writes have a bound in bytes, and a holder gets the forgotten ones (D5)', () => {
+  const carts = new Carts([1, 2]);
+  const anna = new Session(carts, 'anna');
+  carts.cut(2);
+  anna.set(1, 'first', 'value');
+  const key = 'k'.repeat(4096);
+  // Just over 128 MiB, and fewer writes than one bucket remembers. The older half is dropped.
+  for (let at = 0; at < 32_500; at += 1) anna.set(1, key, 'value');
+  carts.cluster.pass(1000);
+  expect(rememberedKeyBytes(carts)).toBeLessThan(65 * 2 ** 20);
+  carts.heal();
+  expect(carts.held('first')).toEqual(['value', 'value']);
+});

@@ -122,3 +122,24 @@ test('under a lost lock neither branch runs, and the refusal waits until the los
   expect(cluster.run(1, asked(request))?.code).toBe(Code.LockLost);
   expect(keysOf(cluster.run(1, asked(read())))).toEqual(['a', 'lock']);
 });
+
+test('transactions wait while uncommitted ones have 64 MiB of answers, and then succeed', () => {
+  const cluster = ordered();
+  answerOf(cluster, 1, asked(transaction([put('large', 'x'.repeat(2 ** 20))])));
+  const [primary] = cluster.node(1).machine.primaries;
+  const steps = [
+    { type: 'read', range: { start: 'large', end: 'large\0' } } as const,
+    put('a', ''),
+  ];
+  for (let round = 0; round < 2; round += 1) {
+    cluster.lost = ({ to }) => to === 3;
+    const requests = Array.from({ length: 100 }, () =>
+      cluster.submit(1, asked(transaction(steps))),
+    );
+    cluster.pass(200);
+    expect(primary!.state.last - primary!.state.commitPoint).toBe(64);
+    cluster.lost = () => false;
+    cluster.pass(2000);
+    for (const request of requests) expect(cluster.results.get(request)?.code).toBe(Code.Ok);
+  }
+});
