@@ -287,7 +287,11 @@ export class CausalGossip {
       bytes += bucket.rememberedBytes;
     }
     if (bytes <= REMEMBERED_BYTES) return;
-    for (const bucket of this.buckets.values()) bucket.forgetOlderHalf();
+    // A bucket whose holders keep up has few writes, and needs them for its next push.
+    const fewBytes = REMEMBERED_BYTES / (2 * this.buckets.size);
+    for (const bucket of this.buckets.values()) {
+      if (bucket.rememberedBytes > fewBytes) bucket.forgetOlderHalf();
+    }
   }
 
   /** Queues the buckets again whose last push was lost, or had no effect. */

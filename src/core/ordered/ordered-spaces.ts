@@ -57,6 +57,7 @@ import {
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions, rangesOf } from './transactions.js';
+import { UncommittedAnswers } from './uncommitted-answers.js';
 import { covers, deletes, type RangeList } from '../records/range-lists.js';
 
 /** A logged transaction until it is committed. */
@@ -84,7 +85,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly counts: KeyCounts;
   private readonly reads: RangeReads;
   private readonly logged = new WindowMap<Logged>();
-  answerBytes = 0;
+  readonly answers = new UncommittedAnswers();
   private readonly feed: ChangeFeed;
   private readonly leases: Leases;
   private readonly history: HistoryTrimmer;
@@ -310,7 +311,8 @@ export class OrderedSpaces implements SpaceWriter {
 
   /** Call after the requests that waited for the entry are answered. */
   forget({ sequence }: Entry): void {
-    this.answerBytes -= this.logged.get(sequence)?.answerBytes ?? 0;
+    const logged = this.logged.get(sequence);
+    if (logged !== undefined) this.answers.add(logged.prefix, -logged.answerBytes);
     this.logged.delete(sequence);
   }
 
@@ -393,7 +395,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.counts.forget();
     this.readSets.clear();
     this.logged.clear();
-    this.answerBytes = 0;
+    this.answers.clear();
   }
 
   /** True while the newest logged state has the key of the lock: see `lockOf`. */
@@ -611,7 +613,7 @@ export class OrderedSpaces implements SpaceWriter {
     }
     const answerBytes = answer.results.reduce((sum, one) => sum + countedBytes(one.versions), 0);
     this.logged.set(entry.sequence, { prefix, answer, answerBytes, change, replaced });
-    this.answerBytes += answerBytes;
+    this.answers.add(prefix, answerBytes);
     return entry;
   }
 

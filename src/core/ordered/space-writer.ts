@@ -6,13 +6,13 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { RangeList } from '../records/range-lists.js';
 import type { ReadSets } from './read-sets.js';
 import type { SpaceRows } from './space-rows.js';
+import type { UncommittedAnswers } from './uncommitted-answers.js';
 
 /** Writes to the ordered namespaces of a log, for their transactions, leases and history. */
 export interface SpaceWriter {
   readonly rows: SpaceRows;
   readonly readSets: ReadSets;
-  /** Size of the answers that wait for the commit of their entries. */
-  readonly answerBytes: number;
+  readonly answers: UncommittedAnswers;
   /** Returns the newest versions that are not committed; undefined if more than `most`. */
   uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined;
   /** Returns the last uncommitted entry that changes a key of the ranges; 0 if there is none. */

@@ -34,9 +34,6 @@ import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
 
-/** Above this size of uncommitted answers, each namespace logs one transaction at a time. */
-const ANSWER_BYTES = 64 * 1024 * 1024;
-
 const CHANGES_TOO_MUCH =
   'the keys and values that the transaction changes are too large for one entry of the log; ' +
   'nothing was changed; divide it';
@@ -89,7 +86,7 @@ export class OrderedTransactions {
       spaces.release(space, request);
       return;
     }
-    const pending = isWrite && spaces.answerBytes > ANSWER_BYTES ? spaces.rows.pendingIn(space) : 0;
+    const pending = isWrite && spaces.answers.isFull(space) ? spaces.rows.pendingIn(space) : 0;
     if (pending > 0) {
       log.awaits(pending, request, operation, 'again');
       spaces.release(space, request);

@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { Row } from '../../../src/core/ordered/rows.js';
+import { UncommittedAnswers } from '../../../src/core/ordered/uncommitted-answers.js';
 import { rowOf, viewOf } from '../views.js';
 import {
   absent,
@@ -142,4 +143,11 @@ test('transactions wait while uncommitted ones have 64 MiB of answers, and then 
     cluster.pass(2000);
     for (const request of requests) expect(cluster.results.get(request)?.code).toBe(Code.Ok);
   }
+});
+
+test('the uncommitted answers of one namespace do not stop another one (R2)', () => {
+  const answers = new UncommittedAnswers();
+  answers.add('large', 100 * 2 ** 20);
+  answers.add('small', 1000);
+  expect(['large', 'small'].map((prefix) => answers.isFull({ prefix }))).toEqual([true, false]);
 });
