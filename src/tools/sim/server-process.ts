@@ -30,6 +30,8 @@ import type { Watch } from './watch.js';
 /** A tick comes up to this much before or after its time. */
 const TICK_ERROR_MS = 10;
 const MOST_ENTRIES = 20;
+/** Entries of a read that is not cut short. A real one has more of such small entries. */
+const WHOLE_READ = 200;
 /** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
 const SLOW_ANSWER_MS = 2000;
 
@@ -336,7 +338,10 @@ export class ServerProcess implements Outbox {
 
   readLog(token: number, log: LogId, from: Sequence, _limitBytes: number, isFormer = false): void {
     this.completes(token, () => {
-      const limit = this.random.whole(1, MOST_ENTRIES);
+      const { clock, settings } = this.world;
+      // Each short read costs a round trip, so in a slow cluster they end with the other faults.
+      const isShort = settings.slowness === undefined || clock.now <= settings.chaosMs;
+      const limit = isShort ? this.random.whole(1, MOST_ENTRIES) : WHOLE_READ;
       const { log: disk } = this.disk;
       const entries: readonly Entry[] | null = disk.entriesFrom(log, from, limit, isFormer);
       return { type: 'logRead', token, entries };
