@@ -43,7 +43,8 @@ export function pauses(times: number): Scenario {
 export function stalls(times: number): Scenario {
   return async (cluster, say, answered) => {
     const over = new AbortController();
-    const stalling = stallUntil(cluster, over.signal);
+    let isSettling = false;
+    const stalling = stallUntil(cluster, () => isSettling, over.signal);
     try {
       for (let time = 1; time <= times; time += 1) {
         const victim = pick(cluster.servers);
@@ -59,7 +60,15 @@ export function stalls(times: number): Scenario {
         await workContinues(cluster, answered);
         victim.spawn();
         await victim.ready();
+        await cluster.waitForStatus(`${victim.name} to return`, DONE_MS, ({ members }) => {
+          const { member, buckets = 0 } = members.find((one) => one.member?.id === id) ?? {};
+          const isSlow = member?.slowness?.endedAtMs === 0;
+          return member?.state === MemberState.Up && (buckets > 0 || isSlow);
+        });
+        // A server that keeps stopping alone is slow, and must stay out of the in-sync sets (H2).
+        isSettling = true;
         await cluster.settled(cluster.servers.length);
+        isSettling = false;
       }
     } finally {
       over.abort();
@@ -69,9 +78,13 @@ export function stalls(times: number): Scenario {
 }
 
 /** Stops one process or all of them, again and again. */
-async function stallUntil({ daemons }: LocalCluster, signal: AbortSignal): Promise<void> {
+async function stallUntil(
+  { daemons }: LocalCluster,
+  stopsAll: () => boolean,
+  signal: AbortSignal,
+): Promise<void> {
   while (!signal.aborted) {
-    const victims = Math.random() < 0.5 ? daemons : [pick(daemons)];
+    const victims = stopsAll() || Math.random() < 0.5 ? daemons : [pick(daemons)];
     for (const victim of victims) victim.signal('SIGSTOP');
     coverage.count('fault stall');
     await pause(400 + Math.random() * 300);
