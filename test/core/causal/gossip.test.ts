@@ -1,5 +1,7 @@
 import { expect, test } from '@jest/globals';
 
+import { CausalBucket } from '../../../src/core/causal/bucket.js';
+import { CausalGossip } from '../../../src/core/causal/gossip.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
 test('a lost push is repeated while its bucket is written every 40 ms (D5)', () => {
@@ -80,4 +82,17 @@ test('remembered writes have a bound in bytes, and a holder gets the forgotten o
   expect(rememberedKeyBytes(carts)).toBeLessThan(65 * 2 ** 20);
   carts.heal();
   expect(carts.held('first')).toEqual(['value', 'value']);
+});
+
+test('beyond the bound, a bucket with few remembered writes keeps them for its next push', () => {
+  const buckets = [2 ** 27, 1].map((keyBytes, id) => {
+    const bucket = new CausalBucket(id, 1);
+    bucket['remember']({ number: id + 1, key: 'k'.repeat(keyBytes) } as never);
+    return bucket;
+  });
+  const { view } = new Carts([1, 2]).cluster.node(1).machine;
+  const host = { self: 1, view: { ...view, rows: [view.rows[0], view.rows[0]] } } as never;
+  const unused = null as never;
+  new CausalGossip(host, new Map(buckets.entries()), unused, unused)['forgetWrites']();
+  expect(buckets.map(({ rememberedBytes }) => rememberedBytes > 0)).toEqual([false, true]);
 });
