@@ -959,6 +959,8 @@ export class Serving {
 
   /** Keeps an operation until it can be served, which may be soon. */
   park(request: number, operation: Operation, why: string, key?: Key): void {
+    // A place in the queues would hold up transactions, and the end of the log that it may await.
+    if (key === undefined) this.participant.waiting.deleteOperation(request);
     this.host.parking.add(request, operation, this.primary.state.id, Code.Unavailable, why, key);
   }
 

@@ -15,6 +15,10 @@ const CALLS = 20 * CALLERS;
 /** Most calls that begin after another one, share a key with it, and end before it. */
 const MOST_OVERTAKES = 4 * CALLERS;
 const TIMEOUT_MS = 10_000;
+/** Callers during a move. They are few, so that a long wait is not due to the queue of a key. */
+const MOVE_CALLERS = 6;
+/** Shorter than the timeouts that would end a circular wait. */
+const STALL_MS = 2000;
 
 interface OpenCall {
   readonly keys: readonly Key[];
@@ -24,6 +28,7 @@ interface OpenCall {
 /**
  * Callers write a few keys with `setr`, without conditions, pauses or faults. Each call must commit
  * in its first attempt, none may starve, and each key ends with its highest version (T1).
+ * Then they also read the keys, while a drain splits and joins the logs. No call may stall (M1).
  */
 export class Contention {
   private readonly world: World;
@@ -61,7 +66,44 @@ export class Contention {
     for (const [key, versions] of this.versions) this.verify(key, versions);
     clock.run(clock.now + 1000);
     const own = Array.from(this.problems, (what) => ({ promise: 'T1', what, keys: [] }));
-    return [...own, ...watch.violations];
+    return [...own, ...this.move(), ...watch.violations];
+  }
+
+  private move(): Violation[] {
+    const { world, random } = this;
+    const { clock } = world;
+    const sentMs = new Map<number, number>();
+    const call = (caller: number, sequence: number): void => {
+      const keys = this.drawKeys();
+      const operation = random.chance(0.5) ? setr(keys, caller, sequence) : getr(keys);
+      sentMs.set(caller, clock.now);
+      world.operate(CLIENTS + caller, random.whole(1, world.hosts.length), operation, () =>
+        call(caller, sequence + 1),
+      );
+    };
+    for (let caller = 0; caller < MOVE_CALLERS; caller += 1) call(caller, CALLS + 1);
+    const { disk } = random.pick(world.hosts);
+    world.leader.drain(disk.id, false);
+    const failure = (what: string): Violation[] => [{ promise: 'M1', what, keys: [] }];
+    const untilMs = clock.now + 6 * TIMEOUT_MS;
+    let movedMs = clock.now;
+    while (Math.min(...sentMs.values()) <= movedMs + 200) {
+      world.network.sent = 0;
+      clock.run(clock.now + 100);
+      const { rows } = world.view;
+      if (rows.some((row) => row.ending || row.replicas.includes(disk.ordinal)))
+        movedMs = clock.now;
+      if (clock.now > untilMs) return failure('a drain under contention does not end');
+      if (clock.now - Math.min(...sentMs.values()) > STALL_MS) {
+        return failure(`a call waits for over ${STALL_MS} ms in a drain without faults`);
+      }
+    }
+    return [];
+  }
+
+  private drawKeys(): Key[] {
+    const { random, keys } = this;
+    return Array.from(new Set(Array.from({ length: random.whole(2, 4) }, () => random.pick(keys))));
   }
 
   private verify(key: Key, versions: readonly Version[]): void {
@@ -76,18 +118,8 @@ export class Contention {
   private call(caller: number, clientSequence: number): void {
     const { world, random, open, problems } = this;
     if (++this.calls > CALLS) return;
-    const drawn = Array.from({ length: random.whole(2, 4) }, () => random.pick(this.keys));
-    const keys = Array.from(new Set(drawn));
-    const plain = { value: toBytes('x'), condition: ConditionKind.None, ifVersion: 0 };
-    const operation = Operation.of({
-      kind: OperationKind.SetR,
-      key: keys[0]!,
-      writes: keys.map((key) => ({ key, ...plain })),
-      client: `contender ${caller}`.padEnd(16, '.'),
-      clientSequence,
-      resolvedBelow: clientSequence,
-      timeoutMs: TIMEOUT_MS,
-    });
+    const keys = this.drawKeys();
+    const operation = setr(keys, caller, clientSequence);
     const call = { keys, overtakes: 0 };
     open.add(call);
     world.operate(
@@ -109,4 +141,22 @@ export class Contention {
       },
     );
   }
+}
+
+function setr(keys: readonly Key[], caller: number, clientSequence: number): Operation {
+  const plain = { value: toBytes('x'), condition: ConditionKind.None, ifVersion: 0 };
+  return Operation.of({
+    kind: OperationKind.SetR,
+    key: keys[0]!,
+    writes: keys.map((key) => ({ key, ...plain })),
+    client: `contender ${caller}`.padEnd(16, '.'),
+    clientSequence,
+    resolvedBelow: clientSequence,
+    timeoutMs: TIMEOUT_MS,
+  });
+}
+
+function getr(keys: readonly Key[]): Operation {
+  const reads = { keys, holdMs: 0 };
+  return Operation.of({ kind: OperationKind.GetR, key: keys[0]!, reads, timeoutMs: TIMEOUT_MS });
 }

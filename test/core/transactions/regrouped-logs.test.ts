@@ -190,3 +190,19 @@ test.each([
     null,
   ]);
 });
+
+test('a getr that has waited for a locked key does not keep logs from being joined (M1)', () => {
+  const cluster = new Cluster(ALL);
+  cluster.adopt(view(1, ...parts(1)));
+  cluster.pass(1000);
+  const keys = KEYS.filter((key) => bucketOf(key, DIVIDED) === bucketOf(KEYS[0]!, DIVIDED));
+  expect(keys.length).toBeGreaterThan(1);
+  cluster.lost = ({ message }) => message.type === 'decide';
+  expect(cluster.run(2, commitOf(cluster, keys))?.code).toBe(Code.Ok);
+  const read = cluster.submit(1, cluster.getr(keys));
+  cluster.settle();
+  cluster.adopt(view(2, ...following(parts(1), [{ ...WHOLE, epoch: 2 }])));
+  cluster.lost = () => false;
+  cluster.pass(500);
+  expect(cluster.results.get(read)?.code).toBe(Code.Ok);
+});

@@ -43,6 +43,16 @@ export const COMMIT: readonly Sabotage[] = [
       }),
   },
   {
+    name: 'queued-past-the-end',
+    breaks: 'M1: a getr keeps its place in a queue, so that it and an ending log await each other',
+    contention: true,
+    install: () =>
+      wrap(Serving.prototype, 'park', (_, self, [request, operation, why, key]) => {
+        const log = self['primary'].state.id;
+        self['host'].parking.add(request, operation, log, Code.Unavailable, why, key);
+      }),
+  },
+  {
     name: 'lock-in-any-order',
     breaks: 'T1: transactions lock their logs in different orders, and wait for each other',
     contention: true,
