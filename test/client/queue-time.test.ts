@@ -308,3 +308,17 @@ test('late causal writes all go to another replica, although theirs answers read
   };
   expect((await ended([...writes, read()])).codes).toEqual(['OK']);
 });
+
+test('a setr succeeds although it is aborted three times, each after 3 s in a queue', async () => {
+  const { cluster, kvs, ended } = start();
+  const { locks } = Array.from(cluster.node(2).machine.primaries)[0]!.serving.participant;
+  const { coordinator } = Array.from(cluster.node(1).machine.primaries)[0]!.serving;
+  locks.lock([write('b')], 'a long queue');
+  let aborts = 0;
+  const { codes } = await ended([kvs.setr(pair(['a', 'b']))], (ms) => {
+    if (aborts === 3 || ms < 3000 * (aborts + 1)) return;
+    for (const one of coordinator['transactions'].values()) coordinator['abortUnordered'](one);
+    if (++aborts === 3) locks.release([write('b')], 'a long queue');
+  });
+  expect([codes, aborts]).toEqual([['OK'], 3]);
+});

@@ -235,10 +235,9 @@ export class HashedStore implements Store {
           const order = this.isOrdered && attempt === 1 && keep;
           return await connection.send(operation, options, numbered, order);
         } catch (error) {
-          // An attempt may have waited in a queue for longer than the timeout.
+          // Only the pauses count, because each attempt may wait in the queue of a key (T1).
           const now = clock.now();
-          const wasQueued = now - sentMs > timeoutMs && now < lastMs;
-          if (isPatient && (attempt === 1 || wasQueued)) deadlineMs = now + timeoutMs;
+          if (isPatient && (attempt === 1 || now < lastMs)) deadlineMs += now - sentMs;
           if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
             throw error;
         }

@@ -366,6 +366,10 @@ export class Coordinator {
         const why = transaction.isWaiting ? WAITED : 'a participant did not vote in time';
         transaction.detail = revocation?.detail ?? why;
         this.decide(transaction, false);
+      } else if (this.delaysEnd(transaction)) {
+        transaction.code = Code.Conflict;
+        transaction.detail = REGROUPED;
+        this.decide(transaction, false);
       }
       const { phase, toldMs, askedEpoch } = transaction;
       const askAgainMs = askedEpoch < view.epoch ? 0 : Math.max(leastMs, transaction.askAgainMs);
@@ -377,6 +381,13 @@ export class Coordinator {
       }
       if (phase === 'decided' && now - toldMs >= leastMs) this.tell(transaction);
     }
+  }
+
+  /** True if it waits in a queue while one of its logs is to end, and refuses others meanwhile. */
+  private delaysEnd({ phase, isWaiting, parts }: Transaction): boolean {
+    if (phase !== 'voting' || !isWaiting) return false;
+    const { logs } = this.host.view;
+    return this.primary.isEnding || Array.from(parts.values()).some(({ log }) => !logs.has(log));
   }
 
   /** The first repeat in a new view is early, because primaries drop messages until they serve. */

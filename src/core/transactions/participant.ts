@@ -128,7 +128,10 @@ export class Participant {
       if (held.durable) this.voteYes(held.intent, held.batch);
       return true;
     }
-    if (primary.state.dedup.lookup(client, clientSequence) !== 'new') return true;
+    const verdict = primary.state.dedup.lookup(client, clientSequence);
+    // Without a vote, the other logs would keep their keys locked until the timeout.
+    if (verdict === 'resolved') this.vote(message, null, Code.Conflict, 'its client has given up');
+    if (verdict !== 'new') return true;
     const isOurs = this.isHere(message.coordinatorBucket);
     // This log has voted already, or the transaction is decided.
     if (isOurs && (this.claims.has(key) || !this.serving.coordinator.isVoting(key))) return true;

@@ -206,3 +206,21 @@ test('a getr that has waited for a locked key does not keep logs from being join
   cluster.pass(500);
   expect(cluster.results.get(read)?.code).toBe(Code.Ok);
 });
+
+test.each([
+  ['coordinates', 1],
+  ['has an intent of', 2],
+])('a log that %s a transaction in the queue of another log ends at once (M1)', (_, server) => {
+  const cluster = start();
+  const commit = commitOf(cluster, [KEYS[0]!]);
+  // Stands for a long queue: the key stays locked.
+  const [own] = cluster.node(2).machine.primaries;
+  own!.serving.participant.locks.lock(commit.writes!.slice(0, 1), 'another transaction');
+  const reversed = { key: KEYS[0]!, writes: commit.writes!.toReversed() };
+  const request = cluster.submit(server, Object.assign(commit, server === 1 ? reversed : {}));
+  cluster.pass(300);
+  expect(cluster.results.has(request)).toBe(false);
+  cluster.adopt(ENDING);
+  cluster.pass(400);
+  expect([cluster.results.get(request)?.code, hasEnded(cluster)]).toEqual([Code.Conflict, true]);
+});

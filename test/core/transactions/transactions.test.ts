@@ -483,3 +483,16 @@ describe('setr', () => {
     expect(logged.some(({ kind }) => kind === EntryKind.Forget)).toBe(true);
   });
 });
+
+test('a transaction that its client has given up releases its keys before its timeout', () => {
+  const cluster = two();
+  cluster.lost = ({ message }) => message.type === 'voteRequest';
+  cluster.submit(1, cluster.setr([write('a'), write('b')]));
+  cluster.settle();
+  const next = cluster.set('b', 'next');
+  Object.assign(next, { resolvedBelow: next.clientSequence });
+  expect(cluster.run(2, next)?.code).toBe(Code.Ok);
+  cluster.lost = () => false;
+  cluster.pass(400);
+  expect(cluster.run(1, cluster.get('a'))).toMatchObject({ code: Code.Ok, found: false });
+});
