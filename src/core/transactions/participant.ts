@@ -130,7 +130,7 @@ export class Participant {
     }
     const verdict = primary.state.dedup.lookup(client, clientSequence);
     // Without a vote, the other logs would keep their keys locked until the timeout.
-    if (verdict === 'resolved') this.vote(message, null, Code.Conflict, 'its client has given up');
+    if (verdict === 'resolved') this.vote(message, null, Code.Conflict, 'the request is outdated');
     if (verdict !== 'new') return true;
     const isOurs = this.isHere(message.coordinatorBucket);
     // This log has voted already, or the transaction is decided.

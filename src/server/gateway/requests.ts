@@ -79,7 +79,7 @@ export function numberedBy(request: NumberedRequest): StoreConnection['router'] 
   const next = (): number => {
     // A store takes a second number only to repeat a transaction after a conflict.
     if (isUsed) {
-      const why = 'another transaction holds one of the keys';
+      const why = 'the transaction was aborted, for example by a move; no key was changed';
       throw KvsError.ofCode(Code.Conflict, why, 'try again with a new client_sequence');
     }
     isUsed = true;

@@ -84,7 +84,6 @@ export class Contention {
     for (let caller = 0; caller < MOVE_CALLERS; caller += 1) call(caller, CALLS + 1);
     const { disk } = random.pick(world.hosts);
     world.leader.drain(disk.id, false);
-    const failure = (what: string): Violation[] => [{ promise: 'M1', what, keys: [] }];
     const untilMs = clock.now + 6 * TIMEOUT_MS;
     let movedMs = clock.now;
     while (Math.min(...sentMs.values()) <= movedMs + 200) {
@@ -141,6 +140,10 @@ export class Contention {
       },
     );
   }
+}
+
+function failure(what: string): Violation[] {
+  return [{ promise: 'M1', what, keys: [] }];
 }
 
 function setr(keys: readonly Key[], caller: number, clientSequence: number): Operation {
