@@ -1,5 +1,5 @@
 import { Code } from '../../core/common/codes.js';
-import type { Key } from '../../core/common/ids.js';
+import type { Key, LogId } from '../../core/common/ids.js';
 import type { Operation, Result } from '../../core/common/operation.js';
 import { isRead, OperationKind, TRAITS } from '../../core/common/operation-kinds.js';
 import {
@@ -104,13 +104,20 @@ export class ServerPermissions {
   }
 
   logged(record: LogRecord): void {
-    const { checker } = this;
     if (record.type === 'causal') for (const one of record.change.records) this.onCausal(one);
-    if (record.type !== 'entries') return;
+    if (record.type === 'entries') this.emitted(record.log, record.run.entries);
+  }
+
+  /**
+   * Judges entries when they first leave their primary, for its disk or for a follower. A resend
+   * can reach a follower before the primary logs them, and the follower may have another view.
+   */
+  emitted(log: LogId, entries: readonly Entry[]): void {
+    const { checker } = this;
     this.look();
-    for (const entry of record.run.entries) {
+    for (const entry of entries) {
       if (entry.client === '') continue;
-      if (!checker.isNew(`${record.log} ${entry.ballot} ${entry.sequence}`)) continue;
+      if (!checker.isNew(`${log} ${entry.ballot} ${entry.sequence}`)) continue;
       this.judge(this.senders.get(nameOf(entry)) ?? [], checker.changedBy(entry));
     }
   }

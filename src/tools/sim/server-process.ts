@@ -229,6 +229,9 @@ export class ServerProcess implements Outbox {
 
   send(to: Ordinal, message: PeerMessage): void {
     this.world.watch.sent(this.machine, to, message.type, this.world.clock.now);
+    if (message.type === 'prepare') {
+      this.permissions?.emitted(message.log, message.run?.entries ?? []);
+    }
     const arriving = this.shortened(this.world.codec.peer(message));
     this.world.toServer(this.node, to, message.type, (process) => {
       process.receive(this.machine.self, arriving, this.start);
