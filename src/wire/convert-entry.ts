@@ -100,6 +100,7 @@ function bodyToWire(body: TransactionBody): wire.TransactionBody {
     commit: body.commit,
     detail: body.detail,
     refusal: (body.refusal ?? 0) as number,
+    fingerprint: body.fingerprint ?? 0,
   };
 }
 
@@ -114,6 +115,7 @@ function bodyFromWire(body: wire.TransactionBody): TransactionBody {
     commit: body.commit,
     detail: body.detail,
     ...(body.refusal > 0 && { refusal: body.refusal as number as Code }),
+    ...(body.fingerprint > 0 && { fingerprint: body.fingerprint }),
   };
 }
 
@@ -137,7 +139,11 @@ export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {
       client: fromBinary(client),
       floor,
       atMs,
-      results: results.map(([clientSequence, result]) => ({ clientSequence, ...result })),
+      results: results.map(([clientSequence, result]) => ({
+        clientSequence,
+        fingerprint: 0,
+        ...result,
+      })),
     })),
     intents: meta.intents.map(entryToWire),
     decisions: meta.decisions.map(entryToWire),
@@ -158,7 +164,9 @@ export function metaFromWire(meta: wire.ReplicaMeta): ReplicaMeta {
       client: toBinary(client),
       floor,
       atMs,
-      results: results.map(({ clientSequence, ...result }) => [clientSequence, result] as const),
+      results: results.map(({ clientSequence, fingerprint, ...result }) => {
+        return [clientSequence, fingerprint === 0 ? result : { ...result, fingerprint }] as const;
+      }),
     })),
     intents: meta.intents.map(entryFromWire),
     decisions: meta.decisions.map(entryFromWire),

@@ -538,6 +538,7 @@ const PEERS = {
     writes: ROWS,
     detail: TEXT,
     refusal: NAMED_OR_NONE,
+    fingerprint: SMALL,
   },
   Prepare: {
     ...ROLE,
@@ -577,6 +578,7 @@ const PEERS = {
     previous: NUMBER,
     participants: whole(0, LIMITS.setrWrites),
     bucket: BUCKET,
+    fingerprint: SMALL,
   },
   ReplicaMeta: {
     sequence: NUMBER,
@@ -623,6 +625,7 @@ const PEERS = {
     log: LOG,
     waitedMs: whole(0, 2 ** 32 - 1),
     batch: NAME,
+    fingerprint: SMALL,
   },
   VoteProgress: TRANSACTION,
   Vote: {
@@ -633,10 +636,11 @@ const PEERS = {
     deleted: whole(0, LIMITS.setrWrites),
     writes: whole(0, LIMITS.setrWrites),
     batch: NAME,
+    fingerprint: SMALL,
   },
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
-  DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS },
+  DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, fingerprint: SMALL },
   Release: { since: EPOCH, buckets: HALVES, unproven: HALVES },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {

@@ -36,6 +36,7 @@ export function writeTransaction(out: ProtobufWriter, tag: number, body: Transac
   out.bytes(Tag.detail, detail);
   // Refusals are rare, so `readTransaction` leaves them to the generated code.
   out.number(48, body.refusal ?? 0);
+  out.number(56, body.fingerprint ?? 0);
   out.end(start, guess);
 }
 
@@ -64,6 +65,7 @@ export function readTransaction(input: ProtobufReader): TransactionBody | null {
   let coordinatorBucket = 0;
   let commit = false;
   let detail = '';
+  let fingerprint = 0;
   const participants: BucketId[] = [];
   const writes: EntryWrite[] = [];
   while (input.at < end) {
@@ -95,17 +97,23 @@ export function readTransaction(input: ProtobufReader): TransactionBody | null {
       case Tag.detail:
         detail = input.text();
         break;
+      case 56:
+        fingerprint = input.varint();
+        if (fingerprint > MOST.fingerprint) return null;
+        break;
       default:
         return null;
     }
   }
-  return { coordinatorBucket, participants, writes, commit, detail };
+  const body = { coordinatorBucket, participants, writes, commit, detail };
+  return fingerprint === 0 ? body : { ...body, fingerprint };
 }
 
 /** Most participants and writes of a body that `isPlainBody` accepts. */
 const PLAIN_COUNT = 64;
 const MOST = {
   bucket: RANGES.TransactionBody.coordinatorBucket.most,
+  fingerprint: RANGES.TransactionBody.fingerprint.most,
   key: RANGES.EntryWrite.key.most,
   value: RANGES.EntryWrite.value.most,
 } as const;
@@ -131,6 +139,8 @@ export function isPlainBody(input: ProtobufReader): boolean {
     } else if (tag === Tag.writes) {
       count += 1;
       if (!isPlainWrite(input, input.lengthEnd())) return false;
+    } else if (tag === 56) {
+      if (input.varint() > MOST.fingerprint) return false;
     } else if (tag === 32) input.varint();
     else return false;
   }

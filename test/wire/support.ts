@@ -47,13 +47,17 @@ const client = fc
 const text = fc.string({ maxLength: 10 });
 const code = fc.constantFrom(...Object.values(Code));
 
-const body = fc.record({
-  coordinatorBucket: small,
-  participants: some(small),
-  writes: some(fc.record({ key: binary, value: fc.option(bytes) })),
-  commit: fc.boolean(),
-  detail: text,
-});
+const body = fc.record(
+  {
+    coordinatorBucket: small,
+    participants: some(small),
+    writes: some(fc.record({ key: binary, value: fc.option(bytes) })),
+    commit: fc.boolean(),
+    detail: text,
+    fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
+  },
+  { requiredKeys: ['coordinatorBucket', 'participants', 'writes', 'commit', 'detail'] },
+);
 
 const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
   const anchor = bytes.map((one) => (one.length > 0 ? one : null));
@@ -86,14 +90,18 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
     );
 });
 
-const result = fc.record({
-  version: whole,
-  previous: whole,
-  found: fc.boolean(),
-  committed: fc.boolean(),
-  participants: few,
-  bucket: small,
-});
+const result = fc.record(
+  {
+    version: whole,
+    previous: whole,
+    found: fc.boolean(),
+    committed: fc.boolean(),
+    participants: few,
+    bucket: small,
+    fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
+  },
+  { requiredKeys: ['version', 'previous', 'found', 'committed', 'participants', 'bucket'] },
+);
 
 const meta = fc.record({
   // Both ends have the buckets of the log in their view.
@@ -438,6 +446,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     writes: some(write),
     waitedMs: small,
     hasNext: flag,
+    fingerprint: small,
     batch: text,
   }),
   voteProgress: of('voteProgress', { ...transaction, isLocked: flag, isQueued: flag }),
@@ -448,6 +457,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
       version: whole,
       deleted: fc.nat(256),
       writes: fc.nat(256),
+      fingerprint: small,
       batch: text,
       code: fc.constant(Code.Ok),
       detail: text,
@@ -459,13 +469,18 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
       deleted: fc.constant(0),
       writes: fc.constant(0),
       batch: fc.constant(''),
+      fingerprint: fc.constant(0),
       code,
       detail: text,
     }),
   ),
   decide: of('decide', { ...transaction, commit: flag, version: whole }),
   decideAck: of('decideAck', transaction),
-  decisionQuery: of('decisionQuery', { ...transaction, participants: some(small) }),
+  decisionQuery: of('decisionQuery', {
+    ...transaction,
+    participants: some(small),
+    fingerprint: small,
+  }),
   viewUpdate: fc.oneof(
     of('viewUpdate', { view, delta: fc.constant(null) }),
     of('viewUpdate', { view: fc.constant(null), delta }),

@@ -4,7 +4,7 @@
  */
 export const FORMATS = {
   /** In `identity.json`. It also covers the rows of the state engine. */
-  'data directory': 19,
+  'data directory': 20,
   /** In the header of each segment. It also covers the records, entries and views in the log. */
   log: 4,
   /** In the first line of the stored value. */

@@ -62,11 +62,19 @@ export class Shares {
 
   constructor(
     readonly resource: Resource,
-    private readonly bound = resource.bound,
+    private bound = resource.bound,
+    private share = resource.share,
   ) {}
 
   static of(name: ResourceName, bounds: ResourceBounds = {}): Shares {
     return new Shares(RESOURCES[name], bounds[name]);
+  }
+
+  /** Sets a bound, at most that of the resource. A user keeps its limit, up to half of it. */
+  narrow(most: number): void {
+    const { bound, share } = this.resource;
+    this.bound = Math.min(bound, most);
+    this.share = Math.min(1 / 2, (share * bound) / this.bound);
   }
 
   heldBy(user: string): number {
@@ -104,8 +112,8 @@ export class Shares {
 
   /** Returns the shares that `status` warns of. */
   nearlyFull(): Usage[] {
-    const { name: resource, share } = this.resource;
-    if (100 * this.total < WARNING_PERCENT * share * this.bound) return [];
+    const { name: resource } = this.resource;
+    if (100 * this.total < WARNING_PERCENT * this.share * this.bound) return [];
     return ['', ...this.named.keys()].flatMap((user) => {
       const percent = Math.floor(100 * this.fullnessOf(user));
       return percent < WARNING_PERCENT ? [] : [{ resource, user, percent }];
@@ -125,7 +133,7 @@ export class Shares {
 
   private limitOf(user: string): number {
     const left = this.bound - this.total + this.heldBy(user);
-    return user === '' ? left : left * this.resource.share;
+    return user === '' ? left : left * this.share;
   }
 }
 

@@ -21,7 +21,7 @@ export const PAUSE_MS = { least: 90, most: 2000 } as const;
 
 /** A transaction that its coordinator has committed. A participant may not have resolved it. */
 export interface CommittedTransaction {
-  /** See `transactionKey`. */
+  /** See `transactionName`. */
   readonly transaction: string;
   readonly version: Version;
 }

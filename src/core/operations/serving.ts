@@ -45,7 +45,7 @@ import {
 import { OperationKind } from '../common/operation-kinds.js';
 import { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
-import { transactionKey } from '../replication/replica-state.js';
+import { transactionName } from '../protocol/transaction-identity.js';
 import { assignsTtl, putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
@@ -113,7 +113,7 @@ export class Serving {
     private readonly primary: Primary,
     private readonly host: ReplicationContext,
   ) {
-    this.newClients = new NewClients(primary.state.dedup, () => this.note(EntryKind.Begin));
+    this.newClients = new NewClients(primary.state, host, () => this.note(EntryKind.Begin));
     this.deletes = primary.state.commitPoint;
     this.participant = new Participant(primary, this, host);
     this.coordinator = new Coordinator(primary, this, host);
@@ -739,8 +739,8 @@ export class Serving {
   private enqueue(request: number, operation: Operation, keys: readonly Key[]): void {
     const { host, primary } = this;
     const { waiting } = this.participant;
-    const { client, clientSequence } = operation;
-    const name = clientSequence === 0 ? '' : transactionKey(client, clientSequence);
+    const home = primary.state.bucketOf(operation.key);
+    const name = operation.kind === OperationKind.SetR ? transactionName(operation, home) : '';
     const earlier = waiting.addOperation(request, keys, name);
     if (earlier === undefined || !operation.isQueued) return;
     if (!host.parking.remove(earlier, primary.state.id, keys)) return;

@@ -24,9 +24,10 @@ export class UncommittedRequests {
   }
 
   /** Call when the entry is committed. */
-  remove({ client, clientSequence }: Entry): void {
+  remove({ client, clientSequence, sequence }: Entry): void {
     const requests = this.clients.get(client);
-    if (requests === undefined) return;
+    // The entry may be of another request with the same number.
+    if (requests?.get(clientSequence) !== sequence) return;
     requests.delete(clientSequence);
     if (requests.size === 0 && this.clients.size > IDLE_CLIENTS) this.clients.delete(client);
   }

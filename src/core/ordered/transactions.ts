@@ -22,6 +22,7 @@ import { OperationKind } from '../common/operation-kinds.js';
 import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
+import { REUSED } from '../protocol/request-results.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { mayChange } from '../view/access.js';
 import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
@@ -153,6 +154,11 @@ export class OrderedTransactions {
     if (this.log.parksIfUnleased(request, operation)) return;
     const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
+    // The result of another request with this number may have any value in place of a revision.
+    if (base < 0 || revision > this.spaces.rows.stateOf(space, true).revision) {
+      host.refuse(request, log.id, Code.Invalid, REUSED);
+      return;
+    }
     const run = {
       space,
       revision: base,

@@ -10,7 +10,7 @@ export const EntryKind = {
   Intent: 3,
   Resolve: 4,
   Decision: 5,
-  /** Drops confirmed decisions. The key of each of its writes is a `transactionKey`. */
+  /** Drops confirmed decisions. The key of each of its writes is a `transactionName`. */
   Forget: 6,
   /** Changes nothing: every replica digests its records as they are here. */
   Digest: 7,
@@ -44,10 +44,7 @@ export interface EntryWrite {
   readonly value: Uint8Array | null;
 }
 
-/**
- * What an intent, resolve, decision, forget or commit carries beside its (client, number), which is
- * the transaction's identity.
- */
+/** What an intent, resolve, decision, forget or commit carries beside its (client, number). */
 export interface TransactionBody {
   readonly coordinatorBucket: BucketId;
   /** Buckets that take part; set for an intent, a decision and a commit. */
@@ -60,6 +57,8 @@ export interface TransactionBody {
   readonly detail: string;
   /** Answer to a commit that aborts; absent in all other entries. */
   readonly refusal?: Code;
+  /** See `fingerprintOf`. Set for an intent, and for the decision of a two-phase commit. */
+  readonly fingerprint?: number;
 }
 
 /**

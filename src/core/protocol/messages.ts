@@ -175,6 +175,8 @@ export interface DedupResult {
   readonly participants: number;
   /** Bucket of the request's first key, to which a retry goes. */
   readonly bucket: BucketId;
+  /** Set for a two-phase commit: see `fingerprintOf`. */
+  readonly fingerprint?: number;
 }
 
 /** One client's row of the deduplication table, as it is stored and sent. */
@@ -377,6 +379,8 @@ export interface VoteRequest {
   readonly hasNext: boolean;
   /** Name of the transactions that share their locks with this one (`Batches`); '' if none do. */
   readonly batch: string;
+  /** Covers the writes in all logs: see `fingerprintOf`. */
+  readonly fingerprint: number;
 }
 
 /** Participant to coordinator, before its vote. */
@@ -408,6 +412,8 @@ export interface Vote {
   /** Reason for a no. */
   readonly code: Code;
   readonly detail: string;
+  /** Fingerprint of the transaction that a yes is for. */
+  readonly fingerprint: number;
 }
 
 export interface Decide {
@@ -436,6 +442,7 @@ export interface DecisionQuery {
   readonly coordinatorBucket: BucketId;
   readonly bucket: BucketId;
   readonly participants: readonly BucketId[];
+  readonly fingerprint: number;
 }
 
 /** A view, whole or as a delta; from the view leader, or from a peer that is ahead. */

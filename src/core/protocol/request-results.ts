@@ -13,10 +13,7 @@ export const SWEEP_MS = 10_000;
  */
 const PAUSE_MS = 60_000;
 
-/**
- * Bounds of the table (U3). They are applied with each entry, and depend on nothing but the table
- * itself, so all replicas drop the same results.
- */
+/** Bounds of the tables (U3). Those of one table are applied with each entry. */
 export const DEDUP_LIMITS = {
   /** Results kept for a client that never sends `resolvedBelow`. */
   unresolved: 8192,
@@ -24,12 +21,22 @@ export const DEDUP_LIMITS = {
   perClient: 65_536,
   /** Results kept for all clients; each takes about 40 bytes in a checkpoint and 80 in memory. */
   results: 2 ** 19,
+  /** Results in the tables of all logs of a server. */
+  serverResults: 2 ** 20,
+  /** Clients in these tables. Each keeps a result, so this is at most half of `serverResults`. */
+  serverClients: 2 ** 19,
 } as const;
 
 /** Detail of the refusal of a request whose result was dropped. */
 export const RESOLVED =
   'the result of this request is not kept any more: its client has resolved it, or numbered ' +
-  `${DEDUP_LIMITS.unresolved} later writes; an earlier attempt may have taken effect`;
+  `${DEDUP_LIMITS.unresolved} later writes, or the server keeps too many results; ` +
+  'an earlier attempt may have taken effect';
+
+/** Detail of the refusal of a request that is not a retry of the one that had its number. */
+export const REUSED =
+  'another request has the same client id and number; no key was changed; give each process its ' +
+  'own client id, and each write its own number';
 
 /** Detail of the refusal of a write that was numbered before an accepted loss. */
 export const BEFORE_LOSS =
@@ -55,7 +62,7 @@ interface ClientRow {
 
 /** The rows of one user while the table is trimmed. */
 interface UserRows {
-  readonly rows: ClientRow[];
+  readonly rows: (readonly [RequestResults, ClientRow])[];
   /** Results in these rows. */
   kept: number;
   /** Most results that one of them has. */
@@ -69,11 +76,12 @@ interface UserRows {
 export type DedupVerdict = DedupResult | 'resolved' | 'new';
 
 /**
- * (client, request number) → result of the writes of one log (D4). Part of the replicated state: it
- * changes only by applying entries, so every replica holds the same table. With each write, a
- * client sends the number below which all its writes are resolved. Their results are dropped, and a
- * late copy below that floor is refused for ever instead of being taken for a new request. The
- * floor also rises when a client has more results than `DEDUP_LIMITS` allows.
+ * (client, request number) → result of the writes of one log (D4), in the replicated state.
+ * With each write, a client sends the number below which all its writes are resolved. Their results
+ * are dropped, and a late copy below that floor is refused, and never taken for a new request.
+ *
+ * The floor also rises at the bounds of `DEDUP_LIMITS`, so replicas may have different floors. On
+ * each of them, an applied request has its result or is below the floor.
  */
 export class RequestResults {
   private readonly clients = new Map<ClientId, ClientRow>();
@@ -114,11 +122,12 @@ export class RequestResults {
       row.floor = resolvedBelow;
       results.deleteBelow(resolvedBelow);
     }
-    results.add(clientSequence, result);
+    // Below the floor, the abort of a leftover intent could replace a commit that was dropped.
+    if (clientSequence >= row.floor) results.add(clientSequence, result);
     this.kept += results.size - before;
     const { unresolved, perClient } = DEDUP_LIMITS;
     if (results.size > unresolved) this.trim(row, resolvedBelow === 0 ? unresolved : perClient);
-    if (this.kept > DEDUP_LIMITS.results) this.trimAll();
+    if (this.kept > DEDUP_LIMITS.results) RequestResults.limit([this], DEDUP_LIMITS.results);
     if (atMs > this.latestMs) this.advance(atMs);
   }
 
@@ -186,29 +195,32 @@ export class RequestResults {
   }
 
   /**
-   * Halves the results that are kept. The user with the most results loses some first (R2), and its
-   * clients with few of them keep theirs.
+   * Keeps half of `bound` results, if the tables together exceed it. The user with the most results
+   * loses some first (R2), and its clients with few of them keep theirs.
    */
-  private trimAll(): void {
+  static limit(tables: readonly RequestResults[], bound: number): void {
+    const total = (): number => tables.reduce((sum, { kept }) => sum + kept, 0);
+    if (total() <= bound) return;
     const users = new Map<string, UserRows>();
-    for (const [client, row] of this.clients) {
-      const owner = ownerOf(client);
-      const user = users.get(owner) ?? { rows: [], kept: 0, most: 0 };
-      users.set(owner, user);
-      user.rows.push(row);
-      user.kept += row.results.size;
-      user.most = Math.max(user.most, row.results.size);
+    for (const table of tables) {
+      for (const [client, row] of table.clients) {
+        const owner = ownerOf(client);
+        const user = users.get(owner) ?? { rows: [], kept: 0, most: 0 };
+        users.set(owner, user);
+        if (row.results.size > 1) user.rows.push([table, row]);
+        user.kept += row.results.size;
+        user.most = Math.max(user.most, row.results.size);
+      }
     }
-    while (this.kept > DEDUP_LIMITS.results / 2) {
+    for (let kept = total(); kept > bound / 2; kept = total()) {
       let largest: UserRows | null = null;
       for (const user of users.values()) {
         if (user.most > 1 && user.kept > (largest?.kept ?? 0)) largest = user;
       }
       if (largest === null) return;
-      const before = this.kept;
       largest.most = Math.floor(largest.most / 2);
-      for (const row of largest.rows) this.trim(row, largest.most);
-      largest.kept -= before - this.kept;
+      for (const [table, row] of largest.rows) table.trim(row, largest.most);
+      largest.kept -= kept - total();
     }
   }
 

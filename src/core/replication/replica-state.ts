@@ -7,12 +7,12 @@ import {
   hasFound,
   withoutWrites,
 } from '../protocol/entry.js';
+import { isDecision, nameIn } from '../protocol/transaction-identity.js';
 import type { EntryRun } from '../protocol/entry-run.js';
 import {
   type Ballot,
   ballotEpoch,
   type BucketId,
-  type ClientId,
   type Epoch,
   type Key,
   type LogId,
@@ -45,11 +45,6 @@ import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
 /** How keys are spread over the buckets of a pool. */
 export type KeySpace = Parameters<typeof placeInPool>[1];
 
-/** A transaction's identity as a map key. */
-export function transactionKey(client: ClientId, clientSequence: number): string {
-  return `${clientSequence}:${client}`;
-}
-
 /** What is computed from the records of a namespace, and kept up to date with its writes. */
 export interface DerivedState {
   onApplied(write: EntryWrite): void;
@@ -58,15 +53,15 @@ export interface DerivedState {
 }
 
 const EMPTY = new Uint8Array(0);
-/** Key of the End entry in `decisions`: it has neither a client nor a sequence. */
-const END = transactionKey('', 0);
+const END = 'end';
 const PROPOSED = 'proposed';
 const ANCHOR = 'anchor';
 
 /** Returns the key of the entry in `decisions`. */
-function decisionKey({ kind, client, clientSequence }: Entry): string {
-  if (kind === EntryKind.Begin) return ANCHOR;
-  return kind === EntryKind.Propose ? PROPOSED : transactionKey(client, clientSequence);
+function decisionKey(entry: Entry): string {
+  if (entry.kind === EntryKind.Begin) return ANCHOR;
+  if (entry.kind === EntryKind.End) return END;
+  return entry.kind === EntryKind.Propose ? PROPOSED : nameIn(entry);
 }
 
 /**
@@ -362,13 +357,13 @@ export class ReplicaState {
         this.applyAdd(entry, bucket, store);
         break;
       case EntryKind.Intent:
-        this.intents.set(transactionKey(entry.client, entry.clientSequence), entry);
+        this.intents.set(nameIn(entry), entry);
         break;
       case EntryKind.Resolve:
         this.resolve(entry, store);
         break;
       case EntryKind.Decision:
-        this.decisions.set(transactionKey(entry.client, entry.clientSequence), entry);
+        this.decisions.set(nameIn(entry), entry);
         this.recordOutcome(entry);
         break;
       case EntryKind.Forget:
@@ -387,10 +382,7 @@ export class ReplicaState {
         break;
       case EntryKind.Commit:
         this.applyWrites(entry.transaction?.writes ?? [], entry.version, store);
-        if (involvesOthers(entry)) {
-          const key = transactionKey(entry.client, entry.clientSequence);
-          this.decisions.set(key, withoutWrites(entry));
-        }
+        if (isDecision(entry)) this.decisions.set(nameIn(entry), withoutWrites(entry));
         this.recordOutcome(entry);
         break;
     }
@@ -422,20 +414,26 @@ export class ReplicaState {
   }
 
   private resolve(entry: Entry, store: RecordWriter): void {
-    const key = transactionKey(entry.client, entry.clientSequence);
+    const key = nameIn(entry);
     const intent = this.intents.get(key);
     this.intents.delete(key);
     const commit = entry.transaction?.commit ?? false;
     if (commit && intent?.transaction) {
       this.applyWrites(intent.transaction.writes, entry.version, store);
     }
-    this.recordOutcome(entry, intent?.transaction?.participants);
+    this.recordOutcome(entry, intent?.transaction);
   }
 
   /** All logs that take part record the same result, so that it is one when they are joined. */
-  private recordOutcome(entry: Entry, participants = entry.transaction?.participants): void {
+  private recordOutcome(entry: Entry, body = entry.transaction): void {
     const { commit = false, coordinatorBucket = 0 } = entry.transaction ?? {};
-    this.recordResult(entry, coordinatorBucket, commit, participants?.length ?? 0);
+    this.recordResult(
+      entry,
+      coordinatorBucket,
+      commit,
+      body?.participants.length ?? 0,
+      body?.fingerprint,
+    );
   }
 
   private applyTransaction(
@@ -485,17 +483,13 @@ export class ReplicaState {
     bucket: BucketId,
     committed: boolean,
     participants: number,
+    fingerprint = 0,
   ): void {
     const { client, clientSequence, resolvedBelow, atMs, version } = entry;
     const previous = this.previousOf(entry);
-    this.dedup.record(client, clientSequence, resolvedBelow, atMs, {
-      version,
-      previous,
-      found: hasFound(entry),
-      committed,
-      participants,
-      bucket,
-    });
+    const plain = { version, previous, found: hasFound(entry), committed, participants, bucket };
+    const result = fingerprint === 0 ? plain : { ...plain, fingerprint };
+    this.dedup.record(client, clientSequence, resolvedBelow, atMs, result);
   }
 
   /** Returns the committed state without the records, for a checkpoint or a snapshot. */
@@ -542,7 +536,7 @@ export class ReplicaState {
     this.intents.clear();
     this.decisions.clear();
     for (const entry of meta?.intents ?? []) {
-      this.intents.set(transactionKey(entry.client, entry.clientSequence), entry);
+      this.intents.set(nameIn(entry), entry);
     }
     for (const entry of meta?.decisions ?? []) this.decisions.set(decisionKey(entry), entry);
     this.dirty = true;
@@ -571,10 +565,4 @@ function noting(store: RecordWriter, keys: Set<Key>): RecordWriter {
       store.remove(bucket, key);
     },
   };
-}
-
-/** True if a log that takes part must still be told: with a lock, it may be the only one. */
-function involvesOthers({ transaction }: Entry): boolean {
-  const { coordinatorBucket = 0, participants = [] } = transaction ?? {};
-  return participants.some((bucket) => bucket !== coordinatorBucket);
 }

@@ -1,7 +1,7 @@
 import { hasBucket } from '../view/bucket-spans.js';
 import type { CausalServer } from '../causal/causal-server.js';
 import { Code } from '../common/codes.js';
-import type { BucketId, Epoch, LogId } from '../common/ids.js';
+import type { BucketId, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import { isOfLog, isOfBucket, OperationKind } from '../common/operation-kinds.js';
@@ -76,7 +76,7 @@ export class OperationRouter {
     if (causal.takes(request, operation, bucket, row)) return;
     if (kind === OperationKind.GetR && multiReads.start(request, operation)) return;
     const { log } = row;
-    if (operation.bucketEpoch > row.epoch && this.mayComeSoon(operation.bucketEpoch)) {
+    if (operation.bucketEpoch > row.epoch && this.mayComeSoon()) {
       const why = 'this server waits for a newer view';
       host.parking.add(request, operation, log, Code.Unavailable, why);
       return;
@@ -101,9 +101,10 @@ export class OperationRouter {
    * True for one lease after a client first named an epoch that this server lacks. After that the
    * present view serves, because the view leader may have died before any server received it (V3).
    */
-  private mayComeSoon(epoch: Epoch): boolean {
+  private mayComeSoon(): boolean {
     const { now, view } = this.host;
-    if (this.awaited.epoch <= view.epoch) this.awaited = { epoch, sinceMs: now };
+    // Not the client's epoch, which may be invented and never come.
+    if (this.awaited.epoch <= view.epoch) this.awaited = { epoch: view.epoch + 1, sinceMs: now };
     return now - this.awaited.sinceMs < view.parameters.leaseMs;
   }
 

@@ -10,6 +10,7 @@ import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
 import { type Entry, EntryTooLarge } from '../protocol/entry.js';
+import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { PlaceId, ServerSettings } from '../protocol/server-context.js';
 import {
@@ -368,6 +369,7 @@ export class StorageServer implements ReplicationContext {
     if (tellCommit) this.replicas.sweep();
     this.replicas.tick(tellCommit, tellCommit || this.throttle.free);
     this.backfill.tick();
+    if (tellCommit) this.limitResults();
     if (tellCommit) this.stalls.check(this.replicas);
     for (const { request, operation, at, code, why } of this.parking.expired(now)) {
       if (isWrite(operation)) this.stalls.onTimeout(at);
@@ -393,6 +395,11 @@ export class StorageServer implements ReplicationContext {
     this.leave();
     const routineMs = Math.min(this.beacons.dueMs, pulseMs, this.reporter.nextMs);
     this.ticks.onTicked(this.isWaiting, routineMs);
+  }
+
+  private limitResults(): void {
+    const tables = Array.from(this.replicas.all.values(), ({ state }) => state.dedup);
+    RequestResults.limit(tables, DEDUP_LIMITS.serverResults);
   }
 
   /** True while something waits for a time, or is repeated until it succeeds. */

@@ -1,5 +1,10 @@
 import { assert } from '../common/assert.js';
-import { transactionKey } from '../replication/replica-state.js';
+import {
+  fingerprintOf,
+  isDecision,
+  nameIn,
+  transactionName,
+} from '../protocol/transaction-identity.js';
 import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
@@ -25,6 +30,7 @@ import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { Batches, isBlind } from './batches.js';
 import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
+import { REUSED } from '../protocol/request-results.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
 import { stillQueued } from './waiting-votes.js';
 
@@ -37,6 +43,8 @@ interface Part {
 /** A transaction that this log coordinates. */
 interface Transaction {
   readonly id: TransactionId & { readonly resolvedBelow: number };
+  readonly name: string;
+  readonly fingerprint: number;
   /** First key that is written, or '' if only the participants have the transaction. */
   readonly key: Key;
   /** Bucket of that key, by which participants find this log. */
@@ -90,7 +98,6 @@ const LONG_MS = 4000;
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED = 'its time ended in the queue of a key; no key was changed; allow more time';
 const UNBATCHED = 'a failover has separated it from transactions that share its locks';
-const ABORTED = { committed: false, version: 0 };
 
 /**
  * The coordinator's half of a two-phase commit (D3): the primary of the first key's log, or of the
@@ -128,12 +135,10 @@ export class Coordinator {
 
   /** Takes over decisions that not every participant has confirmed. */
   begin(): void {
-    for (const [key, entry] of this.primary.state.decisions) {
-      const { Decision, Commit } = EntryKind;
-      if (entry.kind !== Decision && entry.kind !== Commit) continue;
-      if (this.transactions.has(key)) continue;
-      const { participants = [], coordinatorBucket: home = 0 } = entry.transaction ?? {};
-      const transaction = this.create(key, entry, entry.key, home, participants, new Map());
+    for (const [name, entry] of this.primary.state.decisions) {
+      if (!isDecision(entry) || this.transactions.has(name)) continue;
+      const { participants, coordinatorBucket: home, fingerprint = 0 } = entry.transaction!;
+      const transaction = this.create(entry, { key: entry.key, home, participants, fingerprint });
       transaction.phase = 'decided';
       transaction.commit = entry.transaction?.commit ?? false;
       transaction.version = entry.version;
@@ -143,8 +148,9 @@ export class Coordinator {
 
   /** Starts a transaction whose first key is in this log. D4's table has filtered duplicates. */
   start(request: number, operation: Operation): void {
-    const key = transactionKey(operation.client, operation.clientSequence);
-    const known = this.transactions.get(key);
+    const { key } = operation;
+    const home = this.primary.state.bucketOf(key);
+    const known = this.transactions.get(transactionName(operation, home));
     if (known !== undefined) {
       if (known.isAlive && operation.isQueued && this.mayCommit(known)) {
         known.isAlive = false;
@@ -156,9 +162,8 @@ export class Coordinator {
     const writes = changesOf(operation);
     const parts = this.partsOf(writes);
     const participants = Array.from(parts.keys());
-    const { key: first } = operation;
-    const home = this.primary.state.bucketOf(first);
-    const transaction = this.create(key, operation, first, home, participants, parts);
+    const fingerprint = fingerprintOf(operation.writes!);
+    const transaction = this.create(operation, { key, home, participants, fingerprint }, parts);
     // After that the client does not wait any more, but other operations may wait for its keys.
     transaction.deadlineMs = this.host.now + operation.timeoutMs;
     transaction.requests.push({ request, operation });
@@ -202,14 +207,10 @@ export class Coordinator {
     const part = transaction.parts.get(message.bucket);
     // A repeated yes is no progress, and must not hide the silence of another participant.
     if (part === undefined || (message.yes && transaction.votes.has(message.bucket))) return;
-    // A yes may be for the intent of an earlier coordinator, which grouped the writes by other
-    // logs. Intents of different logs share no key, so equal numbers show that none is missing.
-    const isRegrouped = message.writes !== part.writes.length;
-    // The others of an earlier batch may be decided in another log, and get the same version.
-    const isForeign = message.batch !== '' && message.batch !== transaction.batch;
-    if (!message.yes || isRegrouped || isForeign) {
+    const mismatch = message.yes ? this.mismatchOf(message, transaction, part) : '';
+    if (!message.yes || mismatch !== '') {
       transaction.code = message.yes ? Code.Conflict : message.code;
-      transaction.detail = !message.yes ? message.detail : isRegrouped ? REGROUPED : UNBATCHED;
+      transaction.detail = message.yes ? mismatch : message.detail;
       this.decide(transaction, false);
       return;
     }
@@ -225,6 +226,16 @@ export class Coordinator {
     transaction.code = code;
     transaction.detail = detail;
     this.decide(transaction, code === Code.Ok);
+  }
+
+  /** Returns why a yes for the intent of an earlier coordinator does not count, or ''. */
+  private mismatchOf(yes: Vote, { fingerprint, batch }: Transaction, part: Part): string {
+    if (yes.fingerprint !== fingerprint) return REUSED;
+    // The writes were grouped by other logs. Intents of different logs share no key, so equal
+    // numbers show that none is missing.
+    if (yes.writes !== part.writes.length) return REGROUPED;
+    // The others of an earlier batch may be decided in another log, and get the same version.
+    return yes.batch !== '' && yes.batch !== batch ? UNBATCHED : '';
   }
 
   /** Why a transaction cannot take effect although all have agreed; `Code.Ok` if it can. */
@@ -264,8 +275,9 @@ export class Coordinator {
     if (!this.primary.ready) return;
     const transaction = this.find(message);
     if (transaction !== undefined) {
-      const { phase, participants, asked, isWaiting } = transaction;
-      if (phase === 'decided') this.tellOne(transaction, message.bucket);
+      const { phase, participants, asked, isWaiting, commit, version } = transaction;
+      const isSame = transaction.fingerprint === message.fingerprint;
+      if (phase === 'decided') this.answerQuery(message, commit && isSame, version);
       if (phase !== 'voting') return;
       const at = participants.slice(0, asked).indexOf(message.bucket);
       // The intent is from an earlier coordinator.
@@ -277,30 +289,31 @@ export class Coordinator {
       this.askVote(transaction, at);
       return;
     }
-    const { client, clientSequence } = message;
+    const { client, clientSequence, coordinatorBucket: home, participants, fingerprint } = message;
     const verdict = this.primary.state.dedup.lookup(client, clientSequence);
-    if (verdict === 'new') {
-      const key = transactionKey(client, clientSequence);
-      const id = { client, clientSequence, resolvedBelow: 0 };
-      const { coordinatorBucket: home, participants } = message;
-      const abandoned = this.create(key, id, '', home, participants, new Map());
-      abandoned.code = Code.Conflict;
-      abandoned.detail = 'its coordinator was lost before it decided';
-      this.decide(abandoned, false);
+    if (typeof verdict !== 'string' && verdict.fingerprint === fingerprint) {
+      // All participants have confirmed. The query is late, or its bucket went back to an older
+      // copy (D6), whose intent still waits for the outcome.
+      this.answerQuery(message, verdict.committed, verdict.version);
       return;
     }
-    // All participants have confirmed. The query is late, or its bucket went back to an older copy
-    // (D6), whose intent still waits for the outcome. If the client no longer retries the request,
-    // the intent is left over, and can be aborted.
-    const { committed, version } = verdict === 'resolved' ? ABORTED : verdict;
-    const { bucket, coordinatorBucket } = message;
+    // Also if the number counts as resolved here, because another replica may take it for new.
+    const id = { client, clientSequence, resolvedBelow: 0 };
+    const abandoned = this.create(id, { key: '', home, participants, fingerprint });
+    abandoned.code = Code.Conflict;
+    abandoned.detail = 'its coordinator was lost before it decided';
+    this.decide(abandoned, false);
+  }
+
+  private answerQuery(query: DecisionQuery, commit: boolean, version: Version): void {
+    const { client, clientSequence, bucket, coordinatorBucket } = query;
     this.host.sendToPrimary(bucket, {
       type: 'decide',
       client,
       clientSequence,
       coordinatorBucket,
       bucket,
-      commit: committed,
+      commit,
       version,
     });
   }
@@ -308,13 +321,12 @@ export class Coordinator {
   onConfirmed(message: DecideAck): void {
     const transaction = this.find(message);
     if (transaction?.phase !== 'decided') return;
-    const { participants, confirmed, id } = transaction;
+    const { participants, confirmed, name } = transaction;
     if (confirmed.has(message.bucket) || !participants.includes(message.bucket)) return;
     confirmed.add(message.bucket);
     if (confirmed.size < participants.length) return;
-    const key = transactionKey(id.client, id.clientSequence);
-    this.transactions.delete(key);
-    if (this.finished.push(key) === 1) this.finishedMs = this.host.now;
+    this.transactions.delete(name);
+    if (this.finished.push(name) === 1) this.finishedMs = this.host.now;
     this.forgetIfDue();
   }
 
@@ -330,8 +342,8 @@ export class Coordinator {
   }
 
   onCommitted(entry: Entry): void {
-    if (entry.kind !== EntryKind.Decision && entry.kind !== EntryKind.Commit) return;
-    const transaction = this.find(entry);
+    if (!isDecision(entry)) return;
+    const transaction = this.transactions.get(nameIn(entry));
     if (transaction === undefined) return;
     transaction.phase = 'decided';
     for (const { request, operation } of transaction.requests) {
@@ -409,16 +421,17 @@ export class Coordinator {
   }
 
   private create(
-    name: string,
-    id: TransactionId & { readonly resolvedBelow: number },
-    key: Key,
-    home: BucketId,
-    participants: readonly BucketId[],
-    parts: ReadonlyMap<BucketId, Part>,
+    { client, clientSequence, resolvedBelow }: Transaction['id'],
+    fields: Pick<Transaction, 'key' | 'home' | 'participants' | 'fingerprint'>,
+    parts: Transaction['parts'] = new Map(),
   ): Transaction {
-    const { client, clientSequence, resolvedBelow } = id;
+    const { key, home, participants, fingerprint } = fields;
+    const id = { client, clientSequence, resolvedBelow };
+    const name = transactionName(id, home);
     const transaction: Transaction = {
-      id: { client, clientSequence, resolvedBelow },
+      id,
+      name,
+      fingerprint,
       key,
       home,
       participants,
@@ -450,8 +463,8 @@ export class Coordinator {
     return transaction;
   }
 
-  private find(id: TransactionId): Transaction | undefined {
-    return this.transactions.get(transactionKey(id.client, id.clientSequence));
+  private find(id: TransactionId & { coordinatorBucket: BucketId }): Transaction | undefined {
+    return this.transactions.get(transactionName(id, id.coordinatorBucket));
   }
 
   /** Groups writes by log, in ascending order. Each group has the bucket of its first key. */
@@ -493,7 +506,7 @@ export class Coordinator {
   }
 
   private askVote(transaction: Transaction, at: number): void {
-    const { id, parts, participants, home, beganMs, batch } = transaction;
+    const { id, parts, participants, home, beganMs, batch, fingerprint } = transaction;
     const bucket = participants[at]!;
     const { log, writes } = parts.get(bucket)!;
     const left = participants.length - 1 - at;
@@ -512,6 +525,7 @@ export class Coordinator {
       waitedMs: Math.round(this.host.now - beganMs),
       hasNext: left > Number(isOwnLast),
       batch,
+      fingerprint,
     });
   }
 
@@ -521,13 +535,12 @@ export class Coordinator {
     const isUnanimous = transaction.votes.size === transaction.participants.length;
     assert(isUnanimous || !commit, 'a transaction commits only if all participants voted yes');
     // Reads records, and throws if one is damaged. Then the voting ends at its deadline.
-    const { id } = transaction;
-    const key = transactionKey(id.client, id.clientSequence);
-    const writes = this.serving.participant.decideClaim(key, commit);
+    const { id, name, fingerprint } = transaction;
+    const writes = this.serving.participant.decideClaim(name, commit);
     transaction.version = Math.max(transaction.version, state.version + 1);
     const { participants, version, detail, home } = transaction;
     const kind = commit ? EntryKind.Commit : EntryKind.Decision;
-    const body = { coordinatorBucket: home, participants, writes, commit, detail };
+    const body = { coordinatorBucket: home, participants, writes, commit, detail, fingerprint };
     this.serving.log(
       kind,
       version,

@@ -1,6 +1,7 @@
 import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { assert } from '../common/assert.js';
-import { transactionKey } from '../replication/replica-state.js';
+import { REUSED } from '../protocol/request-results.js';
+import { isDecision, nameIn, transactionName } from '../protocol/transaction-identity.js';
 import { met, unmetVersion } from '../common/condition.js';
 import {
   type Entry,
@@ -105,7 +106,7 @@ export class Participant {
     const { primary } = this;
     // The coordinator repeats the request.
     if (!primary.ready) return;
-    const key = transactionKey(message.client, message.clientSequence);
+    const key = transactionName(message, message.coordinatorBucket);
     const isRepeated = this.waiting.has(key) || message.waitedMs >= this.host.settings.resendMs;
     const place = this.waiting.placeOf(key, message);
     if (this.judge(place)) this.waiting.delete(key);
@@ -130,8 +131,11 @@ export class Participant {
     }
     const verdict = primary.state.dedup.lookup(client, clientSequence);
     // Without a vote, the other logs would keep their keys locked until the timeout.
-    if (verdict === 'resolved') this.vote(message, null, Code.Conflict, 'the request is outdated');
-    if (verdict !== 'new') return true;
+    if (verdict !== 'new') {
+      const why = verdict === 'resolved' ? 'the request is outdated' : REUSED;
+      this.vote(message, null, Code.Conflict, why);
+      return true;
+    }
     const isOurs = this.isHere(message.coordinatorBucket);
     // This log has voted already, or the transaction is decided.
     if (isOurs && (this.claims.has(key) || !this.serving.coordinator.isVoting(key))) return true;
@@ -151,13 +155,14 @@ export class Participant {
     }
     const deleted = this.serving.deletedBy(message.writes);
     const intent = isOurs ? null : this.logIntent(message, deleted);
-    const { batch } = message;
+    const { batch, fingerprint } = message;
     const wereFree = this.locks.lock(message.writes, key, batch);
     assert(wereFree, 'a key is locked by at most one transaction or batch');
     if (intent === null) {
       const version = primary.state.version + 1;
       this.claims.set(key, { writes: message.writes, version });
-      this.vote(message, { version, deleted, writes: message.writes.length, batch }, Code.Ok, '');
+      const yes = { version, deleted, writes: message.writes.length, batch, fingerprint };
+      this.vote(message, yes, Code.Ok, '');
     } else {
       this.hold(key, intent, batch, false);
       if (message.hasNext) this.report(message, true);
@@ -179,7 +184,7 @@ export class Participant {
   }
 
   onDecide(message: Decide): void {
-    const key = transactionKey(message.client, message.clientSequence);
+    const key = transactionName(message, message.coordinatorBucket);
     this.waiting.delete(key);
     if (!this.primary.ready) return;
     const held = this.held.get(key);
@@ -187,7 +192,9 @@ export class Participant {
       this.confirm(message, message.bucket);
       return;
     }
-    held.decided = message;
+    // A commit that has counted this intent has at least its version. So not even a client that
+    // forges fingerprints lowers the version of a key.
+    held.decided = message.version < held.intent.version ? { ...message, commit: false } : message;
     if (held.batch === '') this.resolve(held);
     else this.resolveBatch(held.batch);
   }
@@ -220,8 +227,8 @@ export class Participant {
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */
-  intentOf({ client, clientSequence }: Entry): Entry | null {
-    return this.held.get(transactionKey(client, clientSequence))?.intent ?? null;
+  intentOf(entry: Entry): Entry | null {
+    return this.held.get(nameIn(entry))?.intent ?? null;
   }
 
   /** Transactions that are not resolved get this version or a later one. */
@@ -239,8 +246,8 @@ export class Participant {
       this.unsettled.clear();
     }
     if (kind === EntryKind.Set || kind === EntryKind.Delete) return;
-    const key = transactionKey(entry.client, entry.clientSequence);
-    if (kind === EntryKind.Decision || kind === EntryKind.Commit) this.endClaim(key);
+    const key = nameIn(entry);
+    if (isDecision(entry)) this.endClaim(key);
     if (kind !== EntryKind.Intent && kind !== EntryKind.Resolve) return;
     const held = this.held.get(key);
     if (held === undefined) return;
@@ -285,7 +292,7 @@ export class Participant {
     held.askedMs = now;
     const { client, clientSequence, transaction: body } = held.intent;
     if (body === null) return;
-    const { coordinatorBucket, participants } = body;
+    const { coordinatorBucket, participants, fingerprint = 0 } = body;
     const place = this.placeIn(held.intent);
     this.host.sendToPrimary(coordinatorBucket, {
       type: 'decisionQuery',
@@ -294,6 +301,7 @@ export class Participant {
       coordinatorBucket,
       bucket: place,
       participants,
+      fingerprint,
     });
   }
 
@@ -398,6 +406,7 @@ export class Participant {
       writes: this.serving.stored(message.writes),
       commit: false,
       detail: '',
+      fingerprint: message.fingerprint,
     };
     return this.serving.log(EntryKind.Intent, version, deleted, message, '', null, body);
   }
@@ -413,13 +422,14 @@ export class Participant {
       deleted: intent.previous,
       writes: writesOf(intent).length,
       batch,
+      fingerprint: intent.transaction?.fingerprint ?? 0,
     };
     this.vote({ ...intent, coordinatorBucket, bucket }, yes, Code.Ok, '');
   }
 
   private vote(
     of: Pick<VoteRequest, 'client' | 'clientSequence' | 'coordinatorBucket' | 'bucket'>,
-    yes: Pick<Vote, 'version' | 'deleted' | 'writes' | 'batch'> | null,
+    yes: Pick<Vote, 'version' | 'deleted' | 'writes' | 'batch' | 'fingerprint'> | null,
     code: Code,
     detail: string,
   ): void {
@@ -435,6 +445,7 @@ export class Participant {
       deleted: yes?.deleted ?? 0,
       writes: yes?.writes ?? 0,
       batch: yes?.batch ?? '',
+      fingerprint: yes?.fingerprint ?? 0,
       code,
       detail,
     });

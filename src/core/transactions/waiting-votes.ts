@@ -63,8 +63,8 @@ export class WaitingVotes {
       return { name, request, keys, bytes, sinceMs: now - request.waitedMs, heardMs: now };
     }
     if (known.request === request) return known;
-    // After a failover, a coordinator may have grouped the writes by other logs.
-    if (known.request.log === request.log) return Object.assign(known, { request, heardMs: now });
+    // After a failover, the writes may be grouped by other logs, or be those of another request.
+    if (isFor(known, request)) return Object.assign(known, { request, heardMs: now });
     this.delete(name);
     return this.placeOf(name, request);
   }
@@ -140,6 +140,11 @@ export class WaitingVotes {
     // Sent as a message, because the handler of messages catches errors of damaged records.
     if (this.isDue(vote)) this.host.send(this.host.self, vote.request);
   }
+}
+
+function isFor({ keys, bytes }: WaitingVote, { writes }: VoteRequest): boolean {
+  const isAsLarge = keys.length === writes.length && bytes === REQUEST_BYTES + sizeOf(writes);
+  return isAsLarge && writes.every(({ key }, at) => key === keys[at]);
 }
 
 /**

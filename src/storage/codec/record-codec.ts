@@ -320,6 +320,7 @@ function writeDedupRow(out: ByteWriter, row: DedupRow): void {
     out.boolean(result.committed);
     out.u32(result.participants);
     out.u32(result.bucket);
+    out.u32(result.fingerprint ?? 0);
   });
 }
 
@@ -335,6 +336,7 @@ function readDedupRow(input: ByteReader): DedupRow {
 function readResult(input: ByteReader): readonly [number, DedupResult] {
   const [clientSequence, version, previous] = [input.number(), input.number(), input.number()];
   const [found, committed] = [input.boolean(), input.boolean()];
-  const [participants, bucket] = [input.u32(), input.u32()];
-  return [clientSequence, { version, previous, found, committed, participants, bucket }];
+  const [participants, bucket, fingerprint] = [input.u32(), input.u32(), input.u32()];
+  const result = { version, previous, found, committed, participants, bucket };
+  return [clientSequence, fingerprint === 0 ? result : { ...result, fingerprint }];
 }

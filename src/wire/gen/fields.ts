@@ -1303,6 +1303,7 @@ export const FIELDS = {
     commit: [4, 'bool'],
     detail: [5, 'string'],
     refusal: [6, 'ResultCode'],
+    fingerprint: [7, 'uint32'],
   },
   Prepare: {
     log: [1, 'uint32'],
@@ -1390,6 +1391,7 @@ export const FIELDS = {
     participants: [5, 'uint32'],
     found: [6, 'bool'],
     bucket: [7, 'uint32'],
+    fingerprint: [8, 'uint32'],
   },
   Origin: {
     log: [1, 'uint32'],
@@ -1472,6 +1474,7 @@ export const FIELDS = {
     waitedMs: [9, 'uint32'],
     hasNext: [10, 'bool'],
     batch: [11, 'string'],
+    fingerprint: [12, 'uint32'],
   },
   VoteProgress: {
     client: [1, 'bytes'],
@@ -1493,6 +1496,7 @@ export const FIELDS = {
     deleted: [9, 'uint32'],
     writes: [10, 'uint32'],
     batch: [11, 'string'],
+    fingerprint: [12, 'uint32'],
   },
   Decide: {
     client: [1, 'bytes'],
@@ -1514,6 +1518,7 @@ export const FIELDS = {
     coordinatorBucket: [3, 'uint32'],
     bucket: [4, 'uint32'],
     participants: [5, 'uint32', 'repeated'],
+    fingerprint: [6, 'uint32'],
   },
   Release: {
     since: [1, 'uint64'],

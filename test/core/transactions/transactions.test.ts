@@ -346,6 +346,7 @@ describe('setr', () => {
       waitedMs: 0,
       hasNext: false,
       batch: '',
+      fingerprint: 1,
     };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();

@@ -65,14 +65,18 @@ const entry = fc
     }),
   );
 
-const result = fc.record({
-  version: count,
-  previous: count,
-  found: fc.boolean(),
-  committed: fc.boolean(),
-  participants: fc.nat(256),
-  bucket: fc.nat(2 ** 16 - 1),
-});
+const result = fc.record(
+  {
+    version: count,
+    previous: count,
+    found: fc.boolean(),
+    committed: fc.boolean(),
+    participants: fc.nat(256),
+    bucket: fc.nat(2 ** 16 - 1),
+    fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
+  },
+  { requiredKeys: ['version', 'previous', 'found', 'committed', 'participants', 'bucket'] },
+);
 
 const vector = fc
   .uniqueArray(fc.tuple(small, count), { selector: ([server]) => server, maxLength: 3 })

@@ -164,6 +164,8 @@ export interface TransactionBody {
   detail: string;
   /** Result code of a transaction that aborts. */
   refusal: ResultCode;
+  /** Set for an intent and a decision: see `VoteRequest`. */
+  fingerprint: number;
 }
 
 export interface Prepare {
@@ -294,6 +296,8 @@ export interface DedupResult {
   found: boolean;
   /** Bucket of the request's first key. */
   bucket: number;
+  /** Set for a two-phase commit: see `VoteRequest`. */
+  fingerprint: number;
 }
 
 /** The part of an ended log that has the earlier history of some buckets. */
@@ -426,6 +430,8 @@ export interface VoteRequest {
   hasNext: boolean;
   /** Name of the transactions that share their locks with this one. Empty if none do. */
   batch: string;
+  /** Hash of all writes of the transaction, because a client may reuse its number. */
+  fingerprint: number;
 }
 
 /** From a participant to the coordinator, before its vote. */
@@ -457,6 +463,8 @@ export interface Vote {
   writes: number;
   /** The batch in which a yes shares its locks. Empty if it does not. */
   batch: string;
+  /** Fingerprint of the transaction that a yes is for. */
+  fingerprint: number;
 }
 
 export interface Decide {
@@ -481,6 +489,8 @@ export interface DecisionQuery {
   coordinatorBucket: number;
   bucket: number;
   participants: number[];
+  /** Fingerprint of the intent. */
+  fingerprint: number;
 }
 
 /**
@@ -1971,7 +1981,7 @@ export const EntryWrite: MessageFns<EntryWrite> = {
 };
 
 function createBaseTransactionBody(): TransactionBody {
-  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "", refusal: 0 };
+  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "", refusal: 0, fingerprint: 0 };
 }
 
 export const TransactionBody: MessageFns<TransactionBody> = {
@@ -1997,6 +2007,9 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     }
     if (message.refusal !== 0) {
       writer.uint32(48).int32(message.refusal);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(56).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -2072,6 +2085,14 @@ export const TransactionBody: MessageFns<TransactionBody> = {
             message.refusal = reader.int32() as any;
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2095,6 +2116,7 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     message.commit = object.commit ?? false;
     message.detail = object.detail ?? "";
     message.refusal = object.refusal ?? 0;
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -3264,7 +3286,16 @@ export const DedupEntry: MessageFns<DedupEntry> = {
 };
 
 function createBaseDedupResult(): DedupResult {
-  return { clientSequence: 0, version: 0, previous: 0, committed: false, participants: 0, found: false, bucket: 0 };
+  return {
+    clientSequence: 0,
+    version: 0,
+    previous: 0,
+    committed: false,
+    participants: 0,
+    found: false,
+    bucket: 0,
+    fingerprint: 0,
+  };
 }
 
 export const DedupResult: MessageFns<DedupResult> = {
@@ -3289,6 +3320,9 @@ export const DedupResult: MessageFns<DedupResult> = {
     }
     if (message.bucket !== 0) {
       writer.uint32(56).uint32(message.bucket);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(64).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -3362,6 +3396,14 @@ export const DedupResult: MessageFns<DedupResult> = {
             message.bucket = reader.uint32();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3386,6 +3428,7 @@ export const DedupResult: MessageFns<DedupResult> = {
     message.participants = object.participants ?? 0;
     message.found = object.found ?? false;
     message.bucket = object.bucket ?? 0;
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -4471,6 +4514,7 @@ function createBaseVoteRequest(): VoteRequest {
     waitedMs: 0,
     hasNext: false,
     batch: "",
+    fingerprint: 0,
   };
 }
 
@@ -4512,6 +4556,9 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     }
     if (message.batch !== "") {
       writer.uint32(90).string(message.batch);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(96).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -4627,6 +4674,14 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             message.batch = reader.string();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4655,6 +4710,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     message.waitedMs = object.waitedMs ?? 0;
     message.hasNext = object.hasNext ?? false;
     message.batch = object.batch ?? "";
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -4794,6 +4850,7 @@ function createBaseVote(): Vote {
     deleted: 0,
     writes: 0,
     batch: "",
+    fingerprint: 0,
   };
 }
 
@@ -4831,6 +4888,9 @@ export const Vote: MessageFns<Vote> = {
     }
     if (message.batch !== "") {
       writer.uint32(90).string(message.batch);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(96).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -4936,6 +4996,14 @@ export const Vote: MessageFns<Vote> = {
             message.batch = reader.string();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4964,6 +5032,7 @@ export const Vote: MessageFns<Vote> = {
     message.deleted = object.deleted ?? 0;
     message.writes = object.writes ?? 0;
     message.batch = object.batch ?? "";
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -5175,7 +5244,14 @@ export const DecideAck: MessageFns<DecideAck> = {
 };
 
 function createBaseDecisionQuery(): DecisionQuery {
-  return { client: Buffer.alloc(0), clientSequence: 0, coordinatorBucket: 0, bucket: 0, participants: [] };
+  return {
+    client: Buffer.alloc(0),
+    clientSequence: 0,
+    coordinatorBucket: 0,
+    bucket: 0,
+    participants: [],
+    fingerprint: 0,
+  };
 }
 
 export const DecisionQuery: MessageFns<DecisionQuery> = {
@@ -5198,6 +5274,9 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(48).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -5265,6 +5344,14 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
 
             break;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5287,6 +5374,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.participants = object.participants?.map((e) => e) || [];
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
