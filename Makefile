@@ -9,7 +9,7 @@ JEST = NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWar
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \
   $(if $(ORDERED),--ordered $(ORDERED)) $(if $(WATCHERS),--watchers $(WATCHERS)) \
-  $(if $(SLOW),--slow) $(if $(SABOTAGE),--sabotage $(SABOTAGE)))
+  $(if $(SLOW),--slow) $(if $(HOSTILE),--hostile) $(if $(SABOTAGE),--sabotage $(SABOTAGE)))
 
 .PHONY: help
 help: ## List the targets
@@ -45,7 +45,7 @@ test-quick: $(INSTALLED) ## Unit tests of the protocol and its codecs, and the h
 	SUITE=quick $(JEST)
 
 .PHONY: sim
-sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow)
+sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow; HOSTILE=1: a client breaks the protocol)
 	node dist/tools/sim/main.js $(SIM_FLAGS)
 
 .PHONY: sim-ci

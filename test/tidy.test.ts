@@ -37,7 +37,7 @@ const mayImport: Record<string, readonly string[]> = {
     'core',
   ],
   demo: ['harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
-  checkers: ['core'],
+  checkers: ['wire', 'core'],
   sim: ['checkers', 'client', 'transport', 'wire', 'runtime', 'core'],
   bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
   chaos: [

@@ -80,7 +80,7 @@ async function proceed(): Promise<void> {
     for (const address of firstAddresses)
       await attack(address, kind, new Prng(seed).fork(kind), true);
   }
-  while (performance.now() < endMs) {
+  while (kinds.length > 0 && performance.now() < endMs) {
     count += 1;
     // Each attack has its own seed, so that it does not depend on the others.
     const random = new Prng(seed + count);

@@ -17,12 +17,15 @@ import { LARGE_KEY } from './attacks.js';
 import { randomMethod, randomRequest } from './etcd/attacks.js';
 import { EtcdConnection } from './etcd/client.js';
 import type { Counted } from '../checkers/coverage.js';
+import { HostileClient } from './hostile-client.js';
 import { coverage } from './coverage.js';
 
 const MiB = 1024 * 1024;
 /** Operations per second of the normal client. */
 const RATE = 100;
 const KEYS = 1000;
+/** The kind that `HostileClient` sends. The others are names of `ATTACKS`. */
+export const PROTOCOL = 'protocol';
 const PATIENT_MS = 60_000;
 /** Deadline of a probe, because streams and locks do not end by themselves. */
 const PROBE_MS = 500;
@@ -77,18 +80,23 @@ export async function fuzz(
   { seconds, seed, kinds }: FuzzOptions,
   say: (line: string) => void,
 ): Promise<void> {
-  await cluster.start(3);
-  await cluster.settled(3);
+  // Three servers have one log, and need no two-phase commit.
+  const servers = kinds.includes(PROTOCOL) ? 4 : 3;
+  await cluster.start(servers);
+  await cluster.settled(servers);
   const forMs = seconds * 1000;
   const addresses = cluster.daemons.flatMap(({ listen, ports }) => [listen, ports?.http ?? listen]);
   const { certsDir } = cluster;
   const token = await prepareEtcd(cluster);
+  const hostile = kinds.includes(PROTOCOL)
+    ? await HostileClient.of(cluster, new Prng(seed), ['normal 1', 'normal 2', 'normal 3'])
+    : null;
   const workerData: Orders = {
     addresses,
     firstAddresses: [cluster.leader.listen, cluster.servers[0]!.listen],
     seed,
     forMs,
-    kinds,
+    kinds: kinds.filter((kind) => kind !== PROTOCOL),
     hasTls: certsDir !== undefined,
     token,
   };
@@ -99,19 +107,23 @@ export async function fuzz(
   });
   const credentials = credentialsOf(certsDir === undefined ? {} : { certsDir });
   const etcds = cluster.servers.map(({ listen }) => new EtcdConnection(listen, credentials));
-  const [{ latencies, failures }, faults] = await Promise.all([
+  const [{ latencies, failures }, ...found] = await Promise.all([
     work(cluster.clientOptions, etcds, forMs),
     kinds.includes('etcd') ? probe(etcds, new Prng(seed), forMs) : [],
-  ]).finally(() => etcds.forEach((etcd) => etcd.close()));
+    hostile?.run(forMs) ?? [],
+  ]).finally(() => {
+    for (const etcd of etcds) etcd.close();
+    for (const daemon of cluster.daemons) if (!daemon.alive) say(daemon.logTail());
+  });
   coverage.add(await attacks);
   say(`connections from seed ${seed} on (${kinds.join(', ')})`);
   const sorted = latencies.toSorted((a, b) => a - b);
   const at = (part: number): string => (sorted[Math.floor(part * sorted.length)] ?? 0).toFixed(1);
   say(`normal client: ${sorted.length} operations, p50 ${at(0.5)} ms, p99 ${at(0.99)} ms`);
   const dead = cluster.daemons.filter(({ alive }) => !alive);
-  for (const daemon of dead) say(daemon.logTail());
   if (dead.length > 0) throw new Error(`${dead.map(({ name }) => name).join(', ')} ended`);
   for (const [what, count] of failures) say(`${count} times: ${what}`);
+  const faults = found.flat();
   if (faults.length > 0) throw new Error(`requests caused faults:\n${faults.join('\n')}`);
   for (const { name, pid } of cluster.daemons) {
     const bytes = peakBytes(pid);

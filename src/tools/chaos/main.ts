@@ -13,7 +13,7 @@ import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
 import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history.js';
 import { faultMatrix, type MatrixOptions } from './files/matrix.js';
-import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
+import { fuzz, type FuzzOptions, MemoryCells, PROTOCOL } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
 import { Islands } from './islands.js';
@@ -26,6 +26,8 @@ import { kills, pauses, stalls, underFaults } from './scenarios.js';
 import { cutPeers, deafServer, onIslands } from './unheard.js';
 import { burst } from './burst.js';
 import { coverage, FAULTS } from './coverage.js';
+
+const FUZZ_KINDS = [...Object.keys(ATTACKS), PROTOCOL];
 
 type FuzzFlags = Omit<FuzzOptions, 'kinds'> & { kinds?: string[]; memory: number; tls: boolean };
 
@@ -215,11 +217,11 @@ program
   .description('every port gets what no client should send, beside a normal client')
   .option('--seconds <n>', 'how long', Number, 30)
   .option('--seed <n>', 'of the first connection; each has the next one', Number, 1)
-  .option('--kinds <names...>', `what is sent: ${Object.keys(ATTACKS).join(', ')}`)
+  .option('--kinds <names...>', `what is sent: ${FUZZ_KINDS.join(', ')}`)
   .option('--memory <mib>', 'hard limit for each process; needs root', Number, 512)
   .option('--tls', 'the cluster has certificates, and half of the connections use TLS', false)
   .action(async ({ memory, tls, ...asked }: FuzzFlags) => {
-    const options = { kinds: Object.keys(ATTACKS), ...asked };
+    const options = { kinds: FUZZ_KINDS, ...asked };
     const cells = new MemoryCells(memory * 2 ** 20);
     say(cells.isHere ? `limit of memory: ${memory} MiB` : 'no right to limit the memory');
     try {

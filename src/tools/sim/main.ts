@@ -34,6 +34,7 @@ const CI_RANGES: readonly Range[] = [
   { count: 60, limits: { slow: true } },
   { count: 60, limits: { slow: true, watchers: 2 } },
   { count: 100, limits: { ordered: 3, watchers: 2 } },
+  { count: 20, limits: { hostile: true, causal: 1, ordered: 1, watchers: 1 } },
   { count: 150, limits: { causal: 3 } },
   { count: 300, limits: {} },
 ];
@@ -49,6 +50,7 @@ interface Flags {
   readonly endless?: true;
   readonly steps?: true;
   readonly slow?: true;
+  readonly hostile?: true;
   readonly faults?: readonly number[];
   readonly chaosMs?: number;
   readonly clients?: number;
@@ -252,7 +254,8 @@ async function runSteps(sabotage: Sabotage): Promise<boolean> {
   return failed === 0;
 }
 
-function limitsOf({ faults, chaosMs, clients, causal, ordered, watchers, slow }: Flags): Limits {
+function limitsOf(flags: Flags): Limits {
+  const { faults, chaosMs, clients, causal, ordered, watchers, slow, hostile } = flags;
   return {
     ...(faults !== undefined && { faults }),
     ...(chaosMs !== undefined && { chaosMs }),
@@ -261,6 +264,7 @@ function limitsOf({ faults, chaosMs, clients, causal, ordered, watchers, slow }:
     ...(ordered !== undefined && { ordered }),
     ...(watchers !== undefined && { watchers }),
     ...(slow !== undefined && { slow }),
+    ...(hostile !== undefined && { hostile }),
   };
 }
 
@@ -281,6 +285,7 @@ async function main(): Promise<boolean> {
     .option('--ordered <n>', 'with so many clients of an ordered namespace', whole)
     .option('--watchers <n>', 'with so many clients that watch hashed keys', whole)
     .option('--slow', 'links or disks stay slow for the whole run')
+    .option('--hostile', 'with a client that breaks the protocol, on at least four servers')
     .option('--sabotage <name>', 'break the code on purpose; all: each must be caught')
     .option('--record', 'with --sabotage all: write the seeds that catch to first-seeds.json')
     .parse();

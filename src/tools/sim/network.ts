@@ -8,8 +8,9 @@ export const LEADER_NODE: Node = 0;
 export const CLIENTS: Node = 100;
 export const CAUSAL_CLIENTS: Node = CLIENTS + 100;
 export const ORDERED_CLIENTS: Node = CLIENTS + 1000;
-/** The only client that sends invalid requests on purpose. */
+/** The only clients that send invalid requests on purpose. */
 export const FORGER_NODE: Node = CLIENTS + 310;
+export const HOSTILE_NODE: Node = CLIENTS + 311;
 const FIRST_PORT = 7000;
 
 /** Returns the address of a machine. It is no name, which the library would look up. */

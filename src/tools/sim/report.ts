@@ -48,6 +48,7 @@ function commandOf({ seed, limits }: RunReport, sabotage: string): string {
     ...(ordered === 0 ? [] : ['--ordered', String(ordered)]),
     ...(watchers === 0 ? [] : ['--watchers', String(watchers)]),
     ...(limits.slow === true ? ['--slow'] : []),
+    ...(limits.hostile === true ? ['--hostile'] : []),
   ];
   if (flags.length === 0) return `make sim SEED=${seed}`;
   return `node dist/tools/sim/main.js --seed ${seed} ${flags.join(' ')}`;

@@ -20,13 +20,14 @@ import {
 } from '../checkers/replicas.js';
 import { WatchHistory } from '../checkers/watches.js';
 import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checkers/transactions.js';
-import { keyIn, Mode } from '../../core/view/namespace.js';
+import { FIRST_ORDERED, keyIn, Mode, namespaceOf } from '../../core/view/namespace.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { BUG, FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { BackupClient } from './clients/backup-client.js';
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
+import { forHostileClient, HOSTILE_KINDS, HostileClient } from './clients/hostile-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
 import { pipeline } from './clients/pipelining-client.js';
 import { PreviousClients } from './clients/previous-clients.js';
@@ -131,6 +132,8 @@ export interface Limits {
   readonly watchers?: number;
   /** Keeps links or disks slow for the whole run: see `withSlowness`. */
   readonly slow?: boolean;
+  /** Adds a `HostileClient`. The other clients then have no users. */
+  readonly hostile?: boolean;
 }
 
 /**
@@ -172,6 +175,7 @@ class Run {
   private previous: PreviousClients | null = null;
   private readonly owners: Owner[] = [];
   private backups: BackupClient | null = null;
+  private hostile: HostileClient | null = null;
 
   constructor(
     private readonly seed: number,
@@ -179,7 +183,8 @@ class Run {
     private readonly limits: Limits,
   ) {
     this.random = new Prng(seed);
-    const any = drawSettings(this.random.fork('settings'));
+    const usual = drawSettings(this.random.fork('settings'));
+    const any = this.hasHostile ? forHostileClient(usual) : usual;
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
     const isPlain = sabotage === HONEST;
     const honest = isPlain ? withSlowAfter(paced, this.random.fork('slow after')) : paced;
@@ -193,7 +198,7 @@ class Run {
     if (loads.chance(0.3)) changeLoads(world, loads);
     const users = this.random.fork('users');
     const hasUsers = sabotage === HONEST ? users.chance(WITH_USERS) : sabotage.users;
-    if (hasUsers === true) world.users = new SimulatedUsers(world, users);
+    if (hasUsers === true && !this.hasHostile) world.users = new SimulatedUsers(world, users);
     const names = {
       keys: named('key', settings.keys),
       accounts: named('account', settings.accounts),
@@ -256,8 +261,9 @@ class Run {
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
     const { ordered = 0, watchers = 0 } = this.limits;
-    const impossible = ordered + watchers > 0 ? LYING_DISK_KINDS : [];
+    const impossible = ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : [];
     coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
+    if (this.hasHostile) coverage.expect(...HOSTILE_KINDS);
     coverage.expect('fault long move', 'fault contention', 'fault stops');
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
@@ -287,8 +293,28 @@ class Run {
     this.beginWatchers();
     this.beginRangeOwner();
     this.beginBackups();
+    this.beginHostile();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
     return new Faults(world, random.fork('faults'), settings, only, this.sabotage.faults);
+  }
+
+  private get hasHostile(): boolean {
+    return this.limits.hostile ?? this.sabotage.hostile ?? false;
+  }
+
+  private beginHostile(): void {
+    if (!this.hasHostile) return;
+    const { causal, ordered, watchers } = this.limits;
+    const spaces = causal ? [CAUSAL_NAMESPACE, BRIEF_NAMESPACE] : [];
+    if (watchers) spaces.push(spaces.length + 1);
+    if (ordered) spaces.push(FIRST_ORDERED);
+    if (this.owners.some((one) => one instanceof OrderedOwner)) spaces.push(FIRST_ORDERED + 1);
+    this.hostile = new HostileClient(
+      this.world,
+      this.random.fork('hostile'),
+      this.play.keys,
+      spaces,
+    );
   }
 
   private beginPipelines(): void {
@@ -323,6 +349,7 @@ class Run {
     const forger = new ContextForger(world, drawn.fork('forger'), isOver);
     world.onCausal = (server, { records }) => {
       for (const record of records.filter((one) => one.writer === server && !isLost(one))) {
+        if (namespaceOf(record.key) !== CAUSAL_NAMESPACE) continue;
         causal.took(record, world.wallMs);
         forger.took(record);
       }
@@ -447,7 +474,7 @@ class Run {
     await world.clock.pass(settings.chaosMs);
     faults.end();
     this.healing = true;
-    if (this.ordered !== null) {
+    if (this.ordered !== null || this.hasHostile) {
       world.leader.steer({ rateBytes: 0 });
       world.pageRecords = LARGE_PAGE;
     }
@@ -610,7 +637,7 @@ class Run {
   private judge(): void {
     const { history, violations, play, settings } = this;
     const { accounts, lists, counters, sums } = play;
-    violations.push(...this.checkBackups());
+    violations.push(...this.checkBackups(), ...(this.hostile?.judge() ?? []));
     violations.push(...this.checkAnswered(), ...this.checkSettings());
     violations.push(...checkLastWrites(history));
     const { violations: found, undecided } = checkHistory(history, accounts);

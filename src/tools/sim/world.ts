@@ -17,7 +17,15 @@ import { Clock, ProcessClock } from './clock.js';
 import { type Codec, codecOf } from './codec.js';
 import { Disk } from './disk.js';
 import { type LeaderProcess, Leaders, type LeaderWorld } from './leader-process.js';
-import { addressOf, CLIENTS, FORGER_NODE, LEADER_NODE, Network, type Node } from './network.js';
+import {
+  addressOf,
+  CLIENTS,
+  FORGER_NODE,
+  HOSTILE_NODE,
+  LEADER_NODE,
+  Network,
+  type Node,
+} from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import { type ProcessSabotage, ServerProcess, type ServerWorld } from './server-process.js';
 import { locationOf, leaderSettingsOf, type Settings } from './settings.js';
@@ -399,7 +407,8 @@ export class World implements ServerWorld, LeaderWorld {
   private isCounted(from: Node, { snapshot, context }: Operation): boolean {
     // Servers forward the operations of clients, and send the steps of snapshots themselves.
     if (from < CLIENTS) return snapshot !== null;
-    return from !== FORGER_NODE && (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
+    if (from === FORGER_NODE || from === HOSTILE_NODE) return false;
+    return (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
   }
 
   /**

@@ -46,6 +46,22 @@ export class EtcdConnection {
     });
   }
 
+  /** Sends one request to a method that streams its answers, and resolves to the first of them. */
+  first<Request, Response>(
+    method: Callable<Request, Response>,
+    request: Request,
+  ): Promise<Response> {
+    const stream = this.stream(method);
+    const timer = setTimeout(() => stream.cancel(), this.timeoutMs);
+    stream.end(request);
+    return new Promise<Response>((resolve, reject) => {
+      stream.once('data', resolve).on('error', reject);
+    }).finally(() => {
+      clearTimeout(timer);
+      stream.cancel();
+    });
+  }
+
   stream<Request, Response>(
     method: Callable<Request, Response>,
     metadata = new Metadata(),

@@ -33,6 +33,22 @@ export const COMMIT: readonly Sabotage[] = [
     install: () => wrap(KeyLocks.prototype, 'holder', () => undefined),
   },
   {
+    name: 'decide-by-number',
+    breaks: 'D3: a decision also resolves the intents of other requests with the same number',
+    hostile: true,
+    settings: (drawn) => ({ ...contended(drawn), servers: 4, clients: 2, disk: drawn.disk }),
+    install: () =>
+      wrap(Participant.prototype, 'onDecide', (original, self, [decision]) => {
+        original(decision);
+        for (const held of self['held'].values()) {
+          const { client, clientSequence, version, transaction } = held.intent;
+          if (client !== decision.client || clientSequence !== decision.clientSequence) continue;
+          const { coordinatorBucket } = transaction!;
+          if (held.decided === null) original({ ...decision, coordinatorBucket, version });
+        }
+      }),
+  },
+  {
     name: 'youngest-first',
     breaks: 'T1: the youngest transaction gets a key, so that old ones starve',
     contention: true,

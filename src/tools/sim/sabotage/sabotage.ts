@@ -32,6 +32,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly rangeOwner?: boolean;
   /** True if a client must take backups. Other sabotages run without it. */
   readonly backups?: boolean;
+  /** True if a `HostileClient` is needed. */
+  readonly hostile?: boolean;
   /** True if a `LongMove` is needed. Other sabotages run without it. */
   readonly longMove?: boolean;
   /** True if a `Contention` is needed. Other sabotages run without it. */
