@@ -240,7 +240,7 @@ async function remove(
     buckets,
     bucketsLost,
     mayHaveCausalWrites,
-    older: older.map((one) => ({ unfinished: false, ...one })),
+    older: [...older],
   };
   if (!dryRun) {
     done(null, { ...answer, preview: undefined });

@@ -277,16 +277,16 @@ function lossLines(removed: Removed, { dryRun, acceptDataLoss }: RemoveOptions):
       'until it returns, or is removed with --accept-data-loss';
   const [goes, is] = dryRun ? ['would go', 'would be'] : ['go', 'are'];
   return [
-    ...older.map(({ server, buckets, records, unfinished }) => {
+    ...older.map(({ server, buckets, records }) => {
       const most = plural(records, 'record');
-      const copy = unfinished
-        ? `the unfinished copy on ${server}, whose records may be missing or older (about ${most})`
-        : `the copy on ${server}, which may be older (at least ${most})`;
+      const copy = `the copy on ${server}, which may be older (at least ${most})`;
       return `${plural(buckets, 'bucket')} ${goes} on from ${copy}`;
     }),
     ...(bucketsLost === 0
       ? []
-      : [`${plural(bucketsLost, 'bucket')} ${is} lost entirely: no live server has a copy`]),
+      : [
+          `${plural(bucketsLost, 'bucket')} ${is} lost entirely: no live server has a complete copy`,
+        ]),
     ...(mayHaveCausalWrites ? [causal] : []),
   ];
 }

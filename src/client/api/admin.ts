@@ -156,8 +156,6 @@ export interface Removed extends Planned {
     readonly server: string;
     readonly buckets: number;
     readonly records: number;
-    /** True if the copies were still being made or compared: any record may be missing or older. */
-    readonly unfinished: boolean;
   }[];
 }
 

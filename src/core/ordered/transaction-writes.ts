@@ -58,7 +58,7 @@ interface MovedKey {
   readonly key: Key;
   readonly from: LeaseId;
   readonly to: LeaseId;
-  /** The transaction that moves it. Absent if the row is restored or rebuilt. */
+  /** The transaction that moves it. Absent if the row is restored. */
   readonly revision?: Revision;
 }
 
@@ -288,7 +288,7 @@ function effectsOf({ value }: KeyVersion, former: Former | null): number {
 }
 
 /** Returns the rows that change because keys get other leases. */
-export function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): EntryWrite[] {
+function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): EntryWrite[] {
   const rows: EntryWrite[] = [];
   const held = new Map<LeaseId, LeaseRow>();
   const note = (lease: LeaseId, key: Key, value: Uint8Array | null): void => {

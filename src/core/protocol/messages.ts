@@ -529,7 +529,7 @@ export interface HeldCopy {
   readonly exact: boolean;
 }
 
-/** True for a copy whose records may be missing or older. It has no position in the log. */
+/** True for a copy whose records may be missing or older. No log continues from it (D6). */
 export function isUnfinished({ last }: HeldCopy): boolean {
   return last === 0;
 }

@@ -3,7 +3,6 @@ import { EntryRun } from '../protocol/entry-run.js';
 import type { ReplicationContext } from './replication-context.js';
 import {
   type Ballot,
-  ballotEpoch,
   type Epoch,
   makeBallot,
   NOBODY,
@@ -115,7 +114,7 @@ export class LogCheck {
     if (this.isWaiting) return false;
     const [source, best] = this.best;
     // An answer that brings nothing new is not followed by a request, or requests would multiply.
-    if (best.isTruncated || this.mayLackRecords) this.giveUp(source);
+    if (best.isTruncated) this.giveUp(source);
     else if (best.run === null) {
       if (wasWaiting) this.ask();
     } else if (from === source) {
@@ -137,15 +136,6 @@ export class LogCheck {
 
   private get isAlone(): boolean {
     return this.leads && this.row.replicas.length === 1;
-  }
-
-  /**
-   * True when the log was founded again after this copy, which may be an `UnfinishedCopy`. If a
-   * learner is ahead, the disk is an old one, and entries would not bring the missing records.
-   */
-  private get mayLackRecords(): boolean {
-    const { state, row } = this;
-    return this.isAlone && state.life > 0 && ballotEpoch(state.newestBallot) < row.founded;
   }
 
   private get asked(): Ordinal[] {

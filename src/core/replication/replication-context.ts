@@ -34,8 +34,6 @@ export interface ReplicationContext extends ServerContext {
   onDigestEntry(state: ReplicaState, entry: Entry): void;
   /** Calls `flush` of the role at the end of this batch of inputs. */
   markDirty(role: Flushed): void;
-  /** Returns a new value for `ReplicaMeta.life`. */
-  transferNumber(): number;
   /** See `PaceMonitor`. */
   readonly pace: { onSent(): void };
   /** See `CausalServer`. */

@@ -17,7 +17,6 @@ import {
 import { Serving, type ServedPrimary } from '../operations/serving.js';
 import { Primary } from '../replication/primary.js';
 import type { Recovered } from './log-replay.js';
-import { UnfinishedCopy } from './unfinished-copy.js';
 import {
   acknowledge,
   APPLIED_AT_ONCE,
@@ -75,10 +74,6 @@ export class Replicas {
   private readonly queued = new Set<ServedPrimary>();
   /** Logs of secondaries with entries to apply. */
   private readonly lagging = new Set<ReplicaState>();
-  /** Logs that continue from an unfinished copy, until it is made a complete one. */
-  private readonly unfinished = new Map<LogId, UnfinishedCopy>();
-  /** The log that was given up last. Records that are left of it expire by its clock. */
-  private forgotten: Pick<ReplicaState, 'clock'> | null = null;
   /** Logs whose check is running. */
   private readonly checking = new Set<LogId>();
   /** Logs given up since the last checkpoint. */
@@ -451,7 +446,7 @@ export class Replicas {
     const { self, view } = this.host;
     // The check of a log whose records are being deleted has yet to begin.
     const rows = Array.from(this.running.logs.values()).filter(({ log }) => {
-      return this.checking.has(log) || !this.byLog.has(log) || this.unfinished.has(log);
+      return this.checking.has(log) || !this.byLog.has(log);
     });
     const logs = rows.flatMap((row) => {
       if (!row.replicas.includes(self)) return [];
@@ -567,7 +562,6 @@ export class Replicas {
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { log: id } = row;
     const { self } = this.host;
-    if (this.awaitsUnfinished(row)) return wait;
     if (!this.isGivingUp(row)) this.discard(row);
     // `onGaveUp` takes the role later.
     if (this.isGivingUp(row)) return wait;
@@ -626,38 +620,6 @@ export class Replicas {
     return isOurs ? wait : shared;
   }
 
-  /**
-   * Keeps an unfinished copy if the log was founded again on this server alone, after the copy was
-   * made (D6). Returns true while the role has to wait for that.
-   */
-  private awaitsUnfinished(row: LogRow): boolean {
-    const { host, unfinished } = this;
-    const { log, buckets, replicas, founded } = row;
-    if (replicas.length > 1 || replicas[0] !== host.self) {
-      unfinished.delete(log);
-      return false;
-    }
-    if (unfinished.has(log)) return true;
-    const replica = this.byLog.get(log);
-    if (isComplete(replica?.state) || ballotEpoch(replica?.state.newestBallot ?? 0) >= founded) {
-      return false;
-    }
-    if (this.isGivingUp(row) || !this.hasRecords(buckets)) return false;
-    if (replica !== undefined) this.endRoles(replica);
-    const kept = replica?.state.isPartial === true ? replica.state : this.emptyState(row);
-    const isWanted = (): boolean => unfinished.get(log) === copy && this.running.logs.has(log);
-    const copy: UnfinishedCopy = new UnfinishedCopy(kept, host, isWanted, (meta) => {
-      unfinished.delete(log);
-      const { state } = this.add(this.emptyState(row));
-      state.load(meta);
-      state.verified = replica?.state.verified ?? false;
-      state.clock.hear(host.now);
-      this.takeRole(rowOf(this.running, log)!, true, null);
-    });
-    unfinished.set(log, copy);
-    return true;
-  }
-
   private carryTo({ id, received }: ReplicaState): void {
     if (this.carried.records === 0) return;
     received.records += this.carried.records;
@@ -671,7 +633,7 @@ export class Replicas {
     const { view, now } = this.host;
     const clocks = Array.from(this.byLog.values(), ({ state }) => state.clock.at(now));
     const state = new ReplicaState(log, buckets, view.parameters);
-    state.clock.set(Math.max(this.forgotten?.clock.at(now) ?? 0, ...clocks), now);
+    state.clock.set(Math.max(0, ...clocks), now);
     return state;
   }
 
@@ -768,7 +730,6 @@ export class Replicas {
     this.endRoles(replica);
     replica.state.dropDerived();
     this.byLog.delete(replica.state.id);
-    this.forgotten = replica.state;
     this.gaveUp.add(replica.state.id);
   }
 

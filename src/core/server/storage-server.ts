@@ -798,7 +798,7 @@ export class StorageServer implements ReplicationContext {
   }
 
   /** Unique across incarnations. A restart forgets earlier offers. */
-  transferNumber(): number {
+  private transferNumber(): number {
     return this.incarnation * 2 ** 32 + this.awaited.nextToken();
   }
 

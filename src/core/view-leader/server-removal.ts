@@ -2,6 +2,7 @@ import type { NextView } from './next-view.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { type Heartbeat, type HeldCopy, isUnfinished } from '../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.js';
+import { hasBucket } from '../view/bucket-spans.js';
 import { groupOf } from '../view/log-layout.js';
 import { hasCausal } from '../view/namespace.js';
 import {
@@ -20,8 +21,6 @@ export interface OlderCopies {
   readonly server: string;
   readonly buckets: number;
   readonly records: number;
-  /** Set if the copies are unfinished, so that any record may be missing or older. */
-  readonly unfinished?: true;
 }
 
 /** What the removal of a server does to the buckets. */
@@ -29,7 +28,7 @@ export interface Removed {
   readonly ok: true;
   /** Buckets that have a replica on it. */
   readonly buckets: number;
-  /** Buckets that begin again, empty, because no live server has a copy. */
+  /** Buckets that begin again, empty, because no live server has a complete copy. */
   readonly lost: number;
   readonly older: readonly OlderCopies[];
   /** Set if it may have causal writes that no other server has. */
@@ -63,6 +62,8 @@ interface Orphan {
   readonly survivors: Survivors | null;
   /** True when the survivors hold former logs, which they still have to end. */
   readonly isEnding: boolean;
+  /** Number of its buckets that the survivors have. The others begin empty. */
+  readonly kept: number;
 }
 
 /**
@@ -124,7 +125,7 @@ export class ServerRemoval {
 
   /**
    * Takes the server out of the view. Where it has the only reliable copy, that loss must be
-   * accepted: the bucket continues from the most complete copy that a live server has, and begins
+   * accepted: the bucket continues from the newest complete copy that a live server has, and begins
    * empty only if there is none (D6). With the loss accepted, the server cannot come back, and
    * causal namespaces no longer wait for writes that only it has; otherwise these arrive if it
    * does. `dryRun`: only returns what would be lost.
@@ -231,48 +232,39 @@ export class ServerRemoval {
     const copies = new Map<LogId, Map<Ordinal, HeldCopy>>();
     for (const { ordinal } of live) {
       for (const copy of this.leader.reports.get(ordinal)?.copies ?? []) {
+        if (isUnfinished(copy)) continue;
         const known = copies.get(copy.log) ?? new Map<Ordinal, HeldCopy>();
         copies.set(copy.log, known.set(ordinal, copy));
       }
     }
     const survivorsIn = (log: LogId): Survivors | null => survivorsOf(copies.get(log) ?? new Map());
-    const isComplete = ({ log }: { log: LogId }): boolean => survivorsIn(log)?.unfinished === false;
+    const isComplete = ({ log }: { log: LogId }): boolean => copies.has(log);
     return only.map((row) => {
       const group = groupOf(row, only);
       const former = group.some(isComplete) ? undefined : row.ending?.find(isComplete);
-      // Copies that agree on one former log may differ in another, so a single server ends them.
-      const best = former === undefined ? null : survivorsIn(former.log);
-      const isThere = ({ log }: { log: LogId }): boolean =>
-        copies.get(log)?.has(best!.replicas[0]!) === true;
-      // If it lacks one of them, that must not cost a new log the records that another server has.
-      const isLost = ({ log }: LogRow): boolean => {
-        const own = copies.get(log)?.get(best!.replicas[0]!)?.records ?? 0;
-        return (survivorsIn(log)?.records ?? 0) > own;
-      };
-      if (best === null || (!row.ending!.every(isThere) && group.some(isLost))) {
-        return { row, survivors: survivorsIn(row.log), isEnding: false };
+      if (former === undefined) {
+        const survivors = survivorsIn(row.log);
+        return { row, survivors, isEnding: false, kept: survivors ? row.buckets.length : 0 };
       }
-      const records = row === group[0] ? best.records : 0;
-      const survivors = { ...best, replicas: best.replicas.slice(0, 1), records };
-      return { row, survivors, isEnding: true };
+      // Copies that agree on one former log may differ in another, so a single server ends them.
+      const { replicas, records } = survivorsIn(former.log)!;
+      const held = row.ending!.filter(({ log }) => copies.get(log)?.has(replicas[0]!));
+      const kept = row.buckets.filter((one) => held.some(({ buckets }) => hasBucket(buckets, one)));
+      const survivors = { replicas: replicas.slice(0, 1), records: row === group[0] ? records : 0 };
+      return { row, survivors, isEnding: true, kept: kept.length };
     });
   }
 
   private outcome(buckets: number, orphans: readonly Orphan[]): Removed {
     const older = new Map<string, OlderCopies>();
-    for (const { row, survivors } of orphans) {
+    for (const { survivors, kept } of orphans) {
       const first = survivors?.replicas[0];
       if (survivors === null || first === undefined) continue;
       const server = this.draft.member(first)?.id ?? String(first);
-      const { unfinished } = survivors;
-      const name = `${first} ${unfinished}`;
-      const { buckets: before = 0, records = 0 } = older.get(name) ?? {};
-      const sum = { buckets: before + row.buckets.length, records: records + survivors.records };
-      older.set(name, { server, ...sum, ...(unfinished && { unfinished }) });
+      const { buckets: before = 0, records = 0 } = older.get(server) ?? {};
+      older.set(server, { server, buckets: before + kept, records: records + survivors.records });
     }
-    const lost = bucketsIn(
-      orphans.flatMap(({ row, survivors }) => (survivors === null ? row : [])),
-    );
+    const lost = orphans.reduce((sum, { row, kept }) => sum + row.buckets.length - kept, 0);
     return { ok: true, buckets, lost, older: Array.from(older.values()) };
   }
 
@@ -327,13 +319,11 @@ export class ServerRemoval {
 
 /** Describes the losses, for people. */
 function lossesOf({ lost, older }: Removed): string {
-  const parts = older.map(({ server, buckets, records, unfinished }) => {
-    const copy = unfinished
-      ? `the unfinished copy on server ${server}, whose records may be missing or older (about`
-      : `the copy on server ${server}, which may be older (at least`;
-    return `${buckets} buckets would resume from ${copy} ${records} records)`;
+  const parts = older.map(({ server, buckets, records }) => {
+    const copy = `the copy on server ${server}, which may be older`;
+    return `${buckets} buckets would resume from ${copy} (at least ${records} records)`;
   });
-  if (lost > 0) parts.push(`${lost} would be lost entirely, as no live server has a copy`);
+  if (lost > 0) parts.push(`${lost} would be lost entirely, as no live server has a complete copy`);
   return parts.join('; ');
 }
 
@@ -342,7 +332,6 @@ export interface Survivors {
   /** The replica set from then on; the first has the longest log. */
   readonly replicas: readonly Ordinal[];
   readonly records: number;
-  readonly unfinished: boolean;
 }
 
 /**
@@ -350,15 +339,12 @@ export interface Survivors {
  * highest sequence. It has everything that was committed before that ballot (Raft §5.4.1).
  *
  * Other copies are in sync with it if they end with the same ballot, so that both are prefixes of
- * one primary's log, and reach its commit point. Unfinished copies come last, the one with the most
- * records first, and none is in sync with another. Returns null if there is no copy.
+ * one primary's log, and reach its commit point. Returns null if there is no copy.
  */
 export function survivorsOf(copies: ReadonlyMap<Ordinal, HeldCopy>): Survivors | null {
   const [best, ...others] = Array.from(copies).toSorted(
     ([, one], [, other]) =>
-      other.ballot - one.ballot ||
-      other.last - one.last ||
-      (isUnfinished(one) ? other.records - one.records : Number(other.exact) - Number(one.exact)),
+      other.ballot - one.ballot || other.last - one.last || Number(other.exact) - Number(one.exact),
   );
   if (best === undefined) return null;
   const [first, { ballot, commitPoint, records, exact }] = best;
@@ -367,5 +353,5 @@ export function survivorsOf(copies: ReadonlyMap<Ordinal, HeldCopy>): Survivors |
     const isInSync = copy.ballot === ballot && copy.last >= commitPoint;
     if (isInSync && exact && copy.exact) replicas.push(server);
   }
-  return { replicas, records, unfinished: isUnfinished(best[1]) };
+  return { replicas, records };
 }

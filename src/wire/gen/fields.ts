@@ -757,7 +757,6 @@ export const FIELDS = {
     server: [1, 'string'],
     buckets: [2, 'uint32'],
     records: [3, 'uint64'],
-    unfinished: [4, 'bool'],
   },
   ChangeViewRequest: {
     servers: [1, 'string', 'repeated'],

@@ -6,8 +6,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { type KeyRange, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
 import { FormerVersions } from '../../../src/core/ordered/former-versions.js';
-import { MixedRows } from '../../../src/core/ordered/mixed-rows.js';
-import { newerRow, Row } from '../../../src/core/ordered/rows.js';
+import { Row } from '../../../src/core/ordered/rows.js';
 import { entryBytes } from '../../../src/core/protocol/entry.js';
 import { changesIn, isTransaction } from '../../../src/core/records/history-block.js';
 import { type Cluster, entriesIn, text } from '../cluster.js';
@@ -176,19 +175,6 @@ test.each([false, true])(
     expect(lookups.mock.calls.length).toBeLessThan(100);
   },
 );
-
-test('an unfinished copy gets the rows by which new keys are found (D6)', () => {
-  const cluster = filled();
-  holdSweeps();
-  const steps = [removal(), put(nameOf(7), 'new')];
-  const { revision } = settled(cluster, asked(transaction(steps)))!.ordered!;
-  const { store } = cluster.node(1);
-  const name = newerRow(nameOf(7), revision);
-  store.remove(0, PREFIX + name);
-  const mixed = new MixedRows(store, 0, PREFIX);
-  for (const record of store.page(0, PREFIX, Infinity).records) mixed.visit(record);
-  expect([rowsIn(cluster, name), rowsIn(cluster, Row.newer)]).toEqual([1, 1]);
-});
 
 test('a second large delete waits for the sweep, while leases are renewed and end', () => {
   const cluster = filled();

@@ -137,7 +137,7 @@ describe('a log whose buckets are to part', () => {
     if (which === 'former') expect(harness.logs()[0]!.ending![0]!.log).toBe(logs[0]);
   });
 
-  test('keeps records that only another server has, if two logs were to end together (D6)', () => {
+  test('counts a log as lost that was to end together with one that has a copy (D6)', () => {
     const harness = founded(3);
     harness.leader.namespaces.create('other', Mode.Strong, 0, 4);
     harness.pass(500);
@@ -157,10 +157,10 @@ describe('a log whose buckets are to part', () => {
     harness.copies.set(3, [{ ...unfinished, log: other.log }]);
     for (const server of [2, 3]) harness.alive.set(server, 1);
     harness.pass(3000);
-    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true });
-    harness.pass(100);
-    const primaries = [first!, second!].map(({ buckets }) => harness.view.rows[buckets[0]!]!);
-    expect(primaries.map(({ replicas }) => replicas)).toEqual([[2], [3]]);
+    expect(harness.operator.remove('id 1', false, true)).toMatchObject({
+      lost: second!.buckets.length,
+      older: [{ server: 'id 2', buckets: first!.buckets.length }],
+    });
   });
 
   test('continues from its own best copy if it was split while its primary was dead (D6)', () => {

@@ -130,7 +130,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     expect(harness.logs().map(({ replicas }) => replicas.join())).toEqual(['2,3', '3']);
   });
 
-  test('continues from the largest unfinished copy if there is no other, and says so', () => {
+  test('continues from a complete copy or begins empty, and a dry run says which', () => {
     const harness = alone();
     const unfinished = (records: number): HeldCopy[] =>
       copiesOf(harness, 0, 0).map((one) => ({ ...one, records, exact: false }));
@@ -143,12 +143,14 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     harness.pass(50);
     const refused = harness.operator.remove('id 1', false);
     expect(refused.ok ? '' : refused.message).toMatch(
-      /the unfinished copy on server id 3, whose records may be missing or older/,
+      /32 would be lost entirely, as no live server has a complete copy/,
     );
-    const older = [{ server: 'id 3', buckets: 32, records: 700, unfinished: true }];
-    expect(harness.operator.remove('id 1', true)).toMatchObject({ lost: 0, older });
-    harness.pass(50);
-    expect(harness.logs().map(({ replicas }) => replicas)).toEqual([[3]]);
+    for (const isDryRun of [true, false]) {
+      expect(harness.operator.remove('id 1', true, isDryRun)).toMatchObject({
+        lost: 32,
+        older: [],
+      });
+    }
   });
 
   test('waits until every live server has said what it has', () => {

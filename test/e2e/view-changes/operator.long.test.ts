@@ -96,7 +96,7 @@ describe('a server with the only in-sync copies is gone permanently (D6)', () =>
     expect(await countRecords(cluster)).toBe(RECORDS);
   });
 
-  test('an unfinished copy is kept, and copied to the next server', async () => {
+  test('buckets with only an unfinished copy begin empty, as the dry run says', async () => {
     const cluster = newCluster(temporaryDirectory(), ['--replicas', '1', '--min-in-sync', '1']);
     await cluster.start(1);
     await cluster.settled(1);
@@ -111,20 +111,13 @@ describe('a server with the only in-sync copies is gone permanently (D6)', () =>
     });
     await first?.kill();
     await untilDown(cluster, [first!]);
-    const said = await carriedOut(cluster, 'server', 'remove', idOf(first), '--accept-data-loss');
-    const [, kept] = /from the unfinished copy on .* \(about (\d+) records?\)/.exec(said) ?? [];
-    const count = async (): Promise<number> => {
-      const read = await Promise.all(keys.map((key) => client.get(key)));
-      return read.filter((one) => one?.value).length;
-    };
-    expect(await count()).toBe(Number(kept));
-    await carriedOut(cluster, 'settings', 'set', 'rebalance-rate=0');
-    await cluster.addServer();
-    await carriedOut(cluster, 'server', 'drain', idOf(cluster.servers[1]));
-    await cluster.waitForStatus('the end of the drain', WAIT_MS, ({ members }) => {
-      return members.some(({ member, buckets }) => member?.drained === true && buckets === 0);
-    });
-    expect(await count()).toBe(Number(kept));
+    for (const flag of ['--dry-run', '--accept-data-loss']) {
+      const said = await carriedOut(cluster, 'server', 'remove', idOf(first), flag);
+      expect(said).toMatch('lost entirely: no live server has a complete copy');
+      expect(said).not.toMatch('may be older');
+    }
+    await client.set('new', 'value');
+    expect(await client.count()).toBe(1);
   });
 });
 

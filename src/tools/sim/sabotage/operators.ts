@@ -27,8 +27,8 @@ export const OPERATORS: readonly Sabotage[] = [
         original(only, live).map(({ row, survivors }) => {
           // A server with a copy would keep it if it were among the new replicas.
           const empty = live.find(({ ordinal }) => !survivors?.replicas.includes(ordinal));
-          const chosen = empty && { replicas: [empty.ordinal], records: 0, unfinished: false };
-          return { row, survivors: chosen ?? null, isEnding: false };
+          const chosen = empty && { replicas: [empty.ordinal], records: 0 };
+          return { row, survivors: chosen ?? null, isEnding: false, kept: 0 };
         }),
       ),
   },

@@ -103,8 +103,6 @@ export interface OlderCopies {
   server: string;
   buckets: number;
   records: number;
-  /** True if the copies were still being made or compared, so any record may be missing or older. */
-  unfinished: boolean;
 }
 
 export interface ChangeViewRequest {
@@ -1375,7 +1373,7 @@ export const RemoveServerResponse: MessageFns<RemoveServerResponse> = {
 };
 
 function createBaseOlderCopies(): OlderCopies {
-  return { server: "", buckets: 0, records: 0, unfinished: false };
+  return { server: "", buckets: 0, records: 0 };
 }
 
 export const OlderCopies: MessageFns<OlderCopies> = {
@@ -1388,9 +1386,6 @@ export const OlderCopies: MessageFns<OlderCopies> = {
     }
     if (message.records !== 0) {
       writer.uint32(24).uint64(message.records);
-    }
-    if (message.unfinished !== false) {
-      writer.uint32(32).bool(message.unfinished);
     }
     return writer;
   },
@@ -1432,14 +1427,6 @@ export const OlderCopies: MessageFns<OlderCopies> = {
             message.records = longToNumber(reader.uint64());
             continue;
           }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
-            message.unfinished = reader.bool();
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1460,7 +1447,6 @@ export const OlderCopies: MessageFns<OlderCopies> = {
     message.server = object.server ?? "";
     message.buckets = object.buckets ?? 0;
     message.records = object.records ?? 0;
-    message.unfinished = object.unfinished ?? false;
     return message;
   },
 };
