@@ -1,7 +1,7 @@
 // Backups from the rows of one cluster through a stream of blocks into another one.
 import { PassThrough } from 'node:stream';
 
-import { describe, expect, jest, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 
 import { Backup } from '../../src/cli/backup/backup.js';
 import { blocksOf } from '../../src/cli/backup/blocks.js';
@@ -16,15 +16,13 @@ import { Operation } from '../../src/core/common/operation.js';
 import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { HOLD_MS, only, type OrderedRequest, RAISE } from '../../src/core/common/ordered.js';
 import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
-import { blockRow, doubtRowOf, NO_DOUBT, Row, valueRow } from '../../src/core/ordered/rows.js';
-import { SpaceRows } from '../../src/core/ordered/space-rows.js';
+import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
 import { DamagedBucket, damageMark } from '../../src/core/protocol/outbox.js';
 import { Right, type User } from '../../src/core/view/access.js';
 import { DEFAULT_NAMESPACE, FIRST_ORDERED } from '../../src/core/view/namespace.js';
 import { NO_VIEW, type View } from '../../src/core/view/view.js';
 import { textOf } from '../../src/tools/checkers/ordered-model.js';
 import type { Cluster } from '../core/cluster.js';
-import { rowOf, viewOf } from '../core/views.js';
 import * as fc from '../support/properties.js';
 import {
   ALL,
@@ -40,7 +38,6 @@ import {
   SMALL_BLOCKS,
   stateOf,
   transaction,
-  withSmallPages,
 } from '../core/ordered/namespace.js';
 
 const NEWEST = 45;
@@ -353,97 +350,21 @@ test.each([blockRow(2), blockRow(14), blockRow(42), Row.state, valueRow('often',
   },
 );
 
-test.each([true, false])(
-  'a backup says that it may have the keys of a lost delete: %j',
-  async (isEarly) => {
-    const from = source();
-    const whole = await verify(sourceOf(await save(from)));
-    const doubt = doubtRowOf({ ...NO_DOUBT, final: 9 }).value!;
-    for (const { store } of from.nodes.values()) {
-      if (isEarly)
-        for (const row of [Row.sweep, Row.openSweep]) store.put(0, damageMark(PREFIX + row));
-      else store.put(0, { key: PREFIX + Row.doubt, value: doubt, version: 1 });
-    }
-    // The snapshot comes before the primary writes the rows again.
-    const held = jest.spyOn(SpaceRows.prototype, 'replacements').mockReturnValue([]);
-    for (const row of isEarly ? [Row.sweep, Row.openSweep] : []) {
-      from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + row));
-    }
-    from.pass(100);
-    const notes: string[] = [];
-    const bytes = await save(from, undefined, notes).finally(() => held.mockRestore());
-    expect(notes).toContainEqual(expect.stringMatching(/last large delete .*may have its keys/));
-    expect((await verify(sourceOf(bytes))).records).toBe(whole.records);
-  },
-);
-
-test('a backup lacks the keys of a suspended delete once it is resumed', async () => {
-  const removal = (start: string, end: string) =>
-    transaction([{ type: 'delete', range: { start, end }, countOnly: true }]);
-  let release = holdSweeps();
-  const from = withSmallPages([
-    transaction(Array.from('abcdefghijk', (key) => put(key, ''))),
-    removal('a', 'f'),
-    transaction([put('z', 'v'.repeat(2000))]),
-  ]);
-  const lead = (epoch: number, replicas: number[]): void => {
-    const row = rowOf(epoch, replicas, [...new Set([...replicas, 3])]);
-    const { namespaces } = from.node(1).machine.view;
-    from.adopt({ ...viewOf(epoch, row, [1, 2, 3]), namespaces });
-    from.pass(8000);
-  };
-  const saved = async (): Promise<string> => {
-    const to = await restored(from, FLOOR);
-    return keysOf(answerOf(to, 1, asked(read()))).join('');
-  };
-  from.pass(300);
-  for (const row of [Row.sweep, Row.openSweep, blockRow(2)]) {
-    for (const server of [1, 2]) from.node(server).store.damaged.add(PREFIX + row);
-  }
-  from.lost = (message) => message.from === 3 || message.to === 3;
-  lead(3, [2, 1]);
-  lead(4, [1, 2]);
-  for (const one of [removal('b', 'c'), removal('e', 'j')]) answerOf(from, 1, asked(one));
-  expect(await saved().finally(release)).toBe('cdjkz');
-  from.pass(600);
-  release = holdSweeps();
-  from.lost = () => false;
-  from.pass(8000);
-  lead(5, [1, 2, 3]);
-  const { present } = await partsOf(await save(from).finally(release));
-  expect(present).toEqual(['j 0', 'k 0', 'z 2000']);
-  from.pass(600);
-  expect(await saved()).toBe('jkz');
-});
-
-test('the history in a backup begins where a lost key was replaced', async () => {
-  const from = source(14);
-  for (const { store } of from.nodes.values()) store.put(0, damageMark(`${PREFIX}held`));
-  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', `${PREFIX}held`));
-  from.pass(100);
-  const healing = transaction([{ ...put('held', 'new'), countOnly: true } as never]);
-  const { version } = from.run(1, asked(healing))!;
-  from.run(1, asked(transaction([put('often', 'later')])));
-  expect(await verify(sourceOf(await save(from)))).toMatchObject({ damaged: 0 });
-  const to = await restored(from, FLOOR);
-  expect(answerOf(to, 1, asked(read(ALL, version - 1)))?.code).toBe(Code.Compacted);
-  const [before, after] = [from, to].map((one) => answerOf(one, 1, asked(read(ALL, version))));
-  expect(keysOf(after)).toEqual(keysOf(before));
-  expect(keysOf(after)).toContain('held');
-});
-
-test('a backup takes a lost state from its spare', async () => {
+test.each([
+  ['often', 'key often'],
+  [Row.state, 'the history'],
+  [blockRow(42), 'the history'],
+  [Row.sweep, 'the last large delete of namespace ordered; the backup may have its keys'],
+])('a backup names the lost row %j, and has the intact keys (D7)', async (row, named) => {
   const from = source();
-  const whole = await partsOf(await save(from));
-  // The snapshot comes before the primary writes the state again.
-  const held = jest.spyOn(SpaceRows.prototype, 'replacements').mockReturnValue([]);
-  for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + Row.state));
-  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + Row.state));
+  const keys = keysOf(from.run(1, asked(read()))).filter((key) => key !== row);
+  for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + row));
+  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + row));
   from.pass(100);
-  const bytes = await save(from).finally(() => held.mockRestore());
-  expect(from.node(1).machine.isLost(PREFIX + Row.state)).toBe(true);
-  expect(await verify(sourceOf(bytes))).toMatchObject({ damaged: 0 });
-  expect(await partsOf(bytes)).toEqual(whole);
+  const notes: string[] = [];
+  await save(from, undefined, notes);
+  expect(notes).toContainEqual(expect.stringContaining(`because of damage: ${named}`));
+  expect(keysOf((await restored(from, FLOOR)).run(1, asked(read())))).toEqual(keys);
 });
 
 test('a damaged key at the end of a page does not hide the keys before it', async () => {

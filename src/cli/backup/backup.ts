@@ -23,7 +23,7 @@ import { CommandError, Exit } from '../exit-code.js';
 import { printable } from '../output.js';
 import { ClusterSnapshot, SnapshotGone } from './cluster-snapshot.js';
 import { recordsIn } from './contents.js';
-import { BrokenHistory, HealedHistory, HistoryReader } from './history-reader.js';
+import { BrokenHistory, HistoryReader } from './history-reader.js';
 import type { BackupSink } from './storage.js';
 
 /** Limits of one page of a causal namespace: records, and bytes of their keys and values. */
@@ -50,8 +50,6 @@ export class Backup {
   private readonly writer: BlockWriter;
   /** Ordered namespaces whose history is damaged. */
   private readonly broken = new Set<number>();
-  /** By namespace: see `HealedHistory`. */
-  private readonly wholeFrom = new Map<number, number>();
 
   constructor(
     private readonly client: KvsClient,
@@ -73,12 +71,9 @@ export class Backup {
         await this.attempt();
         break;
       } catch (error) {
-        // Keys may be healed during every attempt, so the second time the history is left out.
-        if (error instanceof HealedHistory && !this.wholeFrom.has(error.namespace)) {
-          this.wholeFrom.set(error.namespace, error.oldest);
-        } else if (error instanceof BrokenHistory) this.broken.add(error.namespace);
+        if (error instanceof BrokenHistory) this.broken.add(error.namespace);
         else if (!isPassing(error)) throw error;
-        else if (attempt >= ATTEMPTS + this.broken.size + this.wholeFrom.size) {
+        else if (attempt >= ATTEMPTS + this.broken.size) {
           const what = `${ATTEMPTS} attempts have failed, the last one because ${error.message}`;
           throw new CommandError('UNAVAILABLE', what, 'see `kvs-client status`', Exit.Unavailable);
         }
@@ -108,8 +103,7 @@ export class Backup {
       const omitted: number[] = [];
       for (const { number, name, history } of spaces) {
         if (history === undefined) continue;
-        const [isBroken, wholeFrom] = [this.broken.has(number), this.wholeFrom.get(number)];
-        const reader = new HistoryReader(snapshot, view, number, isBroken, wholeFrom);
+        const reader = new HistoryReader(snapshot, view, number, this.broken.has(number));
         if (await reader.open()) {
           for await (const part of reader.parts()) await this.write({ history: part });
         } else {
@@ -132,9 +126,7 @@ export class Backup {
       // The damage may be in the number, so only a namespace that was deleted does not count.
       if (view.namespaces.get(namespaceOf(stored))?.deleted === true) continue;
       const what = describeRecord(stored, view, (key) => printable(fromBinary(key)));
-      places.add(
-        plainKey(stored).startsWith(Row.openSweep) ? `${what}; the backup may have its keys` : what,
-      );
+      places.add(plainKey(stored) === Row.sweep ? `${what}; the backup may have its keys` : what);
     }
     for (const place of places) this.callbacks.note(`left out because of damage: ${place}`);
     return places.size;

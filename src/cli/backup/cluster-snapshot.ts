@@ -114,15 +114,6 @@ export class ClusterSnapshot {
     return found;
   }
 
-  /** Returns a record, or its spare if it is lost. Throws SnapshotGone. */
-  async recordOrSpare(bucket: BucketId, key: Key, spare: Key): Promise<StoredRecord | undefined> {
-    const [record] = (await this.read(bucket, { keys: [key] })).records;
-    if (record === undefined || isIntact(record)) return record;
-    const found = (await this.read(bucket, { keys: [spare] })).records.find(isIntact);
-    if (found === undefined) this.onLost(key);
-    return found;
-  }
-
   /** Notes a stored key that the backup lacks. */
   readonly onLost = (key: Key): void => {
     if (this.damaged.size < DAMAGED_KEYS) this.damaged.add(key);

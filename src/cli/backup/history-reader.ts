@@ -3,12 +3,9 @@ import { FIRST_REVISION, type KeyVersion, type Revision } from '../../core/commo
 import {
   APART,
   BEFORE_KEYS,
-  doubtedBy,
   firstIn,
   hasValue,
   isHidden,
-  isStandIn,
-  isUnknown,
   keyOfNewest,
   leaseIn,
   newestRow,
@@ -16,10 +13,7 @@ import {
   revisionOfPart,
   Row,
   type SpaceState,
-  spareRow,
   type Sweep,
-  sweepRows,
-  unpackDoubt,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -55,17 +49,6 @@ export class BrokenHistory extends Error {
   }
 }
 
-/** The history has versions that are lost or in doubt. It is whole from revision `oldest` on. */
-export class HealedHistory extends BrokenHistory {
-  constructor(
-    namespace: number,
-    readonly oldest: Revision,
-  ) {
-    super(namespace);
-    this.message = `the history of namespace ${namespace} lacks versions before revision ${oldest}`;
-  }
-}
-
 /** A version whose value may still be `APART`. */
 interface Found extends KeyVersion {
   readonly loggedBytes: number;
@@ -90,7 +73,6 @@ export class HistoryReader {
   private state: SpaceState | null = null;
   private sweep: Sweep | null = null;
   private oldest: Revision = 0;
-  private doubted: Revision = 0;
 
   constructor(
     private readonly snapshot: ClusterSnapshot,
@@ -98,8 +80,6 @@ export class HistoryReader {
     private readonly namespace: number,
     /** True after a BrokenHistory: only the present keys and the leases are read. */
     private readonly isBroken: boolean,
-    /** See `HealedHistory`. */
-    private readonly wholeFrom: Revision = 0,
   ) {
     this.prefix = keyIn(namespace, '');
     this.bucket = bucketOf(this.prefix, view);
@@ -107,25 +87,19 @@ export class HistoryReader {
 
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
-    const [row, doubt, restore] = await Promise.all([
-      this.sparedRow(Row.state),
-      this.sparedRow(Row.doubt).then(unpackDoubt),
-      this.sparedRow(Row.restore),
-    ]);
-    const [latest, open] = sweepRows(doubt.suspended.length);
-    const sweep = await this.sparedRow(open, latest);
-    this.doubted = doubtedBy(doubt);
+    const rows = await this.rowsNamed([Row.restore, Row.state, Row.sweep]);
+    const [row, sweep] = [rows.get(Row.state), rows.get(Row.sweep)];
     this.sweep = sweep === undefined ? null : unpackSweep(sweep);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;
     // The transactions of a backup follow each other without a gap.
-    this.oldest = Math.max(compacted, gaps.at(-1)?.end ?? 0, this.wholeFrom);
+    this.oldest = Math.max(compacted, gaps.at(-1)?.end ?? 0);
     if (this.isBroken) {
       this.oldest = Math.max(revision, this.sweep?.revision ?? 0);
       for await (const { modified } of this.newestKeys())
         this.oldest = Math.max(this.oldest, modified);
     }
-    return restore === undefined;
+    return !rows.has(Row.restore);
   }
 
   /** Yields the parts in order. Throws BrokenHistory or SnapshotGone. */
@@ -158,27 +132,17 @@ export class HistoryReader {
   /** Yields the keys of the oldest revision that were replaced since, and then the present ones. */
   private async *keys(): AsyncGenerator<Found> {
     const { oldest } = this;
-    let wholeFrom = oldest;
-    // A history from the first transaction on has every version, also the lost ones.
+    // A history from the first transaction on has every version.
     for await (const changed of oldest === 0 ? [] : this.laterChanges()) {
-      for (const { name, former, row } of changed) {
+      for (const { name, former } of changed) {
         if (former.length === 0) continue;
-        const version = unpackFormer(former);
-        const { revision, created } = version;
-        if (created === 0 && revision <= oldest) continue;
-        if (isStandIn(version) || isUnknown(version, { doubted: this.doubted })) {
-          wholeFrom = Math.max(wholeFrom, unpackFormer(row.subarray(STAMP_BYTES)).revision);
-        } else if (revision <= oldest) yield foundIn(name, former, false);
+        const { revision, created } = unpackFormer(former);
+        if (created > 0 && revision <= oldest) yield foundIn(name, former, false);
       }
     }
-    if (wholeFrom > oldest) throw new HealedHistory(this.namespace, wholeFrom);
     for await (const found of this.newestKeys()) {
       if (this.state === null && !this.isBroken) throw new BrokenHistory(this.namespace);
       const isOldest = found.modified <= oldest && !isHidden(this.sweep, found, oldest);
-      // A key that is in doubt is saved, because nothing else can read its value.
-      if (found.modified < this.doubted && (found.present || isOldest)) {
-        this.snapshot.onLost(this.prefix + Row.openSweep);
-      }
       if (found.present ? !this.isInChange(found) : isOldest) yield found;
     }
   }
@@ -268,12 +232,6 @@ export class HistoryReader {
       const isNewest = row !== undefined && unpackVersion(key, row).modified === modified;
       return [{ version: versionToWire({ ...version, value }), present: present || isNewest }];
     };
-  }
-
-  private async sparedRow(name: string, spare = spareRow(name)): Promise<Uint8Array | undefined> {
-    const { snapshot, bucket, prefix } = this;
-    const record = await snapshot.recordOrSpare(bucket, prefix + name, prefix + spare);
-    return record && bare(record);
   }
 
   private async rowsNamed(names: readonly string[]): Promise<Map<string, Uint8Array>> {

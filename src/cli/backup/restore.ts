@@ -40,7 +40,6 @@ import {
   versionFloorOf,
   versionsAhead,
 } from './restore-plan.js';
-import { startOver } from './start-over.js';
 import type { BackupSource } from './storage.js';
 
 /** Most times that one command is sent to the view leaders. */
@@ -228,13 +227,7 @@ export class Restore {
     const backup = this.idOf(number);
     const first = { backup, oldest: saved.oldest, keys: [], changes: [], leases: [] };
     const isClosed =
-      history !== undefined &&
-      (await keys.inside.restore({ ...first, isLast: false }).catch(nullIf('COMPACTED')));
-    if (isClosed === null) {
-      this.callbacks.note(`what namespace ${name} has of this backup is damaged: starting over`);
-      const later = await startOver(this.client, keys.space, (text) => this.callbacks.note(text));
-      return this.open({ saved, name }, await this.inside.wholeView(later));
-    }
+      history !== undefined && (await keys.inside.restore({ ...first, isLast: false }));
     if (isClosed) {
       this.histories.set(number, keys.inside);
       return epoch;

@@ -235,7 +235,8 @@ async function countOf({ keys }: Keys): Promise<number | null> {
   try {
     return await keys.count();
   } catch (error) {
-    if ((error as Partial<KvsError>).code === 'NOT_ALLOWED') return null;
+    const { code } = error as Partial<KvsError>;
+    if (code === 'NOT_ALLOWED' || code === 'DAMAGED') return null;
     throw error;
   }
 }

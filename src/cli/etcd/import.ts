@@ -61,7 +61,7 @@ export class EtcdImport {
       if (!(error instanceof KvsError) || known === undefined) throw error;
       if (error.code === 'INVALID') throw this.refusal('NOT_EMPTY', 'has a part of other data');
       if (error.code !== 'COMPACTED') throw error;
-      note('etcd has changed since the last import, or its remains are damaged: starting over');
+      note('etcd has changed since the last import: starting over');
       await startOver(this.client, known, note);
       await this.close();
     }

@@ -83,7 +83,7 @@ export interface Lease extends AsyncDisposable {
 export interface LeaseInfo {
   /** Names the lease within its namespace. */
   readonly id: LeaseId;
-  /** Time in ms from the last renewal to the end. 0 in a list if every copy is damaged. */
+  /** Time in ms from the last renewal to the end. */
   readonly ttlMs: number;
   /** Time in ms after which the lease ends if it is not renewed. */
   readonly remainingMs: number;

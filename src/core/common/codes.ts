@@ -164,7 +164,9 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'write or delete the key, or run `kvs-client restore FILE --existing keep`',
+    'start all servers; then write or delete the key, or run `kvs-client restore FILE --existing ' +
+      'keep`; an ordered namespace must first be backed up and deleted: see "Lost keys" in ' +
+      'docs/operating.md',
   ),
   [Code.DiskFull]: row(
     'DISK_FULL',

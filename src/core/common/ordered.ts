@@ -219,7 +219,7 @@ export type OrderedRequest =
       readonly under?: HeldLock;
       /** Results that exceed the answer end early: see `restAt`. Otherwise they are refused. */
       readonly isPaged?: boolean;
-      /** Puts and deletes return previous versions without values, and replace lost keys (D7). */
+      /** Puts and deletes return previous versions without values. */
       readonly isBare?: boolean;
       /** Watchers receive the changes of each step, as in etcd: see `Change.versions`. */
       readonly isStepwise?: boolean;

@@ -23,7 +23,7 @@ import {
 } from '../common/ordered.js';
 import { compared, numberOf, Page, Room, signOf } from './page.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
-import { covers, deletionOf, including, NO_RANGES } from '../records/range-lists.js';
+import { deletionOf, including, NO_RANGES } from '../records/range-lists.js';
 
 export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
 type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
@@ -197,10 +197,8 @@ export class Evaluation {
       case 'delete':
       case 'clear':
         return yield* this.delete(step);
-      case 'put': {
-        const isNew = !step.keepsValue && !step.keepsLease && this.replacesLost(step, step.key);
-        return this.put(step, isNew ? undefined : yield* this.now.get(step.key));
-      }
+      case 'put':
+        return this.put(step, yield* this.now.get(step.key));
       case 'add':
         return this.add(step, yield* this.now.get(step.key));
       case 'expire':
@@ -208,21 +206,10 @@ export class Evaluation {
     }
   }
 
-  /** True if the key is lost, and the step need not return it. The step then heals it (D7). */
-  private replacesLost(step: KeyStep, key: Key): boolean {
-    const isBlind = this.isBare(step) || ('countOnly' in step && step.countOnly);
-    return isBlind && this.isLost(key) && !this.changed.has(key);
-  }
-
   /** True if the result of a write has no values. */
   private isBare({ type }: KeyStep): boolean {
     if (type === 'put' || type === 'delete') return this.transaction.isBare === true;
     return type === 'expire' || type === 'clear';
-  }
-
-  /** True if the base has lost the key, and no earlier step has deleted it with a large range. */
-  private isLost(key: Key): boolean {
-    return this.base.isLost?.(key) === true && !covers(this.deleted, key);
   }
 
   private put(step: StepOf<'put'>, before: KeyVersion | undefined): StepResult | null {
@@ -264,18 +251,14 @@ export class Evaluation {
     const versions: KeyVersion[] = [];
     let listed = this.listed;
     const visit = (version: KeyVersion): boolean => {
-      const isLost = this.isBare(step) && !changed.has(version.key) && this.isLost(version.key);
-      versions.push(isLost ? deletionOf(version.key, 0) : version);
+      versions.push(version);
       if (step.type === 'clear') return versions.length < LIMITS.clearedKeys;
       if (one === null && !changed.has(version.key))
         listed += Math.ceil(version.key.length / LISTED_BYTES);
       return listed <= this.large.listedKeys;
     };
-    if (one !== null && this.replacesLost(step, one)) visit(deletionOf(one, 0));
-    else yield* this.now.walk(step.range, visit);
-    // A retry does not see the lost keys that the first attempt has passed.
-    const isLarge = listed > this.large.listedKeys || this.large.counts?.has(this.steps.length);
-    if (step.type === 'delete' && isLarge === true) {
+    yield* this.now.walk(step.range, visit);
+    if (step.type === 'delete' && listed > this.large.listedKeys) {
       this.deletedKey ??= versions.find(({ key }) => !changed.has(key))?.key ?? null;
       return yield* this.deleteLarge(step);
     }
@@ -298,7 +281,7 @@ export class Evaluation {
   private *deleteLarge(step: StepOf<'delete'>): Reading<StepResult | null> {
     const { range, countOnly } = step;
     const { changed, grown, now, steps } = this;
-    const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range, true));
+    const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range));
     const page = new Page(
       this.isBare(step) ? WITHOUT_VALUES : PLAIN_READ,
       this.room,
@@ -324,9 +307,7 @@ export class Evaluation {
     const version = { key, value, created, modified, writes: writes + 1, lease };
     this.changed.set(key, version);
     this.written.push(version);
-    // Counts have a lost key already.
-    if (before === undefined && !this.grown.delete(key) && !this.isLost(key))
-      this.grown.set(key, 1);
+    if (before === undefined && !this.grown.delete(key)) this.grown.set(key, 1);
     this.writers.push(this.steps.length);
   }
 

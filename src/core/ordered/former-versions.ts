@@ -2,25 +2,20 @@ import { type CacheBudget, CachedMap } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import type { KeyVersion, Revision, Space } from '../common/ordered.js';
 import { type ChangedRow, recordsIn } from '../records/history-block.js';
-import { DamagedBucket, LostVersion } from '../protocol/outbox.js';
-import { deletionOf } from '../records/range-lists.js';
+import { DamagedBucket } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
-import { lostVersion } from './page.js';
 import {
   APART,
   beyondGaps,
   blockRow,
-  type Former,
   hasValue,
   isHidden,
-  isStandIn,
-  isUnknown,
   newestRow,
   type BlockPosition,
   type SpaceState,
   unpackFormer,
 } from './rows.js';
-import { DoubtedVersion, doubtOf, type SpaceRows, versionFrom } from './space-rows.js';
+import { type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Approximate memory of a change beside its name and its rows. */
 const CHANGE_BYTES = 300;
@@ -52,7 +47,6 @@ export class FormerVersions {
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
    * if that is not in the history any more. `row`: a committed row of the key, without its stamp.
    * `isBare`: a large value is not read, and left empty. Throws DamagedBucket.
-   * A key that is in doubt at that revision, or has only a stand-in, is a `lostVersion`.
    */
   at(
     space: Space,
@@ -62,21 +56,19 @@ export class FormerVersions {
     isBare = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
-    const { sweep, doubted } = this.rows.stateOf(space, true);
+    const { sweep } = this.rows.stateOf(space, true);
     let found = row;
     let later = Infinity;
     while (found !== null && found.length > 0) {
       const version = unpackFormer(found);
-      if (isStandIn(version)) return this.standInAt(space, key, revision, version);
       if (version.revision >= later) {
         const why = `the history of a key is damaged at revision ${later}`;
         throw new DamagedBucket(space.bucket, why);
       }
       later = version.revision;
       if (version.revision <= revision) {
-        const { lease, created } = version;
+        const { lease } = version;
         if (isHidden(sweep, { key, modified: later, lease }, revision)) return undefined;
-        if (later < doubted && created > 0) return lostVersion(key, doubtOf(space, key), lease);
         return isBare ? versionFrom(key, found, () => APART) : this.versionIn(space, key, found);
       }
       // The oldest of them is the last one.
@@ -88,39 +80,18 @@ export class FormerVersions {
     return undefined;
   }
 
-  private standInAt(
-    space: Space,
-    key: Key,
-    revision: Revision,
-    { revision: modified, created, lease, writes }: Former,
-  ): KeyVersion | undefined {
-    // A resumed tombstone does not hide a `doubtedStandIn`, because a delete has counted it (D4).
-    const isDoubted = writes > 0;
-    const sweep = isDoubted ? null : this.rows.stateOf(space, true).sweep;
-    const isKnown = modified <= revision;
-    if (isKnown && (created === 0 || isHidden(sweep, { key, modified, lease }, revision)))
-      return undefined;
-    const why = 'was lost to damage and replaced since; read it at a later revision';
-    const Loss = isDoubted ? DoubtedVersion : LostVersion;
-    const loss = new Loss(space.bucket, why, space.prefix + newestRow(key));
-    if (!isKnown) throw loss;
-    return lostVersion(key, loss, lease);
-  }
-
   /** Returns the committed row of a key. That of a deletion only matters before it. */
   private rowAt(space: Space, key: Key, revision: Revision): Uint8Array | null {
     const { rows } = this;
-    if (rows.hidesLost(space, key, true)) return rows.standInOf(space, key, true);
     const isLater = revision >= rows.stateOf(space, true).deleted;
     return isLater ? rows.committed(space, newestRow(key)) : rows.rowOf(space, newestRow(key));
   }
 
-  /** Returns the version that a transaction replaced, or undefined. It has no value if lost. */
+  /** Returns the version that a transaction replaced, or undefined. */
   replacedBy(space: Space, place: BlockPosition, key: Key): KeyVersion | undefined {
     const { former } = this.changesOf(space, place).get(newestRow(key)) ?? {};
     if (former === undefined || !hasValue(former)) return undefined;
-    const isLost = isUnknown(unpackFormer(former), this.rows.stateOf(space, true));
-    return isLost ? deletionOf(key, 0) : this.versionIn(space, key, former);
+    return this.versionIn(space, key, former);
   }
 
   /** False if the history shows that a transaction changed a key that did not exist before. */

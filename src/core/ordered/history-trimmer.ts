@@ -4,7 +4,6 @@ import type { Operation } from '../common/operation.js';
 import { answerAt, type Revision, type Space } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { changesWith, Effect, summaryOf } from '../records/history-block.js';
-import { packed } from '../records/packing.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { namespaceOf } from '../view/namespace.js';
@@ -13,18 +12,13 @@ import {
   beyondGaps,
   blockRow,
   deletedRow,
-  isStandIn,
   keyOfNewest,
   packState,
   readableFrom,
   revisionOfPart,
   Row,
-  searchedUpTo,
   type SpaceState,
-  standInRow,
-  sweepRow,
   unpackFormer,
-  unpackSweep,
   unpackVersion,
   valueRow,
   watchableAfter,
@@ -160,9 +154,8 @@ export class HistoryTrimmer {
     const whenFull = this.whenFull.get(space.prefix)?.historyBytes ?? Infinity;
     if (state.historyBytes > Math.min(space.historyBytes, whenFull + SPARE_BYTES)) return true;
     if (!this.isSweepTooLarge(space, state)) return false;
-    // Parts leave the history in order, each with the transaction that deleted its keys. Those of
-    // a resumed tombstone may follow those of any later one.
-    return state.doubt.resumed !== null || state.trimmed < state.sweep!.revision;
+    // Parts leave the history in order, each with the transaction that deleted its keys.
+    return state.trimmed < state.sweep!.revision;
   }
 
   /** Removes the oldest blocks that are not kept. Returns true if there may be more. */
@@ -174,7 +167,7 @@ export class HistoryTrimmer {
     const held = this.heldIn(space);
     const removed: EntryWrite[] = [];
     const remove = (first: Revision): void => {
-      if (first > searchedUpTo(state.doubt)) removed.push({ key: blockRow(first), value: null });
+      if (first > 0) removed.push({ key: blockRow(first), value: null });
     };
     let next = state;
     let removedBytes = 0;
@@ -187,24 +180,10 @@ export class HistoryTrimmer {
       const first = beyondGaps(next, next.trimmed) + 1;
       const name = blockRow(first);
       const isWhole = growing !== first || !isGrowing;
-      if (isWhole && rows.isLost(space, name)) {
-        // The rows that only this block names stay, and `historyBytes` still counts them.
-        const last = this.lastOfBlock(space, first);
-        // It stays as long as any block, because a replica that is down may have a copy.
-        const isDue = last <= next.compacted || this.isOldAfter(space, beyondGaps(next, last));
-        if (stays(last, !isDue)) break;
-        remove(next.kept);
-        remove(first);
-        next = { ...next, compacted: Math.max(next.compacted, last), trimmed: last, kept: 0 };
-        if (next.block === first) next = { ...next, block: 0, blockBytes: 0 };
-        continue;
-      }
       const block = isWhole ? rows.peekCommitted(space, name) : null;
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
-      // Revisions were skipped after it if it was lost for a while: see `SpaceRows.afterLoss`.
-      const own = first - 1 + count;
-      const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
+      const last = first - 1 + count;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
       if (stays(last, last > next.compacted && !isOld)) break;
       remove(next.kept);
@@ -234,26 +213,6 @@ export class HistoryTrimmer {
     return this.log.isDiskFull && parts > trimmedParts;
   }
 
-  /** True if the block that follows a revision is lost, or has begun before the history. */
-  private isOldAfter(space: KeptSpace, revision: Revision): boolean {
-    const { rows } = this.spaces;
-    const name = blockRow(revision + 1);
-    if (rows.isLost(space, name)) return true;
-    const block = rows.peekCommitted(space, name);
-    return block !== null && summaryOf(block).firstMs < this.log.clockMs - space.historyMs;
-  }
-
-  /** Returns the revision before the next block. `known`: one in the present block. */
-  private lastOfBlock(space: Space, known: Revision): Revision {
-    const { rows } = this.spaces;
-    const state = rows.stateOf(space, true);
-    for (let last = known; ; last += 1) {
-      if (last >= state.revision || beyondGaps(state, last) > last) return last;
-      const name = blockRow(last + 1);
-      if (rows.isLost(space, name) || rows.peekCommitted(space, name) !== null) return last;
-    }
-  }
-
   /**
    * Removes the oldest part if its transaction was removed. Returns true if there may be more. The
    * parts of the compacted transaction lose only their values, so that a watch can start with it.
@@ -264,12 +223,8 @@ export class HistoryTrimmer {
     const trimmedParts = state.trimmedParts + 1;
     if (trimmedParts > rows.stateOf(space, true).parts) return false;
     const name = blockRow(-trimmedParts);
-    const isLost = rows.isLost(space, name);
-    const part = isLost ? null : rows.newest(space, name);
-    // A lost part is no later than the latest range tombstone, unless that one is resumed.
-    if (isLost && state.doubt.resumed !== null && !this.log.isDiskFull) return false;
-    const latest = isLost ? rows.newest(space, sweepRow(state)) : null;
-    const revision = part ? revisionOfPart(part) : latest ? unpackSweep(latest).revision : 0;
+    const part = rows.newest(space, name);
+    const revision = part ? revisionOfPart(part) : 0;
     if (revision > state.trimmed) return false;
     if (revision > watchableAfter(state)) return this.removeValues(space, state);
     const removed: EntryWrite[] = [{ key: name, value: null }];
@@ -285,7 +240,7 @@ export class HistoryTrimmer {
     const number = Math.max(this.stripped.get(space.prefix) ?? 0, state.trimmedParts) + 1;
     if (number > rows.stateOf(space, true).parts) return false;
     const name = blockRow(-number);
-    const part = rows.isLost(space, name) ? null : rows.newest(space, name);
+    const part = rows.newest(space, name);
     if (part !== null && revisionOfPart(part) > state.trimmed) return false;
     this.stripped.set(space.prefix, number);
     const value = part && namesOf(part, number);
@@ -299,7 +254,6 @@ export class HistoryTrimmer {
   /** True if the first transaction of the newest block is old, so the next one begins a block. */
   private isLong(space: KeptSpace, first: Revision): boolean {
     const { rows } = this.spaces;
-    if (first > 0 && rows.isLost(space, blockRow(first))) return true;
     const block = first === 0 ? null : rows.peekCommitted(space, blockRow(first));
     if (block === null) return false;
     return summaryOf(block).firstMs < this.log.clockMs - space.historyMs * PART;
@@ -309,7 +263,7 @@ export class HistoryTrimmer {
    * Adds the rows that are not needed without the block: those of deleted keys, and large values
    * that were replaced. Returns the size of the latter.
    */
-  endOf(space: Space, block: Uint8Array, removed: EntryWrite[], wanted = ALL_ROWS): number {
+  private endOf(space: Space, block: Uint8Array, removed: EntryWrite[], wanted = ALL_ROWS): number {
     const { Deletes, ReplacesLarge } = Effect;
     const { rows } = this.spaces;
     let bytes = 0;
@@ -317,15 +271,10 @@ export class HistoryTrimmer {
       const key = keyOfNewest(name);
       if ((effects & wanted & Deletes) !== 0) {
         const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
-        const { deleted, compacted } = rows.stateOf(space, false);
-        const oldest = Math.min(compacted, this.heldIn(space));
-        const isLost = rows.isLost(space, deletedRow(name));
-        const newest = isLost ? standInRow(deleted, false) : rows.newest(space, deletedRow(name));
-        const last = newest && unpackFormer(newest);
-        // A lost row may be that of a later deletion, before which the key is not absent (O1).
-        if (last?.revision === modified || (isStandIn(last) && last!.revision <= oldest)) {
+        const newest = rows.newest(space, deletedRow(name));
+        if (newest !== null && unpackFormer(newest).revision === modified) {
           removed.push({ key: deletedRow(name), value: null });
-        } else if (isLost) removed.push({ key: deletedRow(name), value: packed([], newest!) });
+        }
       }
       if ((effects & ReplacesLarge) === 0) continue;
       const { apartBytes, revision } = unpackFormer(former);

@@ -2,9 +2,7 @@ import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { KeySegments, KeySegment } from './key-segments.js';
-import { isLostVersion } from './page.js';
-import type { RangeReader, Vantage } from './range-reader.js';
-import { DoubtedVersion, type SpaceRows } from './space-rows.js';
+import type { RangeReader } from './range-reader.js';
 
 /** Former revisions whose counts a segment keeps: one for each listing that is under way. */
 const FORMER_COUNTS = 16;
@@ -14,14 +12,12 @@ const MOST_KNOWN = 256;
 const STEP_KEYS = 4096;
 
 /** What to count. */
-export interface Counting extends Vantage {
+export interface Counting {
   readonly range: KeyRange;
   /** A committed one. */
   readonly revision: Revision;
   /** The count ends early after this time, monotonic ms. */
   readonly untilMs: number;
-  /** See `Need`. */
-  readonly isForDelete?: boolean;
 }
 
 /** A range has `sum` keys before `rest`. Null: these are all. */
@@ -42,7 +38,6 @@ export class KeyCounts {
   private readonly known = new Map<string, Progress>();
 
   constructor(
-    private readonly rows: SpaceRows,
     private readonly reader: RangeReader,
     private readonly host: Pick<ReplicationContext, 'now'>,
     /** Returns null while keys are added without transactions. */
@@ -55,9 +50,8 @@ export class KeyCounts {
    */
   count(space: Space, counting: Counting, done: (count: number | null) => void): void {
     const { range, revision, untilMs } = counting;
-    // The retry of a delete also counts keys that were in doubt.
-    const name = (counting.isForDelete === true ? 'delete ' : '') + nameOf(space, revision, range);
-    const isKept = this.segmentsOf(space) !== null && this.rows.stateOf(space, true).doubted === 0;
+    const name = nameOf(space, revision, range);
+    const isKept = this.segmentsOf(space) !== null;
     const resume = (progress: Progress | null): void => {
       if (progress !== null && isKept) this.note(name, progress);
       if (progress === null) done(null);
@@ -117,16 +111,17 @@ export class KeyCounts {
     for (let at = segments.indexOf(start); ; at += 1) {
       const segment = segments.all[at];
       if (segment === undefined || segment.start > start) {
-        return segments.load(start, (isWhole, lostUntil) => {
-          if (lostUntil !== null) walkTo(lostUntil);
-          else done(isWhole ? { sum, rest: start } : null);
+        return segments.load(start, (isWhole) => {
+          if (isWhole) done({ sum, rest: start });
+          // The damage may be beyond the range.
+          else walkTo(segment?.start ?? '');
         });
       }
       const isLast = endsRange(segment.end);
       const isWhole = segment.start === start && (!isLast || segment.end === range.end);
       const kept = segment.changedAt <= revision ? segment.count : segment.former?.get(revision);
       if (kept === undefined || (!isWhole && kept > 0)) {
-        return walkTo(segment.end, isWhole && counting.isForDelete !== true ? segment : undefined);
+        return walkTo(segment.end, isWhole ? segment : undefined);
       }
       sum += kept;
       start = segment.end;
@@ -138,16 +133,13 @@ export class KeyCounts {
     const { range, revision, untilMs } = counting;
     let count = 0;
     let rest: Key | null = null;
-    const isInDoubt = this.rows.stateOf(space, true).doubted > 0;
     const visit = (version: KeyVersion): boolean => {
-      const isLost = counting.isForDelete !== true && isLostVersion(version);
-      if (isLost && (isInDoubt || version.damage instanceof DoubtedVersion)) throw version.damage;
       if (count === STEP_KEYS || this.host.now > untilMs) rest = version.key;
       else count += 1;
       return rest === null;
     };
     const onRead = (isWhole: boolean): void => done(isWhole ? count : null, rest);
-    this.reader.read(space, range, revision, visit, onRead, counting);
+    this.reader.read(space, range, revision, visit, onRead);
   }
 }
 

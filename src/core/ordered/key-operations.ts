@@ -17,9 +17,8 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import { isLostVersion } from './page.js';
 import { RESERVED } from './read-sets.js';
-import { type Former, isUnknown, keyWithin, newestRow, valueRow } from './rows.js';
+import { type Former, keyWithin, newestRow, valueRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -63,8 +62,7 @@ export class KeyOperations {
       host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, space.prefix);
       return;
     }
-    const state = spaces.rows.stateOf(space, false);
-    const { revision, sweep } = state;
+    const { revision, sweep } = spaces.rows.stateOf(space, false);
     if (sweep !== null) spaces.sweep(space, [key]);
     const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
@@ -72,9 +70,6 @@ export class KeyOperations {
     const lease = former?.lease ?? 0;
     if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, () => [lease])) return;
     const exists = former !== null && former.created > 0;
-    const isLost = isUnknown(former, state);
-    // Throws, because a condition needs the row.
-    if (isLost && condition !== ConditionKind.None) spaces.rows.bareVersionOf(space, key, false);
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, operation.ifVersion, current)) {
       this.refuse(request, operation, space, current.version);
@@ -88,7 +83,7 @@ export class KeyOperations {
         ? spaces.write(
             operation,
             space,
-            [versionAfter(isLost ? null : former, key, value, revision + 1)],
+            [versionAfter(former, key, value, revision + 1)],
             {},
             [],
             former,
@@ -101,7 +96,6 @@ export class KeyOperations {
   private conditionOf({ condition }: Operation, space: Space, key: Key): ConditionKind {
     if (condition !== ConditionKind.IfMissing) return condition;
     const { rows } = this.spaces;
-    if (rows.isLostKey(space, key)) return ConditionKind.None;
     const { apartBytes = 0, revision = 0 } = rows.formerOf(space, newestRow(key)) ?? {};
     if (apartBytes === 0) return ConditionKind.IfAbsent;
     if (rows.isLost(space, valueRow(key, revision))) return ConditionKind.None;
@@ -133,7 +127,7 @@ export class KeyOperations {
     const before = hasChanged
       ? this.former.at(space, key, revision - 1, undefined, true)
       : undefined;
-    const previous = isLostVersion(before) ? 0 : (before?.modified ?? 0);
+    const previous = before?.modified ?? 0;
     const isDeleted = operation.kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }

@@ -4,7 +4,7 @@ import { LIMITS } from '../common/limits.js';
 import type { StoredRecord } from '../common/operation.js';
 import { isInRange, type KeyRange, type Revision, type Space } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { type Completion, isDamageMark } from '../protocol/outbox.js';
+import type { Completion } from '../protocol/outbox.js';
 import { Effect, headOf, isTransaction, transactionsIn } from '../records/history-block.js';
 import { covers, NO_RANGES } from '../records/range-lists.js';
 import { justAfter } from '../records/scan-pages.js';
@@ -41,11 +41,8 @@ export interface KeySegment extends KeyRange {
   former: Map<Revision, number> | null;
 }
 
-/**
- * `isWhole`: false if records are damaged. `lostUntil`: the end of a range at the start of the load
- * that gets no segment, because it has a lost key, whose revision of creation is unknown.
- */
-type OnLoaded = (isWhole: boolean, lostUntil: Key | null) => void;
+/** `isWhole`: false if records are damaged. */
+type OnLoaded = (isWhole: boolean) => void;
 
 /** A page that is being read for new segments. */
 interface Load {
@@ -58,10 +55,7 @@ interface Load {
   isVoid: boolean;
 }
 
-type Host = Pick<
-  ReplicationContext,
-  'areLost' | 'caches' | 'expect' | 'isLost' | 'noteDamage' | 'outbox' | 'store'
->;
+type Host = Pick<ReplicationContext, 'caches' | 'expect' | 'noteDamage' | 'outbox' | 'store'>;
 
 /**
  * Divides the keys of an ordered namespace into segments with known counts. Every replica keeps
@@ -104,10 +98,7 @@ export class KeySegments implements Cache, DerivedState {
   }
 
   onApplied(write: EntryWrite): void {
-    if (!isTransaction(write)) {
-      if (write.key.startsWith(Row.doubt, this.space.prefix.length)) this.drop();
-      return;
-    }
+    if (!isTransaction(write)) return;
     const { block, effects } = headOf(write);
     // A restore adds keys as block 0. A part moves keys that were deleted before.
     if (block === 0) this.drop();
@@ -146,11 +137,11 @@ export class KeySegments implements Cache, DerivedState {
       if (start === '') return done();
     }
     const bytes = this.bytes;
-    this.load(start, (isWhole, lostUntil) => {
+    this.load(start, (isWhole) => {
       const isEvicted = this.bytes === 0 && bytes > 0;
       this.hasNewGaps ||= !isWhole || !mayRead();
-      if (!isWhole || lostUntil === '' || isEvicted || !mayRead()) done();
-      else this.fill(mayRead, done, lostUntil ?? start);
+      if (!isWhole || isEvicted || !mayRead()) done();
+      else this.fill(mayRead, done, start);
     });
   }
 
@@ -169,30 +160,28 @@ export class KeySegments implements Cache, DerivedState {
     const { host, space, waiting } = this;
     const [start] = waiting.keys();
     if (start === undefined || this.reading !== null) return;
-    const end = (...outcome: Parameters<OnLoaded>): void => {
+    const end = (isWhole: boolean): void => {
       const callbacks = waiting.get(start)!;
       waiting.delete(start);
       this.reading = null;
       try {
-        for (const callback of callbacks) callback(...outcome);
+        for (const callback of callbacks) callback(isWhole);
       } finally {
         this.readNext();
       }
     };
     const state = this.unlessDamaged(() => this.stored().stateOf(space, true));
     const next = this.all[this.indexOf(start)]?.start;
-    if (state === null || (next !== undefined && next <= start)) return end(state !== null, null);
+    if (state === null || (next !== undefined && next <= start)) return end(state !== null);
     const load = { state, changed: new Set<Key>(), changedAt: state.deleted, isVoid: false };
     this.reading = load;
     const onRead = (page: Completion): void => {
-      if (page.type !== 'scanned' || !host.areLost(page.damage)) end(false, null);
-      else if (load.isVoid) end(true, null);
+      if (page.type !== 'scanned') end(false);
+      else if (load.isVoid) end(true);
       else {
         const last = page.more ? `${this.keyOf(page.records.at(-1)!)}\0` : (next ?? '');
-        const lostUntil = this.unlessDamaged(() => {
-          return { key: this.addPage({ start, end: last }, page.records, load) };
-        });
-        end(true, lostUntil === null ? last : lostUntil.key);
+        const add = (): void => this.addPage({ start, end: last }, page.records, load);
+        end(this.unlessDamaged(add) !== null);
       }
     };
     host.outbox.scan(host.expect(onRead), {
@@ -201,27 +190,25 @@ export class KeySegments implements Cache, DerivedState {
       end: next === undefined ? justAfter(space.prefix) : space.prefix + newestRow(next),
       records: LIMITS.scanRecords,
       bytes: PAGE_BYTES,
-      passesDamage: true,
       mayWait: true,
     });
   }
 
-  /** Returns `lostUntil`: see `OnLoaded`. Throws DamagedBucket. */
-  private addPage(range: KeyRange, records: readonly StoredRecord[], load: Load): Key | null {
-    const { sweep, doubted } = load.state;
-    const parts: (KeySegment & { isLost?: boolean })[] = [];
+  /** Throws DamagedBucket. */
+  private addPage(range: KeyRange, records: readonly StoredRecord[], load: Load): void {
+    const { sweep } = load.state;
+    const parts: KeySegment[] = [];
     for (let at = 0; at === 0 || at < records.length; at += SEGMENT_KEYS) {
       const next = records[at + SEGMENT_KEYS];
       const start = parts.at(-1)?.end ?? range.start;
       const end = next === undefined ? range.end : this.keyOf(next);
       parts.push({ start, end, count: 0, changedAt: load.changedAt, former: null });
     }
-    const note = (part: (typeof parts)[0], key: Key, record: StoredRecord): void => {
-      const version = isDamageMark(record) ? null : unpackVersion(key, record.value, STAMP_BYTES);
-      if (version !== null && isHidden(sweep, version)) return;
-      if (version === null || version.modified < doubted) part.isLost = true;
+    const note = (part: KeySegment, key: Key, record: StoredRecord): void => {
+      const version = unpackVersion(key, record.value, STAMP_BYTES);
+      if (isHidden(sweep, version)) return;
       part.count += 1;
-      part.changedAt = Math.max(part.changedAt, version?.created ?? 0);
+      part.changedAt = Math.max(part.changedAt, version.created);
     };
     for (const [at, record] of records.entries()) {
       const key = this.keyOf(record);
@@ -233,8 +220,7 @@ export class KeySegments implements Cache, DerivedState {
       const record = part && this.host.store.peek(bucket, prefix + newestRow(key));
       if (record !== undefined) note(part!, key, record);
     }
-    for (const part of parts) if (part.isLost !== true) this.add(part);
-    return parts[0]!.isLost === true ? parts[0]!.end : null;
+    for (const part of parts) this.add(part);
   }
 
   /** Adds a segment in a gap. */
@@ -298,13 +284,10 @@ export class KeySegments implements Cache, DerivedState {
   /** Returns the rows as the store has them now. */
   private stored(): SpaceRows {
     const { host } = this;
-    const isLost = (key: Key): boolean => host.isLost(key);
     return new SpaceRows(
       () => host.store,
       bare,
       () => 0,
-      undefined,
-      isLost,
     );
   }
 

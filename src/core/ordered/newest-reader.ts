@@ -47,7 +47,7 @@ export class NewestReader {
   }
 
   /**
-   * Takes keys from `start` on into memory, up to `AT_ONCE` or the first large or doubted value.
+   * Takes keys from `start` on into memory, up to `AT_ONCE` or the first large value.
    * `onLoaded` gets false if there are none before that value, or if records are damaged. Calls
    * with the same `start` share one read of the store.
    */
@@ -58,7 +58,7 @@ export class NewestReader {
       begun.waiting.push(onLoaded);
       return;
     }
-    const { sweep, doubted } = this.rows.stateOf(space, true);
+    const { sweep } = this.rows.stateOf(space, true);
     const load: Load = { prefix: space.prefix, changed: new Set(), waiting: [onLoaded] };
     this.loads.set(id, load);
     const done = (isLoaded: boolean): void => {
@@ -74,7 +74,7 @@ export class NewestReader {
         const key = keyOfNewest(name);
         const version = unpackVersion(key, bytes);
         if (key < start || version.value === null || isHidden(sweep, version)) continue;
-        if (version.value === APART || version.modified < doubted) {
+        if (version.value === APART) {
           end = key;
           break;
         }

@@ -20,7 +20,6 @@ import { WindowMap } from '../common/window-map.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
-import { DamagedBucket } from '../protocol/outbox.js';
 import { countedBytes } from '../protocol/slices.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
@@ -32,7 +31,6 @@ import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { Leftovers } from './leftovers.js';
-import { LostSweeps } from './lost-sweeps.js';
 import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
@@ -43,16 +41,13 @@ import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import {
   type BareOf,
-  doubtRowOf,
   type Former,
-  isUnknown,
   newestRow,
   packState,
+  packSweep,
   Row,
   skippedTo,
   type Sweep,
-  sweepRowsOf,
-  withSpares,
 } from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
@@ -92,7 +87,6 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly restores: Restores;
   private readonly sweeps: Sweeps;
   private readonly leftovers: Leftovers;
-  private readonly lostSweeps: LostSweeps;
 
   constructor(
     private readonly log: OrderedLog,
@@ -117,17 +111,12 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
-    this.leftovers = new Leftovers(this, log, this.reader, this.history);
-    this.lostSweeps = new LostSweeps(this.rows, this.reader, host);
+    this.leftovers = new Leftovers(this, log, this.reader);
     this.sweeps = new Sweeps(this, log, host, this.reader, {
       isDelayed: (space) => this.history.delaysSweep(space),
-      onEnded: (space) => {
-        this.leftovers.lookAgain(space);
-        // Before the next large delete, because those may follow each other without a pause.
-        this.endSuspension(space);
-      },
+      onEnded: (space) => this.leftovers.lookAgain(space),
     });
-    this.counts = new KeyCounts(this.rows, this.reader, host, (space) =>
+    this.counts = new KeyCounts(this.reader, host, (space) =>
       this.restores.isUnderWay(space) ? null : log.segmentsOf(space),
     );
     const { newest, former, counts } = this;
@@ -146,21 +135,6 @@ export class OrderedSpaces implements SpaceWriter {
 
   submit(request: number, operation: Operation, bucket: number): void {
     const space = spaceOf(operation, bucket);
-    try {
-      this.dispatch(request, operation, space);
-    } catch (error) {
-      // A state that this primary could not read yet may be replaced, which the request awaits.
-      if (!(error instanceof DamagedBucket) || this.rows.knownRevision(space.prefix) > 0)
-        throw error;
-      if (this.log.mayAct) this.replaceLostState(space);
-      const pending = this.rows.pendingAt(space, Row.state);
-      if (pending > 0) this.log.awaits(pending, request, operation, 'again');
-      else if (this.lostSweeps.isSearching(space)) this.awaitSweep(request, operation, space);
-      else throw error;
-    }
-  }
-
-  private dispatch(request: number, operation: Operation, space: Space): void {
     const { kind, ordered } = operation;
     if (this.restores.isUnderWay(space) && !passesRestore(ordered)) {
       this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
@@ -340,46 +314,14 @@ export class OrderedSpaces implements SpaceWriter {
     // Damage stops only one kind of work in one namespace.
     for (const space of this.log.spaces) {
       this.host.guarded(() => {
-        this.replaceLostState(space);
-        this.endSuspension(space);
         if (this.restores.isUnderWay(space)) return;
         this.skipLostRevisions(space);
         this.host.guarded(() => this.leases.tick(space));
         this.host.guarded(() => this.leftovers.tick(space));
         this.history.tick(space);
       });
-      this.host.guarded(() => this.replaceLostRows(space));
     }
     this.sweeps.tick();
-  }
-
-  private replaceLostState(space: Space): void {
-    const state = this.rows.afterLoss(space, this.log.version + 1);
-    const next = state && this.lostSweeps.replacement(space, state);
-    if (state === null || next === null) return;
-    // It is unknown which parts a restore has written, if its revisions are skipped.
-    const isSkipped = state.compacted === state.revision && this.restores.isUnderWay(space);
-    const doubt = isSkipped ? { ...next.doubt, final: state.revision + 1 } : next.doubt;
-    const written = next.sweep ? sweepRowsOf(next.sweep, doubt) : [];
-    written.push({ key: Row.state, value: packState(state) }, doubtRowOf(doubt));
-    this.logRows(null, space, written, answerAt(state.revision));
-    this.leftovers.lookAgain(space);
-  }
-
-  private endSuspension(space: Space): void {
-    this.host.guarded(() => {
-      const written = this.lostSweeps.endOfSuspension(space);
-      if (written === null) return;
-      this.logRows(null, space, written, answerAt(this.rows.stateOf(space, false).revision));
-      // Transactions under way have taken the keys in doubt for existing ones.
-      this.readSets.onLogged(space.prefix, { versions: [], deleted: [{ start: '', end: '' }] });
-    });
-  }
-
-  private replaceLostRows(space: Space): void {
-    const written = this.rows.replacements(space);
-    if (written.length === 0) return;
-    this.logRows(null, space, written, answerAt(this.rows.stateOf(space, false).revision));
   }
 
   end(): void {
@@ -388,7 +330,6 @@ export class OrderedSpaces implements SpaceWriter {
     this.restores.end();
     this.sweeps.end();
     this.leftovers.end();
-    this.lostSweeps.end();
     this.rows.clear();
     this.former.forget();
     this.newest.end();
@@ -474,8 +415,7 @@ export class OrderedSpaces implements SpaceWriter {
       const { prefix, change } = this.logged.get(at) ?? {};
       if (prefix === space.prefix && change && isChangedBy(ranges, change)) return at;
     }
-    // The end of a suspension hides keys without a transaction.
-    return this.rows.pendingAt(space, Row.doubt);
+    return 0;
   }
 
   release(space: Space, request: number): void {
@@ -509,8 +449,7 @@ export class OrderedSpaces implements SpaceWriter {
     for (const { key, value } of more) written.push({ key: prefix + key, value });
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision: before.state.revision + 1, versions, block };
-    const replaced =
-      former && former.created > 0 && !isUnknown(former, before.state) ? former.revision : 0;
+    const replaced = former && former.created > 0 ? former.revision : 0;
     const whole = answerAt(change.revision, answer);
     return this.logStored(operation, space, written, whole, change, replaced);
   }
@@ -529,8 +468,8 @@ export class OrderedSpaces implements SpaceWriter {
     assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
     const written = rowsOf(versions, before, this.log.clockMs, ranges);
-    const tombstone = sweepRowsOf({ user, ...large, revision }, before.state.doubt);
-    for (const { key, value } of [...tombstone, ...more]) {
+    const tombstone = { key: Row.sweep, value: packSweep({ user, ...large, revision }) };
+    for (const { key, value } of [tombstone, ...more]) {
       written.push({ key: prefix + key, value });
     }
     const { block } = headOf(written[0] as TransactionWrite);
@@ -567,7 +506,8 @@ export class OrderedSpaces implements SpaceWriter {
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
     const why = 'the keys of a large delete are still being removed';
     this.sweeps.hurry(prefix);
-    this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
+    if (this.sweeps.isStuck(prefix)) this.host.onDamaged(request, operation, this.log.id);
+    else this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
   }
 
   /** `former`: see `write`. */
@@ -578,7 +518,7 @@ export class OrderedSpaces implements SpaceWriter {
       state: rows.stateOf(space, false),
       historyBytes: this.host.view.namespaces.get(namespaceOf(space.prefix))?.history?.bytes,
       formerOf: (name) => (former === undefined ? rows.formerOf(space, name) : former),
-      leaseOf: (lease) => rows.intactLeaseOf(space, lease),
+      leaseOf: (lease) => rows.leaseOf(space, lease),
     };
   }
 
@@ -602,9 +542,8 @@ export class OrderedSpaces implements SpaceWriter {
     replaced: Revision = 0,
   ): Entry {
     const { prefix } = space;
-    const all = withSpares(prefix, stored);
-    const entry = this.log.logRows(operation, prefix, all, answer.revision);
-    this.rows.onLogged(entry, space, all);
+    const entry = this.log.logRows(operation, prefix, stored, answer.revision);
+    this.rows.onLogged(entry, space, stored);
     if (stored.length > 1) this.leases.onWritten(space, stored);
     if (change !== null) {
       const { revision } = this.rows.stateOf(space, false);

@@ -1,15 +1,12 @@
-import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import {
   Field,
   type KeyVersion,
   lengthAsValue,
-  type LeaseId,
   type ReadOptions,
   type RevisionFilter,
   type StepResult,
 } from '../common/ordered.js';
-import type { DamagedBucket } from '../protocol/outbox.js';
 import { deletionOf } from '../records/range-lists.js';
 import { valueBytesOf } from './rows.js';
 
@@ -24,26 +21,6 @@ export class Room {
   bytes: number = LIMITS.getrBytes;
 
   constructor(readonly keys: number = LIMITS.rangeKeys) {}
-}
-
-/**
- * Returns a version of which only the key can be read; all other fields throw. So counts and
- * deletes pass a lost key, and no reader can take a made-up value for a real one (D7). `heldBy`:
- * its lease, as far as a range tombstone depends on it.
- */
-export function lostVersion(key: Key, damage: DamagedBucket, heldBy: LeaseId = 0): KeyVersion {
-  const get = (): never => {
-    throw damage;
-  };
-  const fields = ['value', 'created', 'modified', 'writes', 'lease'];
-  const lost = Object.fromEntries(fields.map((field) => [field, { get, enumerable: true }]));
-  return Object.defineProperties({ key, damage, heldBy }, lost) as unknown as KeyVersion;
-}
-
-export function isLostVersion(
-  version: KeyVersion | undefined,
-): version is KeyVersion & { readonly damage: DamagedBucket; readonly heldBy: LeaseId } {
-  return version !== undefined && 'damage' in version;
 }
 
 /** Gathers what a read returns. */
@@ -189,9 +166,8 @@ export function mostOf(limit: number, keys: number = LIMITS.rangeKeys): number {
   return limit === 0 || limit > keys ? keys : limit;
 }
 
-function nameOf(version: KeyVersion): KeyVersion {
-  const lease = isLostVersion(version) ? version.heldBy : version.lease;
-  return { ...deletionOf(version.key, 0), value: NO_BYTES, lease };
+function nameOf({ key, lease }: KeyVersion): KeyVersion {
+  return { ...deletionOf(key, 0), value: NO_BYTES, lease };
 }
 
 function answerBytes({ key, value }: KeyVersion): number {

@@ -18,7 +18,6 @@ import type { ServerContext } from '../protocol/server-context.js';
 import { inside, outside } from '../records/range-lists.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
-import { isLostVersion, lostVersion } from './page.js';
 import {
   type BareOf,
   BEFORE_KEYS,
@@ -30,10 +29,8 @@ import {
   newerRow,
   newestRow,
   Row,
-  type SpaceState,
-  unpackVersion,
 } from './rows.js';
-import { doubtOf, type SpaceRows } from './space-rows.js';
+import type { SpaceRows } from './space-rows.js';
 
 const NO_BYTES = new Uint8Array(0);
 const PAGE_BYTES = 512 * 1024;
@@ -48,12 +45,6 @@ export interface NamedRow {
   readonly bytes: Uint8Array;
   /** Set if the row is lost. It then has no bytes. */
   readonly damage?: DamagedBucket;
-}
-
-/** What a walk knows about the keys whose rows are lost, or were (D7). */
-export interface Vantage {
-  /** A committed state. A lost row that no later transaction has written belongs to it. */
-  readonly since?: SpaceState;
 }
 
 /** `rows`: null if they are damaged. */
@@ -93,10 +84,10 @@ export class RangeReader {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'outbox' | 'expect' | 'settings' | 'areLost' | 'isLost' | 'noteDamage'
+      'outbox' | 'expect' | 'settings' | 'areLost' | 'noteDamage'
     >,
     private readonly bareOf: BareOf,
-    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf' | 'hidesLost'>,
+    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
   ) {
     this.underWay = Shares.of('pages', host.settings.bounds);
@@ -185,7 +176,6 @@ export class RangeReader {
   /**
    * Visits the keys of the range in order, as transaction `revision` left them, until `visit`
    * returns false. Large values are left out as `APART`. `done` gets false if records are damaged.
-   * A lost key is visited as a `lostVersion`, if it is known to exist at that revision.
    */
   read(
     space: Space,
@@ -193,32 +183,20 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
-    { isReverse = false, since }: Vantage & { readonly isReverse?: boolean } = {},
+    { isReverse = false }: { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
-    const { sweep, doubt, doubted, revision: newest } = this.rows.stateOf(space, true);
+    const { sweep, revision: newest } = this.rows.stateOf(space, true);
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
-      // A write or the sweep may have replaced the row since the page was read.
-      const isLost = damage !== undefined && this.host.isLost(damage.key!);
-      if (isLost && !this.rows.hidesLost(space, key, true)) {
-        if (since?.revision !== revision || this.isChanged(space, name, since)) throw damage;
-        // Otherwise it is the row of a deletion.
-        return damage.key !== space.prefix + name || visit(lostVersion(key, damage));
-      }
+      // A lost row is read again, which throws unless it was repaired since.
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
-      if (version === undefined) return true;
-      const stored = isLostVersion(version) ? !damage && unpackVersion(key, bytes) : version;
-      if (stored !== false && isHidden(sweep, stored, revision)) return true;
-      // A suspension may have ended during this read, which lacks that tombstone.
-      const wasDoubted = !isLostVersion(version) && version.modified < doubted;
-      return visit(wasDoubted ? lostVersion(key, doubtOf(space, key), version.lease) : version);
+      return version === undefined || isHidden(sweep, version, revision) || visit(version);
     };
     const isSwept =
       sweep !== null && sweep.revision <= revision && sweep.ranges[0]!.lease === undefined;
-    // The index of a resumed tombstone lacks the keys that were written during its suspension.
-    const hidden = isSwept && doubt.resumed === null ? inside(sweep.ranges, range) : [];
+    const hidden = isSwept ? inside(sweep.ranges, range) : [];
     const parts = [...hidden, ...outside(hidden, range)].toSorted((one, other) =>
       one.start < other.start === isReverse ? 1 : -1,
     );
@@ -280,11 +258,6 @@ export class RangeReader {
       this.host.noteDamage(error);
       return null;
     }
-  }
-
-  private isChanged(space: Space, name: string, since: SpaceState): boolean {
-    const { revision } = this.rows.stateOf(space, true);
-    return revision > since.revision && this.former.changedSince(space, since).has(name);
   }
 
   /** Reads the rows of keys, also of those that were deleted after `revision`, in order. */

@@ -5,8 +5,7 @@ import { restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
-import { isLostVersion } from './page.js';
-import type { RangeReader, Vantage } from './range-reader.js';
+import type { RangeReader } from './range-reader.js';
 import { APART, readableFrom, type ReadReach, seenBy, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
@@ -28,14 +27,12 @@ export type Outcome<T> =
   | { readonly type: 'compacted' | 'damaged' | 'late' };
 
 /** Where and for how long a reading from the store runs. */
-export interface Run extends Vantage, ReadReach {
+export interface Run extends ReadReach {
   readonly space: Space;
   /** A committed one. */
   readonly revision: Revision;
   /** When the client stops waiting, monotonic ms. */
   readonly untilMs: number;
-  /** True if the next transaction is evaluated again. It may have replaced lost keys (D4). */
-  readonly isRetry?: boolean;
 }
 
 /** What readings use beside the rows. */
@@ -54,15 +51,10 @@ class MeteredBase implements Base {
     private readonly space: Space,
     readonly revision: Revision,
     readonly get: Base['get'],
-    private readonly isRetry = false,
   ) {}
 
   get isUsedUp(): boolean {
     return this.workBytes > this.turnEnd;
-  }
-
-  isLost(key: Key): boolean {
-    return this.rows.isLostKey(this.space, key) || (this.isRetry && isLostVersion(this.get(key)));
   }
 
   canRead(revision: Revision): boolean {
@@ -151,16 +143,15 @@ export class Readings {
 
   /** Runs a reading beside everything else. Single keys are read at once. Throws DamagedBucket. */
   inPages<T>(
-    asked: Run,
+    run: Run,
     begin: (base: Base) => Reading<T>,
     done: (outcome: Outcome<T>) => void,
   ): void {
-    const { space, revision: newest, isRetry } = asked;
+    const { space, revision: newest } = run;
     const { rows } = this.spaces;
-    const run = { ...asked, since: rows.stateOf(space, true) };
     const { former, counts } = this.sources;
     const get = (key: Key) => former.at(space, key, newest, undefined, true);
-    const base = new MeteredBase(rows, space, newest, get, isRetry);
+    const base = new MeteredBase(rows, space, newest, get);
     const reading = begin(base);
     let oldest = newest;
     const resume = (count: number | null): void => {
@@ -175,13 +166,12 @@ export class Readings {
         done(next === null ? { type: 'damaged' } : { type: 'read', value: next.value });
         return;
       }
-      const { range, visit, isReverse, isForDelete = false } = next.value;
+      const { range, visit, isReverse } = next.value;
       const revision = next.value.revision || newest;
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
       if (revision > newest || !isKept) done({ type: 'unreadable', revision });
-      else if (visit === null)
-        counts.count(space, { ...run, range, revision, isForDelete }, resume);
+      else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
       else this.walk(run, base, { range, revision, isReverse, visit }, resume);
     };
     resume(0);
@@ -212,6 +202,6 @@ export class Readings {
       else done(isWhole ? 0 : null);
     };
     base.beginTurn();
-    this.reader.read(run.space, range, revision, visit, onRead, { ...run, isReverse });
+    this.reader.read(run.space, range, revision, visit, onRead, { isReverse });
   }
 }

@@ -28,7 +28,6 @@ import {
   packState,
   Row,
   skippedTo,
-  valueRow,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
@@ -44,10 +43,6 @@ const OTHER_BACKUP =
 const AHEAD =
   "the revision is ahead of the server's clock, and would raise the versions of other " +
   'namespaces; nothing was written; check the clocks of the server and of this machine';
-
-const DAMAGED_PARTS =
-  'every copy of what was restored so far is damaged; run the command again, with ' +
-  '--existing keep for `kvs-client restore`, and it starts the namespace over';
 
 /** The checkpoint of a lease that has ended in the backup. 0 stands for none. */
 const LONG_AGO = 1;
@@ -119,10 +114,9 @@ export class Restores {
     }
     if (!isUnderWay) this.begin(space, part);
     const isOurs = spaces.rows.has(space, backupRow(part.backup));
-    const { compacted, doubted } = spaces.rows.stateOf(space, false);
-    if (isOurs && (doubted > 0 || compacted !== part.oldest)) {
-      const other = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
-      const why = doubted > 0 ? DAMAGED_PARTS : other;
+    const { compacted } = spaces.rows.stateOf(space, false);
+    if (isOurs && compacted !== part.oldest) {
+      const why = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
       host.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
@@ -167,11 +161,9 @@ export class Restores {
     const state = rows.stateOf(space, false);
     // An earlier attempt has sent all keys before its first transaction.
     if (state.revision > oldest) return;
-    const missing = keys.filter(({ key }) => {
-      return rows.isLostKey(space, key) || rows.formerOf(space, newestRow(key)) === null;
-    });
+    const missing = keys.filter(({ key }) => rows.formerOf(space, newestRow(key)) === null);
     if (missing.length === 0) return;
-    const written = oldestRowsOf(missing, state, (lease) => rows.intactLeaseOf(space, lease));
+    const written = oldestRowsOf(missing, state, (lease) => rows.leaseOf(space, lease));
     this.spaces.logRows(null, space, written, answerAt(oldest));
   }
 
@@ -183,7 +175,6 @@ export class Restores {
       const next = state.revision + 1;
       // A watch cannot begin with deleted ranges whose keys are not in the history.
       const isKept = revision === state.compacted && state.kept === 0 && ranges === undefined;
-      // The keys lack it if one of them was lost, and has been replaced since (D7).
       if (isKept && this.hasLeft(space, versions)) {
         this.spaces.logRows(null, space, keptRowsOf(change, state), answerAt(state.revision));
       }
@@ -201,7 +192,6 @@ export class Restores {
     const last = new Map(versions.map((version) => [version.key, version]));
     return Array.from(last.values()).every(({ key, value, modified }) => {
       const { rows } = this.spaces;
-      if (rows.isLostKey(space, key) || rows.isLost(space, valueRow(key, modified))) return false;
       const present = rows.peek(space, key, false);
       if (present === undefined || value === null) return present === undefined && value === null;
       return present.modified === modified && present.value?.length === value.length;
@@ -211,9 +201,7 @@ export class Restores {
   /** Logs the leases of a part, or the end of the restore, with the request. */
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
-    // A lost lease stays lost, because its row counts its keys.
-    const leases = part.leases.filter(({ lease }) => !rows.isLost(space, leaseRow(lease)));
-    const written = leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
+    const written = part.leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
       const checkpoint =
         leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);

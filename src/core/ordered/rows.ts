@@ -2,7 +2,6 @@ import type { Key } from '../common/ids.js';
 import { int64Of } from '../common/int64.js';
 import type { StoredRecord } from '../common/operation.js';
 import { FIRST_REVISION, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
-import type { EntryWrite } from '../protocol/entry.js';
 import {
   ascending,
   BLOCK,
@@ -34,25 +33,20 @@ import { STAMP_BYTES } from '../records/stored-value.js';
  *   00 00 s              the state: see `SpaceState`
  *   00 00 h REVISION     transactions from this one on: see `records/history-block.ts`
  *   00 00 p NUMBER       a part of the keys of deleted ranges: see there, too
- *   00 00 w LEVEL        the latest range tombstone: see `Sweep` and `sweepRows`
- *   00 00 o LEVEL        the same, only while it hides rows
+ *   00 00 w              the latest range tombstone: see `Sweep`
  *   00 00 n REVISION KEY a key in its ranges that is newer than it: see `newerRow`
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
  *   00 00 r              exists while a backup is being restored: see `Restores`
  *   00 00 b NUMBER       that backup
- *   00 00 u              exists after the loss of a range tombstone: see `Doubt`
- *   00 00 S, U, R        the spares of s, u and r: see `SPARED_ROWS`
  */
 export const Row = {
   state: '\0\0s',
   block: BLOCK,
   part: PART,
   sweep: '\0\0w',
-  openSweep: '\0\0o',
   newer: '\0\0n',
-  doubt: '\0\0u',
   deleted: DELETED,
   value: '\0\0v',
   lease: '\0\0l',
@@ -60,16 +54,6 @@ export const Row = {
   restore: '\0\0r',
   backup: '\0\0b',
 } as const;
-
-/**
- * The rows that every request needs. Each has a *spare*: a row that the same entry gives the same
- * value, and that is read if the row is lost (D7). The history lies between the two.
- */
-export const SPARED_ROWS: readonly string[] = [Row.state, Row.doubt, Row.restore];
-
-export function spareRow(name: string): string {
-  return name.toUpperCase();
-}
 
 /** All other rows come before this name, and those of the keys after it. */
 export const BEFORE_KEYS = '\0\0\xff';
@@ -114,84 +98,11 @@ export function isHidden(
   return deletes(sweep.ranges, key, lease);
 }
 
-function packSweep({ revision, ranges, counts, user, isExpiry = false }: Sweep): Uint8Array {
+export function packSweep({ revision, ranges, counts, user, isExpiry = false }: Sweep): Uint8Array {
   packRanges(packer.stamp().number(revision), ranges).text(user);
   packer.number(Number(isExpiry)).number(counts.size);
   for (const [index, count] of counts) packer.number(index).number(count);
   return packer.take();
-}
-
-/** Names of the two rows of a range tombstone. `level`: the number of suspended ones before it. */
-export function sweepRows(level: number): [latest: string, open: string] {
-  const suffix = '+'.repeat(level);
-  return [Row.sweep + suffix, Row.openSweep + suffix];
-}
-
-/** Name of the row of the latest range tombstone that is not suspended. */
-export function sweepRow({ doubt }: SpaceState): string {
-  return sweepRows(doubt.suspended.length)[0];
-}
-
-/** Returns the writes, without the prefix, that store a range tombstone or its end. */
-export function sweepRowsOf(sweep: Sweep, { suspended }: Doubt): EntryWrite[] {
-  const value = packSweep(sweep);
-  const [latest, open] = sweepRows(suspended.length);
-  return [
-    { key: latest, value },
-    { key: open, value: sweep.ranges.length > 0 ? value : null },
-  ];
-}
-
-/** Returns a range tombstone without counts and user; by default one that has ended. */
-export function bareSweep(revision: Revision, ranges: RangeList = []): Sweep {
-  return { revision, ranges, counts: new Map(), user: '' };
-}
-
-/** Where the search for a lost range tombstone begins. */
-export interface LostSweep {
-  /** The latest revision that it can have. */
-  readonly revision: Revision;
-  /** True if revisions may have been skipped between the newest block and `revision`. */
-  readonly isSkipped: boolean;
-}
-
-/** The range tombstones that a namespace has lost: see `LostSweeps`. */
-export interface Doubt {
-  /** The latest revision that one can have of which no replica has a copy; 0: none. */
-  readonly final: Revision;
-  /** Tombstones that a replica may still have, the oldest first. */
-  readonly suspended: readonly LostSweep[];
-  /** Set while the open tombstone is one that was suspended. */
-  readonly resumed: LostSweep | null;
-}
-
-export const NO_DOUBT: Doubt = { final: 0, suspended: [], resumed: null };
-
-/** Returns `SpaceState.doubted`. */
-export function doubtedBy({ final, suspended }: Doubt): Revision {
-  return Math.max(final, suspended.at(-1)?.revision ?? 0);
-}
-
-/** Returns the revision up to which blocks stay stored for the search of a tombstone, or 0. */
-export function searchedUpTo({ suspended, resumed }: Doubt): Revision {
-  return (resumed ?? suspended.at(-1))?.revision ?? 0;
-}
-
-/** Returns the write, without the prefix, that stores a doubt. */
-export function doubtRowOf({ final, suspended, resumed }: Doubt): EntryWrite {
-  const lost = resumed === null ? suspended : [...suspended, resumed];
-  const numbers = lost.flatMap(({ revision, isSkipped }) => [revision, Number(isSkipped)]);
-  const isEmpty = final === 0 && lost.length === 0;
-  return { key: Row.doubt, value: isEmpty ? null : packed([final, suspended.length, ...numbers]) };
-}
-
-export function unpackDoubt(bytes: Uint8Array | null | undefined): Doubt {
-  if (!bytes) return NO_DOUBT;
-  const from = new Unpacker(bytes);
-  const lost = (): LostSweep => ({ revision: from.number(), isSkipped: from.number() > 0 });
-  const final = from.number();
-  const suspended = Array.from({ length: from.number() }, lost);
-  return { final, suspended, resumed: from.isAtEnd ? null : lost() };
 }
 
 export function unpackSweep(bytes: Uint8Array): Sweep {
@@ -243,12 +154,6 @@ export interface SpaceState {
   readonly trimmedParts: number;
   /** Null unless rows are hidden. It is stored in a row of its own. */
   readonly sweep: Sweep | null;
-  /**
-   * Versions before this revision are *in doubt*: a range tombstone that is lost may have deleted
-   * them. They stay stored, and count as lost. It follows from `doubt`, which has its own row.
-   */
-  readonly doubted: Revision;
-  readonly doubt: Doubt;
 }
 
 export const NO_STATE: SpaceState = {
@@ -264,8 +169,6 @@ export const NO_STATE: SpaceState = {
   parts: 0,
   trimmedParts: 0,
   sweep: null,
-  doubted: 0,
-  doubt: NO_DOUBT,
 };
 
 /** Returns the state that continues at `revision`, if that is later. */
@@ -330,11 +233,6 @@ export interface LeaseRow {
   readonly owner: string;
   /** True if it is the time to live of keys, and ends when the last one leaves it. */
   readonly endsWithKeys: boolean;
-  /**
-   * `SpaceState.doubted` at its grant. An older key with its id does not count, because it belongs
-   * to a former lease, which a lost range tombstone has ended.
-   */
-  readonly countsFrom: Revision;
 }
 
 /** Stands for a lease that only restored keys name. Its row is removed with its last key. */
@@ -346,18 +244,7 @@ export const ENDED_LEASE: LeaseRow = {
   start: '',
   owner: '',
   endsWithKeys: true,
-  countsFrom: 0,
 };
-
-/** Returns the stored writes of a namespace, followed by those to their spares. */
-export function withSpares(prefix: Key, writes: readonly EntryWrite[]): readonly EntryWrite[] {
-  let all = writes;
-  for (const { key, value } of writes) {
-    const name = key.length === prefix.length + KIND_BYTES ? key.slice(prefix.length) : '';
-    if (SPARED_ROWS.includes(name)) all = [...all, { key: prefix + spareRow(name), value }];
-  }
-  return all;
-}
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {
@@ -435,15 +322,14 @@ export function valueRow(key: Key, revision: Revision): string {
 }
 
 /**
- * Name of the empty row that a key gets if it is created in the ranges of an open sweep. A lost row
- * has no revision, so only this shows whether the sweep must delete it (D7). Reads find the
- * keys of those ranges by these rows.
+ * Name of the empty row that a key gets if it is created in the ranges of an open sweep. Reads find
+ * the keys of those ranges by these rows.
  */
 export function newerRow(key: Key, sweep: Revision): string {
   return Row.newer + ascending(sweep) + key;
 }
 
-/** Name of the empty row of the backup that is being restored. A lost row keeps its name. */
+/** Name of the empty row of the backup that is being restored. */
 export function backupRow(backup: number): string {
   return Row.backup + ascending(backup);
 }
@@ -485,8 +371,7 @@ export function heldKeyIn(row: string): Key {
 export function packLease(row: LeaseRow): Uint8Array {
   const { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys } = row;
   packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
-  packer.text(start).text(owner).number(Number(endsWithKeys));
-  return (row.countsFrom > 0 ? packer.number(row.countsFrom) : packer).take();
+  return packer.text(start).text(owner).number(Number(endsWithKeys)).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
@@ -494,8 +379,7 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
   const [ttlMs, endMs] = [from.number(), from.number()];
   const [heldBytes, keys] = [from.number(), from.number()];
   const [start, owner] = [from.text(), from.text()];
-  const [endsWithKeys, countsFrom] = [from.number() > 0, from.isAtEnd ? 0 : from.number()];
-  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys, countsFrom };
+  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys: from.number() > 0 };
 }
 
 export function packState(state: SpaceState): Uint8Array {
@@ -524,8 +408,6 @@ export function unpackState(bytes: Uint8Array): SpaceState {
       end: from.number(),
     })),
     sweep: null,
-    doubted: 0,
-    doubt: NO_DOUBT,
   };
 }
 
@@ -537,7 +419,7 @@ export interface BlockPosition {
 
 /** What leads from a version to former ones. */
 export interface Ancestry extends BlockPosition {
-  /** Number of this change of the key, from the oldest one in the history on. 0: a stand-in. */
+  /** Number of this change of the key, from the oldest one in the history on. */
   readonly changes: number;
   /** The latest earlier changes whose numbers are multiples of 16, of 256, and so on. */
   readonly skips: readonly BlockPosition[];
@@ -661,45 +543,11 @@ export function unpackFormer(row: Uint8Array): Former {
   return { row, revision, block, changes, skips, created, writes, lease, apartBytes };
 }
 
-/**
- * Returns a *stand-in*: the row, without its stamp, that the history has in place of a lost one. It
- * only shows whether the key exists from `revision` on. All else about the key is unknown (O1).
- * `lease`: the one whose range tombstone has deleted the key.
- */
-export function standInRow(revision: Revision, exists: boolean, lease: LeaseId = 0): Uint8Array {
-  const row = new Packer();
-  const [value, created] = exists ? [APART, revision] : [null, 0];
-  const version = { key: '', value, created, modified: revision, writes: 0, lease };
-  packVersion(row, version, { revision, block: revision, changes: 0, skips: [] });
-  return row.take().slice(STAMP_BYTES);
-}
-
-/**
- * Returns the stand-in for a version that a suspended tombstone may have deleted. Unlike others it
- * has one write, and does not prove that the key existed. It still names its large value.
- */
-export function doubtedStandIn({ revision, lease, apartBytes }: Former): Former {
-  const row = new Packer().number(revision).number(revision).number(1).int64(lease);
-  return unpackFormer(row.number(0).number(0).number(apartBytes).take());
-}
-
 /** Returns a row of a key, without its stamp, with an empty value. */
 export function withoutValue(former: Former): Uint8Array {
   const row = new Packer();
   packVersion(row, { ...former, key: '', value: APART, modified: former.revision }, former);
   return row.take().slice(STAMP_BYTES);
-}
-
-export function isStandIn(former: Former | null): boolean {
-  return former?.changes === 0;
-}
-
-/** True if the row has a key that exists, but whose version is lost or in doubt. */
-export function isUnknown(
-  former: Former | null,
-  { doubted }: Pick<SpaceState, 'doubted'>,
-): boolean {
-  return former !== null && former.created > 0 && (isStandIn(former) || former.revision < doubted);
 }
 
 /** True if a former row of the history is neither missing nor a deletion. */
@@ -731,6 +579,6 @@ function describeRow(stored: Key, show: (key: Key) => string): string {
   if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
   if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
   if (row.startsWith(Row.deleted)) return `the deletion of key ${show(keyOfNewest(nameIn(row)))}`;
-  if (sweepRows(0).some((name) => row.startsWith(name))) return 'the last large delete';
+  if (row === Row.sweep) return 'the last large delete';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

@@ -12,7 +12,7 @@ import {
 } from '../common/ordered.js';
 import { COMPARED_BYTES } from '../protocol/slices.js';
 import { restOf } from '../records/scan-pages.js';
-import { isLostVersion, mostOf, orderOf, Page, passes, Ranking, type Room } from './page.js';
+import { mostOf, orderOf, Page, passes, Ranking, type Room } from './page.js';
 import { covers, NO_RANGES, outside, type RangeList } from '../records/range-lists.js';
 
 /** Returns false to end a walk. A large value is missing until `Base.whole` reads it. */
@@ -26,8 +26,6 @@ export interface Need {
   readonly isReverse: boolean;
   /** Null: the reading needs the number of keys. */
   readonly visit: VisitKey | null;
-  /** True if keys that are in doubt count, too, because the reading deletes them. */
-  readonly isForDelete?: boolean;
 }
 
 /** A computation that yields the ranges that it reads. `Readings` runs it. */
@@ -40,8 +38,6 @@ export interface Base {
   readonly isUsedUp: boolean;
   /** Returns an existing key, perhaps without its large value. */
   get(key: Key): KeyVersion | undefined;
-  /** True if no replica has an intact copy of the key, so that `get` fails (D7). */
-  isLost?(key: Key): boolean;
   /** False if a revision is compacted, or later than the base. */
   canRead?(revision: Revision): boolean;
   /** Returns the version with its value. */
@@ -98,18 +94,15 @@ export class KeyState {
     return found;
   }
 
-  *count(range: KeyRange, isForDelete = false): Reading<number> {
+  *count(range: KeyRange): Reading<number> {
     const key = onlyKeyOf(range);
-    if (key !== null) {
-      const version = yield* this.get(key);
-      if (!isLostVersion(version)) return version === undefined ? 0 : 1;
-    }
+    if (key !== null) return (yield* this.get(key)) === undefined ? 0 : 1;
     const { revision } = this;
     const { grown, deleted } = this.changes;
     this.base.spend(COMPARED_BYTES * (grown.size + deleted.length));
     let count = 0;
     for (const part of outside(deleted, range)) {
-      count += yield { range: part, revision, isReverse: false, visit: null, isForDelete };
+      count += yield { range: part, revision, isReverse: false, visit: null };
     }
     for (const [one, sign] of grown) if (isInRange(one, range)) count += sign;
     return count;

@@ -1,52 +1,27 @@
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { Key, Sequence, Version } from '../common/ids.js';
+import type { Key, Sequence } from '../common/ids.js';
 import type { KeyVersion, LeaseId, Revision, Space } from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
-import {
-  BLOCK_BYTES,
-  Effect,
-  headOf,
-  isTransaction,
-  summaryOf,
-  visitRows,
-} from '../records/history-block.js';
-import { LostVersion, type StateStore } from '../protocol/outbox.js';
-import { covers } from '../records/range-lists.js';
+import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
+import type { StateStore } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
   APART,
   type BareOf,
-  bareSweep,
   blockRow,
   deletedRow,
-  type Doubt,
-  doubtedBy,
-  doubtRowOf,
-  EMPTY_ROW,
   type Former,
-  heldRow,
   isHidden,
-  isUnknown,
-  keyOfNewest,
   type LeaseRow,
   leaseRow,
-  newerRow,
   newestRow,
-  NO_DOUBT,
   NO_STATE,
-  packState,
   Row,
   skippedTo,
   type SpaceState,
-  SPARED_ROWS,
-  spareRow,
-  standInRow,
   storedKey,
   type Sweep,
-  sweepRows,
-  sweepRowsOf,
-  unpackDoubt,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -54,9 +29,6 @@ import {
   unpackVersion,
   valueRow,
 } from './rows.js';
-
-/** More transactions than a block has, because each begins with a stamp. */
-const MOST_IN_BLOCK = BLOCK_BYTES / STAMP_BYTES;
 
 interface Uncommitted {
   readonly value: Uint8Array | null;
@@ -96,7 +68,7 @@ export class SpaceRows {
     const note = (key: Key, value: Uint8Array | null): void => {
       this.uncommitted.set(key, { value, sequence }, commitPoint);
     };
-    let state = this.afterLoss(space, entry.previous) ?? this.stateOf(space, false);
+    let state = this.stateOf(space, false);
     for (const write of writes) {
       if (isTransaction(write)) visitRows(write, note);
       else note(write.key, write.value);
@@ -151,70 +123,9 @@ export class SpaceRows {
     return this.isLostRecord(storedKey(space.prefix, name)) && this.pendingAt(space, name) === 0;
   }
 
-  /** True if the key is lost or in doubt, and no range tombstone has deleted it. */
-  isLostKey(space: Space, key: Key): boolean {
-    const name = newestRow(key);
-    const state = this.stateOf(space, false);
-    if (state.doubted === 0 && !this.isLost(space, name)) return false;
-    const former = this.formerOf(space, name);
-    return (
-      isUnknown(former, state) &&
-      !isHidden(state.sweep, { ...former!, key, modified: former!.revision })
-    );
-  }
-
-  /** True if the row of the key is lost, and the open range tombstone has deleted it. */
-  hidesLost(space: Space, key: Key, isCommitted: boolean): boolean {
-    const name = newestRow(key);
-    if (!this.isLostRecord(storedKey(space.prefix, name))) return false;
-    if (!isCommitted && this.pendingAt(space, name) > 0) return false;
-    const { sweep, doubt } = this.stateOf(space, isCommitted);
-    if (sweep === null || !covers(sweep.ranges, key)) return false;
-    const has = (row: string): boolean => {
-      if (!isCommitted) return this.has(space, row);
-      return this.isLostRecord(space.prefix + row) || this.committed(space, row) !== null;
-    };
-    if (doubt.resumed !== null && has(newerRow(key, doubt.resumed.revision))) return false;
-    const { lease } = sweep.ranges[0]!;
-    return !has(newerRow(key, sweep.revision)) && (lease === undefined || has(heldRow(lease, key)));
-  }
-
-  /** True if the newest logged state has the row, intact or lost. */
+  /** True if the newest logged state has the row. */
   has(space: Space, name: string): boolean {
-    return this.isLost(space, name) || this.newest(space, name) !== null;
-  }
-
-  /**
-   * Returns null, unless the state cannot be read. It then continues as the returned one:
-   * - If the newest block is lost, or the state and its spare: after all revisions that it can have
-   *   had, without history. `unused`: a version that the log has not assigned, which is higher than
-   *   every revision and every number of a part.
-   * - If the range tombstone is lost: without it. The same entry must replace or suspend it.
-   * - If the doubt is lost: with all versions in doubt, and without the tombstone, whose rows only
-   *   the doubt names. The same entry must replace both.
-   */
-  afterLoss(space: Space, unused: Version): SpaceState | null {
-    if (this.committedStates.has(space.prefix) || this.pendingIn(space) > 0) return null;
-    const skipped = this.skippedState(space, unused);
-    if (this.isPairLost(space, Row.doubt)) {
-      const state = skipped ?? this.storedState(space);
-      return withDoubt(state, { ...NO_DOUBT, final: state.revision + 1 });
-    }
-    const doubt = unpackDoubt(this.committed(space, Row.doubt));
-    if (!this.isSweepLost(space, doubt)) return skipped && this.completed(space, skipped);
-    return withDoubt(skipped ?? this.storedState(space), doubt);
-  }
-
-  private skippedState(space: Space, unused: Version): SpaceState | null {
-    if (this.isPairLost(space, Row.state)) {
-      const numbers = { revision: unused, compacted: unused, trimmed: unused, deleted: unused };
-      return { ...NO_STATE, ...numbers, parts: unused, trimmedParts: unused };
-    }
-    const row = this.committed(space, Row.state);
-    const stored = row === null ? NO_STATE : unpackState(row);
-    if (stored.block === 0 || !this.isLost(space, blockRow(stored.block))) return null;
-    const revision = stored.block + MOST_IN_BLOCK;
-    return { ...stored, revision, compacted: revision, deleted: revision, block: 0 };
+    return this.newest(space, name) !== null;
   }
 
   private storedState(space: Space): SpaceState {
@@ -225,54 +136,8 @@ export class SpaceRows {
     return block === null ? stored : withBlock(stored, block);
   }
 
-  /** Adds the parts of the state that have rows of their own. */
-  private completed(space: Space, state: SpaceState): SpaceState {
-    const doubt = unpackDoubt(this.committed(space, Row.doubt));
-    return { ...withDoubt(state, doubt), sweep: this.storedSweep(space, doubt) };
-  }
-
-  /** Returns the committed range tombstone that follows the suspended ones, unless it has ended. */
-  storedSweep(space: Space, { suspended }: Doubt): Sweep | null {
-    return openSweep(this.committed(space, sweepRows(suspended.length)[0]));
-  }
-
-  /** True if that tombstone hides rows, and both of its own rows are lost. */
-  isSweepLost({ prefix }: Space, { suspended }: Doubt): boolean {
-    return sweepRows(suspended.length).every((name) => this.isLostRecord(prefix + name));
-  }
-
-  /** Returns the writes that replace lost rows of which the state has a copy. */
-  replacements(space: Space): EntryWrite[] {
-    const isHurt = (name: string, copy = spareRow(name)): boolean =>
-      this.isLost(space, name) || this.isLost(space, copy);
-    const written: EntryWrite[] = [];
-    if (isHurt(Row.restore)) written.push({ key: Row.restore, value: EMPTY_ROW });
-    const state = this.stateOf(space, false);
-    const { sweep, revision, doubt } = state;
-    if (isHurt(Row.state)) written.push({ key: Row.state, value: packState(state) });
-    if (isHurt(Row.doubt)) written.push(doubtRowOf(doubt));
-    const [latest, open] = sweepRows(doubt.suspended.length);
-    if (isHurt(latest, open)) {
-      const row = sweep === null ? this.newest(space, latest) : null;
-      written.push(...sweepRowsOf(sweep ?? (row ? unpackSweep(row) : bareSweep(revision)), doubt));
-    }
-    return written;
-  }
-
-  isPairLost({ prefix }: Space, name: string): boolean {
-    return this.isLostRecord(prefix + name) && this.isLostRecord(prefix + spareRow(name));
-  }
-
-  committed(space: Space, name: string): Uint8Array | null {
-    const { bucket, prefix } = space;
-    const key = prefix + name;
-    const isLost = this.isLostRecord(key);
-    if (isLost && name.startsWith(Row.sweep)) {
-      return this.committed(space, name.replace(Row.sweep, Row.openSweep));
-    }
-    const isSpared = isLost && SPARED_ROWS.includes(name);
-    const spare = isSpared ? this.store().get(bucket, prefix + spareRow(name)) : undefined;
-    const record = spare ?? this.store().get(bucket, key);
+  committed({ bucket, prefix }: Space, name: string): Uint8Array | null {
+    const record = this.store().get(bucket, prefix + name);
     return record === undefined ? null : this.bareOf(record);
   }
 
@@ -288,7 +153,10 @@ export class SpaceRows {
     if (logged !== undefined && logged.sequence > this.commitPoint()) return logged.state;
     const known = this.committedStates.get(prefix);
     if (known !== undefined) return known;
-    const state = this.completed(space, this.storedState(space));
+    const state = {
+      ...this.storedState(space),
+      sweep: openSweep(this.committed(space, Row.sweep)),
+    };
     this.committedStates.set(prefix, state);
     return state;
   }
@@ -300,14 +168,12 @@ export class SpaceRows {
 
   /** Returns the key's newest version, or undefined if it does not exist. */
   versionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
-    if (this.hidesLost(space, key, isCommitted)) return undefined;
     const rowOf = (name: string): Uint8Array | null => this.read(space, name, isCommitted);
     return this.unlessHidden(space, versionFrom(key, rowOf(newestRow(key)), rowOf), isCommitted);
   }
 
   /** Like `versionOf`, but a large value is left out as `APART`. */
   bareVersionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
-    if (this.hidesLost(space, key, isCommitted)) return undefined;
     const row = this.read(space, newestRow(key), isCommitted);
     return this.unlessHidden(
       space,
@@ -316,35 +182,30 @@ export class SpaceRows {
     );
   }
 
-  /** Returns the version in the row of a key, unless it is hidden. Throws if it is in doubt. */
+  /** Returns the version in the row of a key, unless it is hidden. */
   unlessHidden(
     space: Space,
     version: KeyVersion | undefined,
     isCommitted: boolean,
   ): KeyVersion | undefined {
     if (version === undefined) return undefined;
-    const { sweep, doubted } = this.stateOf(space, isCommitted);
-    if (isHidden(sweep, version)) return undefined;
-    if (version.modified < doubted) throw doubtOf(space, version.key);
-    return version;
+    return isHidden(this.stateOf(space, isCommitted).sweep, version) ? undefined : version;
   }
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     // First, because it may read the store, which ends the validity of a value.
-    const { sweep, doubted } = this.stateOf(space, isCommitted);
+    const { sweep } = this.stateOf(space, isCommitted);
     if (sweep !== null) return this.versionOf(space, key, isCommitted);
     if (isCommitted) {
       // The way of every get, with as few objects as possible.
       const record = this.store().peek(space.bucket, storedKey(space.prefix, newestRow(key)));
       const version = record && unpackVersion(key, record.value, STAMP_BYTES);
       if (version === undefined) return undefined;
-      if (version.value !== APART && version.modified >= doubted) return version;
+      if (version.value !== APART) return version;
     }
     const rowOf = (name: string): Uint8Array | null => this.peekAt(space, name, isCommitted);
-    const version = versionFrom(key, rowOf(newestRow(key)), rowOf);
-    if (version !== undefined && version.modified < doubted) throw doubtOf(space, key);
-    return version;
+    return versionFrom(key, rowOf(newestRow(key)), rowOf);
   }
 
   /** Returns a row without its stamp. It is only valid until the next write. */
@@ -356,28 +217,15 @@ export class SpaceRows {
     return record === undefined ? null : this.bareOf(record);
   }
 
-  /**
-   * Returns what the newest row of a key has, even if hidden. It is valid until the next write.
-   * A lost row has a stand-in.
-   */
+  /** Returns what the newest row of a key has, even if hidden. It is valid until the next write. */
   formerOf(space: Space, name: string): Former | null {
-    const row = this.isLost(space, name)
-      ? this.standInOf(space, keyOfNewest(name), false)
-      : (this.peekAt(space, name, false) ?? this.deletionOf(space, name));
+    const row = this.peekAt(space, name, false) ?? this.deletionOf(space, name);
     return row === null ? null : unpackFormer(row);
-  }
-
-  /** Returns the stand-in for the lost row of a key. The key exists, or did until the tombstone. */
-  standInOf(space: Space, key: Key, isCommitted: boolean): Uint8Array {
-    const { revision, sweep } = this.stateOf(space, isCommitted);
-    if (!this.hidesLost(space, key, isCommitted)) return standInRow(revision, true);
-    return standInRow(sweep!.revision - 1, true, sweep!.ranges[0]!.lease);
   }
 
   private deletionOf(space: Space, name: string): Uint8Array | null {
     const { deleted, trimmed, parts, trimmedParts } = this.stateOf(space, false);
     if (deleted <= trimmed && parts === trimmedParts) return null;
-    if (this.isLost(space, deletedRow(name))) return standInRow(deleted, false);
     return this.peekAt(space, deletedRow(name), false);
   }
 
@@ -397,24 +245,9 @@ export class SpaceRows {
     return bytes === null ? null : unpackLease(bytes);
   }
 
-  /** Like `leaseOf`, but undefined if the row is lost, so that other keys and leases work (D7). */
-  intactLeaseOf(space: Space, lease: LeaseId): LeaseRow | null | undefined {
-    return this.isLost(space, leaseRow(lease)) ? undefined : this.leaseOf(space, lease);
-  }
-
   private read(space: Space, name: string, isCommitted: boolean): Uint8Array | null {
     return isCommitted ? this.committed(space, name) : this.newest(space, name);
   }
-}
-
-/** The failure of a read of a version that is in doubt. */
-export class DoubtedVersion extends LostVersion {}
-
-export function doubtOf({ bucket, prefix }: Space, key: Key): DoubtedVersion {
-  const why =
-    'may have been deleted by a large delete of which every copy was damaged; ' +
-    'write or delete the key; a backup still has its value';
-  return new DoubtedVersion(bucket, why, prefix + newestRow(key));
 }
 
 /** Returns the state after a write to the namespace. */
@@ -424,7 +257,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
     const { block, effects } = headOf(write);
     if (block < 0) return state;
     const { length } = write.value;
-    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep, doubted } = state;
+    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -439,28 +272,19 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       parts,
       trimmedParts,
       sweep,
-      doubted,
-      doubt: state.doubt,
     };
-  }
-  if (key.startsWith(Row.doubt, SPACE_BYTES)) {
-    return withDoubt(state, unpackDoubt(value?.subarray(STAMP_BYTES)));
   }
   if (value === null) return state;
   if (key.startsWith(Row.sweep, SPACE_BYTES)) {
     return { ...state, sweep: openSweep(value.subarray(STAMP_BYTES)) };
   }
   if (!key.startsWith(Row.state, SPACE_BYTES)) return state;
-  const { sweep, doubted, doubt } = state;
-  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep, doubted, doubt };
+  const { sweep } = state;
+  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep };
   if (stored.block === 0) return stored;
   const { revision, blockBytes, deleted } = state;
   const historyBytes = stored.historyBytes + blockBytes;
   return { ...stored, revision, historyBytes, blockBytes, deleted };
-}
-
-function withDoubt(state: SpaceState, doubt: Doubt): SpaceState {
-  return { ...state, doubt, doubted: doubtedBy(doubt) };
 }
 
 /** Returns the sweep in a row, unless it has ended. */

@@ -6,20 +6,10 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
-import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import {
-  bareSweep,
-  beforeNewest,
-  doubtRowOf,
-  keyOfNewest,
-  type SpaceState,
-  sweepRow,
-  sweepRowsOf,
-  unpackFormer,
-} from './rows.js';
+import { beforeNewest, keyOfNewest, packSweep, Row, unpackFormer } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** Keys of an entry. Each replica reads their rows in one step, which takes about 10 ms. */
@@ -44,6 +34,8 @@ interface Progress {
   nextMs: number | null;
   /** True once a request waits for the end of the sweep. */
   isAwaited: boolean;
+  /** The damage that has stopped the last part. */
+  damage?: unknown;
 }
 
 /** The progress of a sweep that begins. */
@@ -99,6 +91,12 @@ export class Sweeps {
     if (progress !== undefined) progress.isAwaited = true;
   }
 
+  /** True while the sweep of the namespace needs a lost row. Notes that damage. */
+  isStuck(prefix: Key): boolean {
+    const { damage } = this.running.get(prefix) ?? {};
+    return damage !== undefined && this.host.noteDamage(damage) === 'lost';
+  }
+
   end(): void {
     this.running.clear();
   }
@@ -108,7 +106,7 @@ export class Sweeps {
     const state = spaces.rows.stateOf(space, false);
     const { sweep } = state;
     // Pages have only committed rows.
-    if (sweep === null || spaces.rows.pendingAt(space, sweepRow(state)) > 0) {
+    if (sweep === null || spaces.rows.pendingAt(space, Row.sweep) > 0) {
       running.delete(space.prefix);
       return;
     }
@@ -119,10 +117,12 @@ export class Sweeps {
     if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
     const range = sweep.ranges[progress.range];
     if (range === undefined) {
-      spaces.logRows(null, space, endOf(state), answerAt(state.revision));
+      const end = { key: Row.sweep, value: packSweep({ ...sweep, ranges: [] }) };
+      spaces.logRows(null, space, [end], answerAt(state.revision));
       this.callbacks.onEnded(space);
       return;
     }
+    if (this.isStuck(space.prefix)) return;
     const tookMs = host.now - progress.beganMs;
     progress.nextMs ??= tookMs > EASY_MS ? host.now + tookMs : 0;
     if (host.now < progress.nextMs && !progress.isAwaited) return;
@@ -134,7 +134,13 @@ export class Sweeps {
       if (rows === null || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
       const own = keys.filter((key, at) => isInRange(key, range) && mayBeHeld(rows[at]!, range));
-      progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
+      try {
+        progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
+        progress.damage = undefined;
+      } catch (error) {
+        progress.damage = error;
+        throw error;
+      }
       const isEnd = !hasMore || (range.end !== '' && keys.at(-1)! >= range.end);
       progress.after = isEnd ? null : rows.at(-1)!.name;
       if (isEnd) progress.range += 1;
@@ -151,13 +157,6 @@ export class Sweeps {
     if (this.running.get(prefix) !== progress || !this.log.mayAct) return false;
     return this.log.spaces.some((one) => one.prefix === prefix);
   }
-}
-
-/** Returns the writes that end the open sweep. */
-function endOf({ sweep, doubt, revision }: SpaceState): EntryWrite[] {
-  if (doubt.resumed === null) return sweepRowsOf({ ...sweep!, ranges: [] }, doubt);
-  // Later tombstones may have left parts: see `HistoryTrimmer.trimPart`.
-  return [...sweepRowsOf(bareSweep(revision), doubt), doubtRowOf({ ...doubt, resumed: null })];
 }
 
 function mayBeHeld({ bytes, damage }: NamedRow, { lease }: DeletedRange): boolean {

@@ -17,12 +17,10 @@ import {
   type BlockPosition,
   blockRow,
   COPIED_BYTES,
-  doubtedStandIn,
   EMPTY_ROW,
   ENDED_LEASE,
   type Former,
   heldRow,
-  isUnknown,
   type LeaseRow,
   leaseRow,
   newerRow,
@@ -49,8 +47,7 @@ export interface Before {
   readonly historyBytes?: number | undefined;
   /** Returns what the newest row of a key has, or null. */
   readonly formerOf: (name: string) => Former | null;
-  /** Returns undefined if the row is lost. It then stays lost. */
-  readonly leaseOf: (lease: LeaseId) => LeaseRow | null | undefined;
+  readonly leaseOf: (lease: LeaseId) => LeaseRow | null;
 }
 
 /** A key that gets another lease; 0: none. */
@@ -104,16 +101,8 @@ export function rowsOf(
   const sweep = deleted.length > 0 ? { revision, ranges: deleted } : state.sweep;
   if (sweep !== null) {
     for (const { key, created } of versions) {
-      // Under a resumed tombstone, an existing key may join a new lease with the ended one's id.
-      const isNewer = state.doubt.resumed === null ? created === revision : created > 0;
-      if (!isNewer || !covers(sweep.ranges, key)) continue;
+      if (created !== revision || !covers(sweep.ranges, key)) continue;
       rows.push({ key: prefix + newerRow(key, sweep.revision), value: EMPTY_ROW });
-    }
-  }
-  for (const lost of state.doubt.suspended) {
-    for (const one of versions) {
-      if (one.value === null) continue;
-      rows.push({ key: prefix + newerRow(one.key, lost.revision), value: EMPTY_ROW });
     }
   }
   const key = storedKey(prefix, newestRow(versions[0]!.key));
@@ -164,20 +153,17 @@ export function namesOf(part: Uint8Array, number: number): Uint8Array | null {
 function packKeys(
   versions: readonly KeyVersion[],
   position: BlockPosition,
-  { prefix, state, formerOf, leaseOf }: Before,
+  { prefix, formerOf, leaseOf }: Before,
   rows: EntryWrite[],
 ): number {
   const moved: MovedKey[] = [];
   let replacedBytes = 0;
-  const hasDoubt = state.doubted > 0 || state.doubt.resumed !== null;
   const last = lastOfRepeated(versions);
   for (const version of versions) {
     const { key, value, lease, modified } = version;
     assert(modified === position.revision, 'a version has the revision of its transaction');
     const name = newestRow(key);
-    const stored = formerOf(name);
-    const isDoubted = state.doubt.suspended.length > 0 && isUnknown(stored, state);
-    const former = isDoubted ? doubtedStandIn(stored!) : stored;
+    const former = formerOf(name);
     const kept = last?.get(key);
     // A key that the transaction creates and deletes gets no row.
     if (kept !== undefined && (kept !== version || (value === null && !former?.created))) {
@@ -190,13 +176,7 @@ function packKeys(
     if (value !== null && value.length > COPIED_BYTES) {
       rows.push({ key: prefix + valueRow(key, position.revision), value: packed([], value) });
     }
-    let formerLease = former?.lease ?? 0;
-    const holder = hasDoubt && formerLease !== 0 ? leaseOf(formerLease) : null;
-    if (holder && former!.revision < holder.countsFrom) {
-      if (formerLease !== lease)
-        rows.push({ key: prefix + heldRow(formerLease, key), value: null });
-      formerLease = 0;
-    }
+    const formerLease = former?.lease ?? 0;
     if (formerLease !== lease)
       moved.push({ key, from: formerLease, to: lease, revision: position.revision });
     replacedBytes += former?.apartBytes ?? 0;
@@ -295,7 +275,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     const isHeld = value !== null;
     rows.push({ key: heldRow(lease, key), value });
     const found = held.get(lease) ?? leaseOf(lease);
-    if (found === undefined || (found === null && !isHeld)) return;
+    if (found === null && !isHeld) return;
     const row = found ?? ENDED_LEASE;
     const sign = isHeld ? 1 : -1;
     held.set(lease, {

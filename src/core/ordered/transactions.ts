@@ -14,7 +14,7 @@ import {
   type Step,
   stepsIn,
 } from '../common/ordered.js';
-import { newestRow, readableFrom, sweepRow, unpackSweep } from './rows.js';
+import { newestRow, readableFrom, Row, unpackSweep } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, Result } from '../common/operation.js';
@@ -153,15 +153,10 @@ export class OrderedTransactions {
     if (this.log.parksIfUnleased(request, operation)) return;
     const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
-    const run = {
-      space,
-      revision: base,
-      untilMs: host.now + operation.timeoutMs,
-      isRetry: hasChanged,
-    };
+    const run = { space, revision: base, untilMs: host.now + operation.timeoutMs };
     // Counting millions of keys in the history would outlast each attempt.
     const { rows } = this.spaces;
-    const row = hasChanged ? rows.committed(space, sweepRow(rows.stateOf(space, true))) : null;
+    const row = hasChanged ? rows.committed(space, Row.sweep) : null;
     const sweep = row && unpackSweep(row);
     const known = sweep?.revision === revision ? { counts: sweep.counts } : {};
     reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
@@ -188,7 +183,7 @@ export class OrderedTransactions {
     for (const step of steps) {
       const lease = step.type === 'add' ? (changed.get(step.key)?.lease ?? 0) : 0;
       if (lease === 0) continue;
-      const { ttlMs = 0 } = this.spaces.rows.intactLeaseOf(space, lease) ?? {};
+      const { ttlMs = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
       leases.push({ lease, ttlMs, remainingMs: this.leases.timeLeft(space, lease) });
     }
     return { succeeded, results, leases };
@@ -207,9 +202,7 @@ export class OrderedTransactions {
     const { host, log, spaces } = this;
     if (spaces.rows.bareVersionOf(space, lock.key, false)?.created === lock.created) return false;
     const { rows } = spaces;
-    const pending =
-      rows.pendingAt(space, newestRow(lock.key)) ||
-      rows.pendingAt(space, sweepRow(rows.stateOf(space, false)));
+    const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
     else if (!log.parksIfUnleased(request, operation)) {
       host.refuse(request, log.id, Code.LockLost, LOCK_LOST);

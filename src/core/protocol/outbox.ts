@@ -127,12 +127,6 @@ export class DamagedBucket extends Error {
 }
 
 /**
- * A version of a key is unknown because of damage to a row that was replaced since, so no repair
- * can find it. The message is for users, and follows the name of the key.
- */
-export class LostVersion extends DamagedBucket {}
-
-/**
  * The state of a damaged record. replaced: it can be read or written again · repairing: other
  * replicas are asked for it · lost: none has it
  */

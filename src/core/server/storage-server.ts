@@ -45,7 +45,6 @@ import {
 import {
   type Completion,
   DamagedBucket,
-  LostVersion,
   type Outbox,
   type Outlook,
   type SelfMessage,
@@ -532,7 +531,7 @@ export class StorageServer implements ReplicationContext {
     const key = error?.key;
     const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
     const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
-    const why = error instanceof LostVersion ? `${what} ${error.message}` : lossOf(what);
+    const why = lossOf(what);
     if (isLogged)
       this.refuse(request, at, Code.AlreadyResolved, `the write took effect, but ${why}`);
     else this.refuse(request, at, Code.Damaged, why);
@@ -767,7 +766,7 @@ export class StorageServer implements ReplicationContext {
   noteDamage(error: unknown): Outlook {
     if (!(error instanceof DamagedBucket)) throw error;
     const repair = isCausalHalf(error.bucket) ? this.causal : this.repair;
-    const outlook = error instanceof LostVersion ? 'lost' : repair.onDamage(error);
+    const outlook = repair.onDamage(error);
     this.damage = { error, outlook };
     return outlook;
   }

@@ -24,7 +24,6 @@ import {
   asked,
   holdSweeps,
   keysOf,
-  loseRows,
   PREFIX,
   put,
   read,
@@ -215,20 +214,6 @@ test('a large lease expires in one revision, and a small one does not wait for i
   const result = settled(cluster, asked(read()));
   expect([keysOf(result), result?.ordered?.revision]).toEqual([OTHERS, 5]);
   expect(stateOf(cluster).sweep).toMatchObject({ isExpiry: true, ranges: [{ lease: 7 }] });
-});
-
-test('the end of a large lease deletes its lost keys, and no other lost key (D7)', async () => {
-  const cluster = loseRows(withLargeLease(), ['k20', 'k21']);
-  const codeOf = (key: Key) => answerOf(cluster, 2, asked(read(only(key))))?.code;
-  expect(['k20', 'k21'].map(codeOf)).toEqual([Code.Damaged, Code.Damaged]);
-  const release = holdSweeps();
-  answerOf(cluster, 2, asked({ type: 'revoke', lease: 7 }));
-  expect(['k20', 'k21'].map(codeOf)).toEqual([Code.Ok, Code.Damaged]);
-  release();
-  cluster.pass(1000);
-  expect(['k20', 'k21'].map(codeOf)).toEqual([Code.Ok, Code.Damaged]);
-  answerOf(cluster, 2, asked({ ...transaction([put('k21', '')]), isBare: true } as OrderedRequest));
-  expect(keysOf(answerOf(cluster, 2, asked(read())))).toEqual(OTHERS);
 });
 
 test('a read with a hold passes a compaction only if it has begun before', () => {

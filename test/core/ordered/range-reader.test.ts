@@ -38,7 +38,6 @@ function reader(): { reader: RangeReader; fetched: number[] } {
     outbox,
     expect: expected,
     settings: DEFAULT_SERVER_SETTINGS,
-    isLost: () => false,
     areLost: () => true,
     noteDamage: () => 'lost' as const,
   };

@@ -180,7 +180,6 @@ describe('a record without an intact copy', () => {
 
   test.each([
     ['a hashed key', 'k', 'k'],
-    ['an ordered key', `${PREFIX}k`, `${PREFIX}k`],
     ['a large ordered value', `${PREFIX}k`, PREFIX + valueRow('k', 2)],
   ])('of %s is replaced by a restore, unless an application was first (B1)', (_, key, row) => {
     for (const isHealed of [false, true]) {
@@ -199,20 +198,6 @@ describe('a record without an intact copy', () => {
       expect(restore('saved')?.code).toBe(isHealed ? Code.ConditionNotMet : Code.Ok);
       expect(text(send(cluster.get(key)))).toBe(isHealed ? 'own' : 'saved');
     }
-  });
-
-  test.each(['new', null])('of an ordered namespace is healed by writing %s', (value) => {
-    const cluster = ordered();
-    const key = `${PREFIX}a`;
-    const { context } = asked(transaction([]));
-    const send = (operation: Operation) => answer(cluster, Object.assign(operation, { context }));
-    send(cluster.set(key, 'old', 1001));
-    for (const server of ALL) cluster.node(server).store.damaged.add(key);
-    expect(send(cluster.get(key))?.detail).toMatch('key "a" of namespace ordered is damaged');
-    const write = value === null ? cluster.delete(key, 1002) : cluster.set(key, value, 1002);
-    expect(send(write)?.code).toBe(Code.Ok);
-    const read = send(cluster.get(key));
-    expect([read?.code, text(read)]).toEqual([Code.Ok, value]);
   });
 
   test('comes back with a replica that returns', () => {

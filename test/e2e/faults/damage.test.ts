@@ -12,7 +12,7 @@ import { internals } from '../../../src/client/internal.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
-import { blockRow } from '../../../src/core/ordered/rows.js';
+import { blockRow, Row } from '../../../src/core/ordered/rows.js';
 import { causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import {
@@ -315,6 +315,7 @@ test('a backup lacks only the damaged records of the only copy, and names them',
   await withRows(server.directory, async (rows) => {
     await rows.put(rowOf(rows, hurt), Buffer.from('damaged'));
     await rows.put(rowOf(rows, keyIn(small.number, hurt), buckets[1]), Buffer.from('damaged'));
+    await rows.put(rowOf(rows, keyIn(small.number, Row.state), buckets[1]), Buffer.from('damaged'));
     const half = causalHalf(buckets[3]!);
     await rows.put(rowOf(rows, keyIn(causal.number, hurt), half), Buffer.from('damaged'));
   });
@@ -334,11 +335,21 @@ test('a backup lacks only the damaged records of the only copy, and names them',
     expect(found.toSorted()).toEqual(keys.filter((key) => key !== hurt).toSorted());
   }
 
+  // An ordered namespace is restored as a whole.
+  await expect(client.namespace('small').set(hurt, '')).rejects.toMatchObject({ code: 'DAMAGED' });
+  for (const command of [
+    ['namespace', 'list'],
+    ['namespace', 'delete', 'small'],
+    ['restore', file, '--namespace', 'small', '--with-users'],
+  ]) {
+    expect(await cluster.client(command)).toMatchObject({ code: 0 });
+  }
+  const later = await clientOf(cluster, THROUGH_FAULTS_MS);
   expect(await cluster.client(['restore', intact, '--existing', 'keep'])).toMatchObject({
     code: 0,
   });
   for (const name of names) {
-    const { value } = (await client.namespace(name).get(hurt))!;
+    const { value } = (await later.namespace(name).get(hurt))!;
     expect(value).toEqual(name === 'large' ? large : Buffer.from('small'));
   }
 });

@@ -94,8 +94,7 @@ export class LeaseAccess {
 
   /** Returns null if the row of the lease does not decide it. */
   private verdictOfRow(user: string, space: Space, lease: LeaseId): boolean | null {
-    const row = this.spaces.rows.intactLeaseOf(space, lease);
-    if (row === undefined) return null;
+    const row = this.spaces.rows.leaseOf(space, lease);
     if (row === null) return true;
     if (row.keys === 0) return row.owner === user;
     if (this.mayDelete(user, space, [row.start])) return true;
@@ -113,7 +112,7 @@ export class LeaseAccess {
       return;
     }
     const { identity } = operation;
-    let isAllowed = this.spaces.rows.intactLeaseOf(space, lease)?.owner === identity;
+    let isAllowed = this.spaces.rows.leaseOf(space, lease)?.owner === identity;
     const visit = (keys: readonly Key[]): boolean =>
       (isAllowed = this.mayDelete(identity, space, keys));
     this.walkKeys(space, lease, visit, (isWhole) => {

@@ -31,7 +31,6 @@ import {
   leaseIn,
   type LeaseRow,
   leaseRow,
-  newestRow,
   packLease,
   Row,
   unpackLease,
@@ -48,6 +47,8 @@ const ENDED_AT_ONCE = 64;
 const LISTED = 4;
 /** A larger lease looks at this interval whether the sweep of another one has ended, ms. */
 const SWEEP_WAIT_MS = 100;
+/** Interval at which work that has met a lost row is tried again, ms. */
+const STUCK_MS = 1000;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
 /** After a longer time without a tick, the process was stopped, and leases may be overdue, ms. */
@@ -82,6 +83,10 @@ interface Table {
   /** The last entry that cleared checkpoints. */
   clearedAt: Sequence;
   readonly ending: Map<LeaseId, Ending>;
+  /** Leases whose end has met a lost row, with that damage. */
+  readonly stuck: Map<LeaseId, unknown>;
+  /** Leases without a timer, because their rows were lost when they were loaded. */
+  readonly unloaded: Set<LeaseId>;
   /** Set if damage has stopped the loading of leases after this row. */
   stoppedAfter: string | null;
   /** Passes over the stored leases that are under way. */
@@ -139,7 +144,7 @@ export class Leases {
     const { rows } = this.spaces;
     const { sweep } = rows.stateOf(space, isCommitted);
     const name = leaseRow(lease);
-    if (sweep === null || rows.isLost(space, name)) return false;
+    if (sweep === null) return false;
     const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
     const { keys, start } = row === null ? ENDED_LEASE : unpackLease(row);
     const { lease: swept = lease } = sweep.ranges[0]!;
@@ -168,7 +173,7 @@ export class Leases {
     }
     if (this.refusesNew(request, operation, space)) return;
     const { identity: owner } = operation;
-    const row = { ...this.newRow(space), ttlMs, owner, endsWithKeys: false };
+    const row = { ...ENDED_LEASE, ttlMs, owner, endsWithKeys: false };
     const entry = this.create(operation, space, lease, row);
     this.delayCheckpoint(this.tableOf(space), lease);
     this.log.awaits(entry.sequence, request, operation, 'written');
@@ -193,7 +198,7 @@ export class Leases {
    */
   provide(space: Space, grant: LeaseGrant, owner: string): void {
     const { lease, ttlMs } = grant;
-    const row = this.spaces.rows.leaseOf(space, lease) ?? { ...this.newRow(space), ttlMs, owner };
+    const row = this.spaces.rows.leaseOf(space, lease) ?? { ...ENDED_LEASE, ttlMs, owner };
     this.create(null, space, lease, { ...row, endMs: checkpointIn(this.log, row, row.ttlMs) });
     this.tableOf(space).unlogged.delete(lease);
   }
@@ -208,29 +213,26 @@ export class Leases {
     }
   }
 
-  private forget({ timers, unlogged, ended }: Table, lease: LeaseId): void {
+  private forget({ timers, unlogged, ended, stuck }: Table, lease: LeaseId): void {
+    stuck.delete(lease);
     timers.delete(lease);
     unlogged.delete(lease);
     ended?.add(lease);
   }
 
-  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if lost. */
+  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended. */
   timeLeft(space: Space, lease: LeaseId): number {
     const table = this.tableOf(space);
     if (table.loads > 0) this.resume(table, lease);
     const timer = table.timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
-    const row = this.spaces.rows.intactLeaseOf(space, lease);
-    return row === undefined ? 0 : Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE)));
+    const row = this.spaces.rows.leaseOf(space, lease);
+    return Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE)));
   }
 
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
   keepPace(space: Space): void {
     this.host.guarded(() => this.endNext(space, this.tableOf(space)));
-  }
-
-  private newRow(space: Space): LeaseRow {
-    return { ...ENDED_LEASE, countsFrom: this.spaces.rows.stateOf(space, false).doubted };
   }
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
@@ -335,7 +337,7 @@ export class Leases {
       const lease = unlogged.due(now);
       // A renewal that waits for its entry must find the lease without a checkpoint.
       if (lease === null || this.isClearing(table, lease)) break;
-      const row = this.spaces.rows.intactLeaseOf(space, lease) ?? null;
+      const row = this.unlessLost(space, lease);
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
@@ -369,7 +371,6 @@ export class Leases {
       this.report(request, operation, space, lease);
       return;
     }
-    const { doubted } = this.spaces.rows.stateOf(space, true);
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
     const start = heldRow(lease, '');
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
@@ -377,13 +378,8 @@ export class Leases {
       const joined = rows?.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
       const held = joined?.map(({ name }) => heldKeyIn(name)) ?? null;
       const last = rows?.at(-1);
-      // A suspended tombstone may have deleted keys of the page since.
-      const isStale =
-        doubted > 0 &&
-        this.reader.unlessDamaged(() => this.spaces.rows.stateOf(space, true).doubted) !== doubted;
-      if (held === null || !this.areCertain(space, held))
-        host.onDamaged(request, operation, log.id);
-      else if (isStale || !log.mayAnswer(request)) host.route(request, operation);
+      if (held === null) host.onDamaged(request, operation, log.id);
+      else if (!log.mayAnswer(request)) host.route(request, operation);
       else if (held.length === 0 && hasMore && last !== undefined) readAfter(last.name);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         const page = { held, isFirst: after === '', hasMore };
@@ -396,17 +392,6 @@ export class Leases {
     const readAfter = (name: string): void =>
       this.reader.names(space, name, onPage, LIMITS.scanRecords, false, justAfter(start));
     readAfter(start + after);
-  }
-
-  /** False if one of the keys may have been deleted: see `SpaceState.doubted`. */
-  private areCertain(space: Space, keys: readonly Key[]): boolean {
-    const { rows } = this.spaces;
-    const check = (): boolean => {
-      if (rows.stateOf(space, true).doubted === 0) return true;
-      for (const key of keys) rows.bareVersionOf(space, key, true);
-      return true;
-    };
-    return this.reader.unlessDamaged(check) !== null;
   }
 
   private report(
@@ -444,8 +429,10 @@ export class Leases {
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
-  /** Lists the leases after this one, without those that are being ended. Lost ones have ttl 0. */
+  /** Lists the leases after this one, without those that are being ended. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
+    // Throws if the state is damaged. After a page, nothing would answer the request.
+    this.spaces.rows.stateOf(space, true);
     const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
       const { host, log } = this;
       if (rows === null) {
@@ -458,11 +445,7 @@ export class Leases {
       }
       // A lease may have changed since the page was read.
       const leases = this.reader.unlessDamaged(() => {
-        return rows.flatMap(({ name, damage }): LeaseStatus | LeaseStatus[] => {
-          const lease = leaseIn(name);
-          if (damage === undefined) return this.statusOf(space, lease) ?? [];
-          return this.spaces.rows.isLost(space, name) ? { lease, ttlMs: 0 } : [];
-        });
+        return rows.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
       });
       if (leases === null) {
         host.onDamaged(request, operation, log.id);
@@ -493,10 +476,10 @@ export class Leases {
     if (this.access.admitted(request, operation, space, [lease]) === null) return;
     const { rows } = this.spaces;
     const name = leaseRow(lease);
-    const isLost = rows.isLost(space, name);
-    if (!isLost && rows.newest(space, name) === null) {
+    if (this.failsIfStuck(request, operation, space, lease)) return;
+    if (rows.newest(space, name) === null) {
       this.spaces.logRefusal(request, operation, space);
-    } else if (!isLost && rows.committed(space, name) === null) {
+    } else if (rows.committed(space, name) === null) {
       this.log.awaits(rows.pendingAt(space, name), request, operation, 'again');
     } else {
       const table = this.tableOf(space);
@@ -586,6 +569,11 @@ export class Leases {
     table.tickedMs = this.host.now;
     if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
     this.endNext(space, table);
+    for (const lease of table.unloaded) {
+      if (this.spaces.rows.isLost(space, leaseRow(lease))) continue;
+      this.resume(table, lease);
+      table.unloaded.delete(lease);
+    }
     this.setCheckpoints(table);
     if (table.timers.any) this.log.keepTime();
   }
@@ -616,10 +604,42 @@ export class Leases {
   }
 
   private awaitEnd(request: number, operation: Operation, space: Space, lease: LeaseId): void {
+    if (this.failsIfStuck(request, operation, space, lease)) return;
     const { id } = this.log;
     const why = `lease ${lease} is being ended`;
     this.awaited.add(space.prefix);
     this.host.parking.add(request, operation, id, Code.Unavailable, why, space.prefix);
+  }
+
+  /** Refuses a request, and returns true, while the end of the lease needs a lost row (D7). */
+  private failsIfStuck(
+    request: number,
+    operation: Operation,
+    space: Space,
+    lease: LeaseId,
+  ): boolean {
+    const damage = this.tableOf(space).stuck.get(lease);
+    if (damage === undefined || this.host.noteDamage(damage) !== 'lost') return false;
+    this.host.onDamaged(request, operation, this.log.id);
+    return true;
+  }
+
+  /** Runs a step of the end of a lease. One that needs a lost row must not hold up the others. */
+  private tryToEnd<T>(table: Table, lease: LeaseId, step: () => T): T | undefined {
+    try {
+      return step();
+    } catch (error) {
+      if (this.host.noteDamage(error) !== 'lost') throw error;
+      table.stuck.set(lease, error);
+      table.ending.delete(lease);
+      table.timers.setAside(lease, this.host.now + STUCK_MS);
+      return undefined;
+    }
+  }
+
+  private unlessLost(space: Space, lease: LeaseId): LeaseRow | null {
+    const { rows } = this.spaces;
+    return rows.isLost(space, leaseRow(lease)) ? null : rows.leaseOf(space, lease);
   }
 
   private start(space: Space, lease: LeaseId, ttlMs: number, leftMs = ttlMs): void {
@@ -638,6 +658,8 @@ export class Leases {
       unlogged: new LeaseTimers(this.host.now),
       clearedAt: 0,
       ending: new Map(),
+      stuck: new Map(),
+      unloaded: new Set(),
       stoppedAfter: null,
       loads: 0,
       ended: new Set(),
@@ -663,6 +685,7 @@ export class Leases {
       const leases = (rows ?? []).filter(({ name }) => name.startsWith(Row.lease));
       for (const { name, bytes, damage } of leases) {
         const lease = leaseIn(name);
+        if (damage !== undefined) table.unloaded.add(lease);
         const isNewest = table.ended?.has(lease) === false && !table.timers.has(lease) && !damage;
         this.resume(table, lease, isNewest ? unpackLease(bytes) : undefined);
       }
@@ -673,11 +696,11 @@ export class Leases {
     });
   }
 
-  /** `row`: null if the lease has ended or is lost. A lost one stays until it is revoked. */
+  /** `row`: null if the lease has ended or is lost. */
   private resume(
     { space, timers, unlogged }: Table,
     lease: LeaseId,
-    row = this.spaces.rows.intactLeaseOf(space, lease) ?? null,
+    row = this.unlessLost(space, lease),
   ): void {
     const timer = timers.get(lease);
     if (row === null || timer?.ttlMs === 0) return;
@@ -692,33 +715,38 @@ export class Leases {
     for (const [lease, { found }] of ending) {
       // It may have ended with its last key.
       if (timers.get(lease)?.ttlMs !== 0) ending.delete(lease);
-      else if (found !== null && this.log.mayAct) this.endWith(table, lease, found);
+      else if (found !== null && this.log.mayAct) {
+        this.tryToEnd(table, lease, () => this.endWith(table, lease, found));
+      }
     }
-    this.endDue(space, table);
+    for (let left = ENDED_AT_ONCE; left > 0; left -= 1) {
+      const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
+      if (lease === null) break;
+      if (this.tryToEnd(table, lease, () => this.endDue(space, table, lease)) === false) break;
+    }
     for (const [lease, one] of ending) {
-      if (one.sequence <= this.log.commitPoint) this.readKeys(table, lease, one);
+      if (one.sequence <= this.log.commitPoint) {
+        this.tryToEnd(table, lease, () => this.readKeys(table, lease, one));
+      }
     }
   }
 
-  /** Ends leases that are due and have one key or none, as most have. Others begin to end. */
-  private endDue(space: Space, { timers, ending }: Table): void {
+  /** Ends a lease with at most one key, or begins the end of another. False if it has to wait. */
+  private endDue(space: Space, { timers, ending }: Table, lease: LeaseId): boolean {
     const { rows } = this.spaces;
-    for (let left = ENDED_AT_ONCE; left > 0; left -= 1) {
-      const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
-      if (lease === null) return;
-      const row = rows.intactLeaseOf(space, lease);
-      const keys = row === undefined ? null : keysShownBy(row ?? ENDED_LEASE);
-      if (ending.has(lease)) timers.setAside(lease);
-      else if (keys !== null) {
-        if (this.spaces.readSets.isReserved(space, 0, () => keys.map(only))) return;
-        this.finish(space, timers, lease, keys);
-      } else if (row && this.isLarge(row) && rows.stateOf(space, false).sweep !== null) {
-        timers.setAside(lease, this.host.now + SWEEP_WAIT_MS);
-      } else if (ending.size < ENDED_AT_ONCE) {
-        timers.setAside(lease);
-        ending.set(lease, { sequence: rows.pendingIn(space), found: null });
-      } else return;
-    }
+    const row = rows.leaseOf(space, lease);
+    const keys = keysShownBy(row ?? ENDED_LEASE);
+    if (ending.has(lease)) timers.setAside(lease);
+    else if (keys !== null) {
+      if (this.spaces.readSets.isReserved(space, 0, () => keys.map(only))) return false;
+      this.finish(space, timers, lease, keys);
+    } else if (row && this.isLarge(row) && rows.stateOf(space, false).sweep !== null) {
+      timers.setAside(lease, this.host.now + SWEEP_WAIT_MS);
+    } else if (ending.size < ENDED_AT_ONCE) {
+      timers.setAside(lease);
+      ending.set(lease, { sequence: rows.pendingIn(space), found: null });
+    } else return false;
+    return true;
   }
 
   private isLarge({ keys, heldBytes }: Pick<LeaseRow, 'keys' | 'heldBytes'>): boolean {
@@ -731,7 +759,7 @@ export class Leases {
     const user = timers.get(lease)?.revoker?.identity;
     const mayDelete = (some: readonly Key[]): boolean =>
       user === undefined || this.access.mayDelete(user, space, some);
-    const isChecked = mayDelete([this.spaces.rows.intactLeaseOf(space, lease)?.start ?? '']);
+    const isChecked = mayDelete([this.spaces.rows.leaseOf(space, lease)?.start ?? '']);
     const { users } = this.host.view;
     const found: FoundKeys = { keys: [], isAll: true, isAllowed: true, user, users };
     let heldBytes = 0;
@@ -756,7 +784,7 @@ export class Leases {
   private endWith(table: Table, lease: LeaseId, found: FoundKeys): void {
     const { space, timers } = table;
     const { keys, isAll, isAllowed, user, users } = found;
-    const { start = '' } = this.spaces.rows.intactLeaseOf(space, lease) ?? {};
+    const { start = '' } = this.spaces.rows.leaseOf(space, lease) ?? {};
     const ranges = () => (isAll ? keys.map(only) : [rangeWith(start)]);
     if (this.spaces.readSets.isReserved(space, 0, ranges)) return;
     const isChecked =
@@ -778,18 +806,17 @@ export class Leases {
     const { rows } = this.spaces;
     const modified = rows.stateOf(space, false).revision + 1;
     const held = keys.filter((key) => this.isHeld(space, lease, key));
-    const stale = this.staleRows(space, lease, keys);
     const { revoker = null } = timers.get(lease) ?? {};
     // The keys or the permissions may have changed since the lease was revoked.
     if (revoker !== null && !this.access.mayDelete(revoker.identity, space, held)) {
       this.keep(space, timers, lease);
       return;
     }
-    const user = revoker?.identity ?? rows.intactLeaseOf(space, lease)?.owner ?? '';
+    const user = revoker?.identity ?? rows.leaseOf(space, lease)?.owner ?? '';
     // Otherwise the sweep would count hidden keys against the next lease with this id.
     if (held.length < keys.length) this.spaces.sweep(space, keys);
     const deleted = held.map((key) => deletionOf(key, modified));
-    const end = [{ key: leaseRow(lease), value: null }, ...stale];
+    const end = [{ key: leaseRow(lease), value: null }];
     if (deleted.length > 0) this.spaces.write(revoker, space, deleted, {}, end);
     else this.spaces.logRows(revoker, space, end, answerAt(modified - 1));
     this.onEnded(space, lease, deleted, { user, isExpiry: revoker === null });
@@ -803,37 +830,25 @@ export class Leases {
     if (sweep !== null) return;
     // The record of a transaction is logged as a write of one of its keys.
     const first = keys.find((key) => this.isHeld(space, lease, key));
-    if (first === undefined) {
-      spaces.logRows(null, space, this.staleRows(space, lease, keys), answerAt(revision));
-      return;
-    }
-    const { start, owner } = spaces.rows.intactLeaseOf(space, lease) ?? ENDED_LEASE;
+    if (first === undefined) return;
+    const { start, owner } = spaces.rows.leaseOf(space, lease) ?? ENDED_LEASE;
     const { revoker } = timers.get(lease)!;
     const cause = { user: revoker?.identity ?? owner, isExpiry: revoker === null };
     const large = { ranges: [{ start: first, end: justAfter(start), lease }], counts: new Map() };
     const deleted = [deletionOf(first, revision + 1)];
-    const stale = this.staleRows(space, lease, [first]);
-    const end = [{ key: leaseRow(lease), value: null }, ...stale];
+    const end = [{ key: leaseRow(lease), value: null }];
     spaces.writeWithRanges(revoker, space, deleted, { ...large, ...cause }, {}, end);
     this.onEnded(space, lease, deleted, cause);
   }
 
   private isHeld(space: Space, lease: LeaseId, key: Key): boolean {
-    const { rows } = this.spaces;
-    return rows.isLostKey(space, key) || rows.bareVersionOf(space, key, false)?.lease === lease;
-  }
-
-  /** Returns removals of held rows that no write removes, because a lost key names no lease. */
-  private staleRows(space: Space, lease: LeaseId, keys: readonly Key[]): EntryWrite[] {
-    return keys
-      .filter((key) => this.spaces.rows.formerOf(space, newestRow(key))?.lease !== lease)
-      .map((key) => ({ key: heldRow(lease, key), value: null }));
+    return this.spaces.rows.bareVersionOf(space, key, false)?.lease === lease;
   }
 
   /** Lets a lease continue that its revoker may not end. */
   private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
-    const row = this.spaces.rows.intactLeaseOf(space, lease);
-    if (row === undefined || row === null) timers.delete(lease);
+    const row = this.spaces.rows.leaseOf(space, lease);
+    if (row === null) timers.delete(lease);
     else this.start(space, lease, row.ttlMs, leftOf(this.log, row));
   }
 

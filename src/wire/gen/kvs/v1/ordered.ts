@@ -176,8 +176,8 @@ export interface OrderedRead {
   /** Continues after this key of the range, in the order of the read. */
   after: Buffer;
   /**
-   * With `keys_only`, for the keys of a `DeletedRange`. Versions have no number but their lease, so
-   * that lost keys can be listed. The revision may be the one before the compacted one; the result
+   * With `keys_only`, for the keys of a `DeletedRange`. Versions have no number but their lease.
+   * The revision may be the one before the compacted one; the result
    * may then lack the keys that the compacted transaction lists.
    */
   namesOnly: boolean;
@@ -216,10 +216,7 @@ export interface OrderedTransaction {
   nested: NestedTransaction[];
   /** Results that exceed the answer end early: see `rest_at`. Otherwise the transaction is refused. */
   paged: boolean;
-  /**
-   * Puts and deletes return the previous versions without values. So they replace a damaged key
-   * instead of failing with DAMAGED: a put treats it as new, and a delete returns revision 0.
-   */
+  /** Puts and deletes return the previous versions without values. */
   bare: boolean;
   /**
    * Watchers receive the changes of each step, so a key that is put and deleted has two versions,
@@ -325,7 +322,7 @@ export interface OrderedRestore {
   backup: number;
   /**
    * The oldest revision that can be read. Refused with COMPACTED if an earlier part of this backup
-   * had another one, or if the earlier parts are lost to damage.
+   * had another one.
    */
   oldest: number;
   /** Keys at that revision. */
