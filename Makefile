@@ -16,11 +16,16 @@ help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: run
-run: build ## A small cluster on this machine, shown at work (KEEP=1: leave it running)
+run: programs ## A small cluster on this machine, shown at work (KEEP=1: leave it running)
 	node dist/tools/demo/main.js $(if $(KEEP),--keep)
 
+.PHONY: programs
+programs: $(INSTALLED) ## Compile only the three programs and the demo, without a type check
+	$(BIN)/tsc -p src/tsconfig.programs.json
+	node scripts/bundle.mjs
+
 .PHONY: build
-build: $(INSTALLED) ## Compile src to dist
+build: $(INSTALLED) ## Check and compile all of src, with the simulator and the other tools
 	$(BIN)/tsc -b src
 	node scripts/bundle.mjs
 
@@ -37,12 +42,8 @@ release: node-version ## Build and test the packages of the last commit, with ch
 	node scripts/release/main.mjs
 
 .PHONY: test
-test: build ## Unit tests, and each feature once with real processes (ALL=1: also *.long.test.ts; SOAK=1: only *.soak.test.ts; TEST=pattern: the matching files; WORKERS=n: files at once; STALLS=1: pause processes at random)
+test: build ## Quick unit tests, a few seeds, and each design once with real processes (ALL=1: also test/e2e and *.long.test.ts; SOAK=1: only *.soak.test.ts; TEST=pattern: the matching files; WORKERS=n: files at once; STALLS=1: pause processes at random)
 	SUITE=$(if $(SOAK),soak,$(if $(ALL)$(TEST),all,short)) $(JEST) $(if $(TEST),'$(TEST)')
-
-.PHONY: test-quick
-test-quick: $(INSTALLED) ## Unit tests of the protocol and its codecs, and the house rules, in a minute
-	SUITE=quick $(JEST)
 
 .PHONY: sim
 sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow)

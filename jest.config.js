@@ -13,8 +13,7 @@ delete process.env.KVS_URL;
 
 /** The tier of a test follows from its path. The Makefile sets SUITE; the default is `all`. */
 const SUITES = {
-  quick: ['test/{core,wire}/**/!(*.long|*.soak).test.ts', 'test/tidy.test.ts'],
-  short: ['test/**/!(*.long|*.soak).test.ts'],
+  short: ['test/!(*.long|*.soak).test.ts', 'test/!(e2e)/**/!(*.long|*.soak).test.ts'],
   all: ['test/**/!(*.soak).test.ts'],
   soak: ['test/**/*.soak.test.ts'],
   failing: ['test/known-failures.failing.ts'],

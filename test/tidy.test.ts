@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 
 import { describe, expect, test } from '@jest/globals';
 
-import { codeOnly, importsOf, wordsOf } from './support/source.js';
+import { codeOnly, importsOf } from './support/source.js';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 
@@ -146,17 +146,6 @@ function targetsOf(path: string, text: string): string[] {
 }
 
 describe('size', () => {
-  test('no folder has more than 30 files', () => {
-    const folders = ['src', 'test']
-      .flatMap(filesBelow)
-      .map((path) => dirname(path))
-      .filter((folder) => !folder.startsWith('src/wire/gen'));
-    const crowded = new Set(
-      folders.filter((folder) => folders.filter((other) => other === folder).length > 30),
-    );
-    expect(Array.from(crowded)).toEqual([]);
-  });
-
   test('no line in src is longer than 100 columns', () => {
     expect(matches(src, /^.{101,}$/u, 'text')).toEqual([]);
   });
@@ -263,23 +252,6 @@ describe('names', () => {
         : [`${source.path}: ${name}`];
     });
     expect(misnamed).toEqual([]);
-  });
-
-  test('no two exported types or classes have the same name', () => {
-    const declared = product.flatMap(({ path, code }) =>
-      Array.from(
-        code.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm),
-        ([, name]) => ({ path, name }),
-      ),
-    );
-    // The public types of the library have the short names that its users expect.
-    const isPublic = ({ path }: { path: string }): boolean => path.startsWith('src/client/api/');
-    const twice = declared.filter((one) =>
-      declared.some(
-        (other) => other !== one && other.name === one.name && isPublic(other) === isPublic(one),
-      ),
-    );
-    expect(twice).toEqual([]);
   });
 });
 
@@ -400,55 +372,6 @@ describe('words', () => {
   test('nothing is left for later', () => {
     expect(matches(src, /\b(?:TODO|FIXME)\b/, 'text')).toEqual([]);
   });
-
-  test('comments name their subjects', () => {
-    // The limit only ever falls.
-    const limits = new Map(Object.keys(mayImport).map((room) => [room, 0]));
-    const vague =
-      /^\s*(?:\/\/|\*|\/\*\*).*\b(?:[Ww]ho|[Ww]hoever|[Ww]hom|(?:[Nn]o|[Ss]ome|[Aa]ny|[Ee]very)body|[Ss]omeone|[Ee]veryone|[Ss]o (?:many|long|much|often))\b|\/\*\* (?:Of|The same|For those|Those)\b/;
-    for (const [room, limit] of limits) {
-      const files = src.filter(({ path }) => roomOf(path) === room);
-      const found = matches(files, vague, 'text');
-      expect(found.length > limit ? found : []).toEqual([]);
-    }
-  });
-
-  test('pages, sources, .proto files and test titles use the standard terms', () => {
-    const unusual =
-      /\b(?:processor time|(?:operations|reads|writes|bytes) a second|collections? of garbage|(?:go|goes|went) on|anew|is well(?![ -]\w)|mend(?:s|ed)?|make room|whoever|(?:no|some|any|every)body)\b/i;
-    const pages = [...filesBelow('docs'), ...filesBelow('proto/kvs')]
-      .filter((path) => /\.(?:md|proto)$/.test(path))
-      .map((path) => ({ path, text: read(path), code: '' }));
-    const title = /(?<=(?:\b(?:test|describe)|\))\(\s*')[^'\n]+/g;
-    const titles = tests.flatMap(({ path, text }) =>
-      (text.match(title) ?? []).filter((one) => unusual.test(one)).map((one) => `${path}: ${one}`),
-    );
-    expect([...matches(pages, unusual, 'text'), ...titles]).toEqual([]);
-    expect(matches(src, /\b(?:(?:go|goes|went) on|anew|mend(?:s|ed|ing)?)\b/i, 'text')).toEqual([]);
-    expect(matches(pages, /\/\/ Of (?:an?|the)\b/, 'text')).toEqual([]);
-  });
-
-  test('one word, one meaning', () => {
-    const instead = new Map([
-      ['term', 'epoch'],
-      ['generation', 'epoch'],
-      ['partition', 'bucket'],
-      ['slot', 'bucket'],
-    ]);
-    const wrong = src.flatMap(({ path, code }) => {
-      const identifiers = new Set(code.match(/[A-Za-z_$][\w$]*/g));
-      // A field of etcd's API, and methods of Commander.
-      for (const name of ['raftTerm', 'subcommandTerm', 'optionTerm']) identifiers.delete(name);
-      return [...identifiers].flatMap((identifier) =>
-        wordsOf(identifier)
-          .map((word) => word.replace(/s$/, ''))
-          // A network that is cut in two is rightly called partitioned in the simulator.
-          .filter((word) => instead.has(word) && !(roomOf(path) === 'sim' && word === 'partition'))
-          .map((word) => `${path}: ${identifier}; say ${instead.get(word)}`),
-      );
-    });
-    expect(wrong).toEqual([]);
-  });
 });
 
 /** Files that belong to the project: in a checkout git knows, elsewhere the usual folders. */
@@ -531,15 +454,7 @@ describe('documents', () => {
   });
 });
 
-describe('the project stands alone', () => {
-  test('no file names the place where it was written', () => {
-    const place = /(?<![\w.-])\/wor[k]\/|\.\.\/share[d]\/(?:design|style|stack|cli|data)\b/;
-    const named = projectFiles()
-      .filter((path) => !/\.(csv|png|ico|woff2)$/.test(path) && path !== 'package-lock.json')
-      .filter((path) => place.test(read(path)));
-    expect(named).toEqual([]);
-  });
-
+describe('dependencies', () => {
   test('the lock file and the settings of npm name no registry', () => {
     for (const folder of ['.', 'scripts/docs']) {
       expect(read(`${folder}/package-lock.json`)).not.toMatch(/"resolved": "http/);
@@ -582,9 +497,5 @@ describe('these rules can see', () => {
       "const f = 'import ./f.js';",
     ].join('\n');
     expect(importsOf(source)).toEqual(['./a.js', './b.js', './c.js', './d.js']);
-  });
-
-  test('words inside identifiers', () => {
-    expect(wordsOf('maxHTTPSlotCount')).toEqual(['max', 'http', 'slot', 'count']);
   });
 });

@@ -92,14 +92,3 @@ export function importsOf(text: string): string[] {
   }
   return found;
 }
-
-/** `HTTPServerView` → `http`, `server`, `view`. */
-export function wordsOf(identifier: string): string[] {
-  const spaced = identifier
-    .replace(/([a-z0-9])([A-Z])/g, '$1 $2')
-    .replace(/([A-Z])([A-Z][a-z])/g, '$1 $2');
-  return spaced
-    .toLowerCase()
-    .split(/[^a-z0-9]+/)
-    .filter(Boolean);
-}
