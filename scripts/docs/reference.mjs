@@ -14,7 +14,7 @@ export const SECTIONS = {
   Locks: ['client/api/locks.ts'],
   'Ordered namespaces': ['client/api/ordered.ts'],
   'Causal namespaces': ['client/api/causal.ts'],
-  Errors: ['client/api/errors.ts', 'runtime/error-code.ts'],
+  Errors: ['client/api/errors.ts', 'runtime/error-code.ts', 'core/common/refusal-codes.ts'],
   Administration: ['client/api/admin.ts'],
   '@kvsdb/server': ['embedded/open.ts'],
   '@kvsdb/server/testing': ['embedded/test-cluster.ts'],

@@ -1,3 +1,4 @@
+import type { ErrorCode } from '../runtime/error-code.js';
 import { escapeLine } from '../runtime/escapes.js';
 
 /** Exit codes of every program; scripts depend on them. */
@@ -21,7 +22,7 @@ export const Exit = {
 /** A failure as programs report it. `KvsError` has these fields, too. */
 export interface Failure {
   /** Stable, for programs: `NOT_FOUND`, `UNAVAILABLE`, … */
-  readonly code: string;
+  readonly code: ErrorCode;
   readonly message: string;
   /** What to do next. */
   readonly hint: string;
@@ -36,7 +37,7 @@ export class CommandError extends Error implements Failure {
   readonly retryable = false;
 
   constructor(
-    readonly code: string,
+    readonly code: ErrorCode,
     message: string,
     readonly hint: string,
     readonly exitCode: number,
@@ -76,7 +77,8 @@ export function failureOf(error: unknown): Failure {
 }
 
 /** kvs errors have a code and some of the other fields; errors of Node.js have `syscall`. */
-interface SomeError extends Failure {
+interface SomeError extends Omit<Failure, 'code'> {
+  readonly code: ErrorCode | 'ENOSPC';
   readonly path: string;
   readonly syscall: string;
 }
@@ -96,7 +98,7 @@ export function failureJson({ code, message, hint, retryable, oldestRevision }: 
 
 function fileFailure(systemCode: string, path: string): Failure {
   const kind = path.endsWith('/') ? 'directory' : 'file';
-  const rows: Record<string, [string, string, string]> = {
+  const rows: Record<string, [ErrorCode, string, string]> = {
     ENOENT: ['FILE_NOT_FOUND', `there is no ${kind} ${path}`, 'check the name'],
     EACCES: ['NO_ACCESS', `${path} may not be opened`, 'check its permissions'],
     EEXIST: ['FILE_EXISTS', `${path} exists`, 'name another file'],

@@ -1,4 +1,4 @@
-import type { Command, Help } from 'commander';
+import { type Command, Help } from 'commander';
 
 /** Heading → the names of its commands and options, separated by spaces. */
 type HelpGroups = Readonly<Record<string, string>>;
@@ -23,6 +23,14 @@ export function groupHelp(program: Command, groups: HelpGroups): void {
     return `${[usage, command.description(), ...lists].join('\n\n')}\n`;
   };
   program.configureHelp({ ...program.configureHelp(), formatHelp });
+}
+
+/** Formats the help as Commander does, but with the commands of a group before all options. */
+export function commandsFirst(command: Command, help: Help): string {
+  const sections = Help.prototype.formatHelp.call(help, command, help).trimEnd().split('\n\n');
+  const options = sections.filter((section) => /^(?:Global )?Options:/.test(section));
+  const others = sections.filter((section) => !options.includes(section));
+  return `${[...others, ...options].join('\n\n')}\n`;
 }
 
 function entriesOf(program: Command, help: Help): Map<string, { label: string; text: string }> {

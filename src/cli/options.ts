@@ -10,6 +10,7 @@ import type { LeaseId } from '../core/common/ordered.js';
 import { MOST_SLOW_AFTER_MS } from '../core/view/slow-members.js';
 
 import { CommandError, type Failure } from './exit-code.js';
+import { commandsFirst } from './help-groups.js';
 
 const MILLISECONDS = new Map([
   ['ms', 1],
@@ -105,7 +106,7 @@ export function makeProgram(name: string, description: string): Command {
     .version(BUILD.name, '--version', 'print the version')
     .helpOption('-h, --help', 'print this help')
     .exitOverride()
-    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30 });
+    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30, formatHelp: commandsFirst });
   return program.configureOutput({ outputError: () => undefined });
 }
 

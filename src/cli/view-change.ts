@@ -50,6 +50,14 @@ export function changeLine(change: ViewChangeStatus): string {
   ].join('');
 }
 
+/** Describes a view change that has ended. */
+export function movedLine(done: ViewChangeStatus): string {
+  const { replicasMoved, replicasLeast, recordsMoved, elapsedMs } = done;
+  const records = `${plural(recordsMoved, 'record')}, in ${(elapsedMs / 1000).toFixed(1)} s`;
+  const least = `(least possible ${count(replicasLeast)})`;
+  return `moved ${plural(replicasMoved, 'replica')} ${least}, ${records}`;
+}
+
 /** Draws a share between 0 and 1 as a bar. */
 export function bar(share: number): string {
   return '█'.repeat(Math.round(share * BAR)).padEnd(BAR, '·');

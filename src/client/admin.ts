@@ -384,5 +384,7 @@ function locationOf({ number }: Namespace, key: Key, view: View): api.Location {
   const bucket = bucketOf(keyIn(number, key), view);
   const { epoch = 0, replicas: servers = [] } = view.rows[bucket] ?? {};
   const replicas = servers.map((ordinal) => view.members.get(ordinal)?.address ?? '?');
-  return { bucket, epoch, primary: replicas[0] ?? '?', replicas };
+  const { shardCount, bucketCount } = view.parameters;
+  const shard = 1 + Math.floor((bucket * shardCount) / bucketCount);
+  return { bucket, ...(shardCount > 0 && { shard }), epoch, primary: replicas[0] ?? '?', replicas };
 }

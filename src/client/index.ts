@@ -10,4 +10,9 @@ export type * from './api/entries.js';
 export type * from './api/locks.js';
 export type * from './api/namespace.js';
 export type * from './api/ordered.js';
+export type {
+  AdminErrorCode,
+  CallErrorCode,
+  ProtocolErrorCode,
+} from '../core/common/refusal-codes.js';
 export type * from '../runtime/error-code.js';

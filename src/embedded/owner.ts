@@ -3,6 +3,7 @@ import { lstatSync, readFileSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import process from 'node:process';
 
+import type { ErrorCode } from '../runtime/error-code.js';
 import type { LogLevel } from '../runtime/logger.js';
 
 /** The file in the data directory in which each owner stores its `Owner`. It outlasts the owner. */
@@ -33,7 +34,7 @@ export type OwnerReport =
   | { readonly type: 'serving'; readonly address: string }
   | {
       readonly type: 'failed';
-      readonly code: string;
+      readonly code: ErrorCode;
       readonly message: string;
       readonly hint: string;
     };

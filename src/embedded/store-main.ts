@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs';
 import process from 'node:process';
 
+import type { ErrorCode } from '../runtime/error-code.js';
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import { SILENT } from '../runtime/logger.js';
 import { LEADER, SERVER } from './fence.js';
@@ -28,7 +29,12 @@ function fail(error: unknown): never {
   // Codes of Node.js and LevelDB are no part of the interface.
   const isOwn = typeof given === 'string' && !syscall && !/^(?:ERR|LEVEL)_/.test(given);
   const message = String(what).includes(dataDir) ? what : `in ${dataDir}: ${what}`;
-  ownership.report({ type: 'failed', code: isOwn ? given : 'FAILED', message, hint });
+  ownership.report({
+    type: 'failed',
+    code: isOwn ? (given as ErrorCode) : 'FAILED',
+    message,
+    hint,
+  });
   process.exit(1);
 }
 

@@ -1,12 +1,11 @@
 import { type ServiceError, status } from '@grpc/grpc-js';
 
-import { Code, CODES } from '../core/common/codes.js';
 import { cannot, type OperatorRefusal } from '../core/view-leader/operator-refusal.js';
 import { preconditionError, refusalError, standbyError } from '../transport/grpc-errors.js';
 
 /** The answer to a command whose epoch may have been stored, or may still be. */
 export const UNKNOWN_OUTCOME = cannot(
-  CODES[Code.OutcomeUnknown].name,
+  'OUTCOME_UNKNOWN',
   'the view leader lost its store or its role while it stored the change, which may or may not ' +
     'take effect; look at the present state, and repeat the command if it is missing',
 );

@@ -1,3 +1,4 @@
+import type { ErrorCode } from '../runtime/error-code.js';
 import { AddressChecks } from './address-checks.js';
 import { VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import type { ViewRecovery } from '../core/view-leader/view-recovery.js';
@@ -51,7 +52,7 @@ export class RecoveryGate {
   }
 
   /** The code of refusals for `obstacle`. */
-  get code(): string {
+  get code(): ErrorCode {
     return this.elected?.election.isRecovering === true ? 'RECOVERING' : VIEW_LOST;
   }
 

@@ -2,6 +2,7 @@ import type { Buffer } from 'node:buffer';
 
 import { type sendUnaryData, status } from '@grpc/grpc-js';
 
+import type { ErrorCode } from '../runtime/error-code.js';
 import { Code } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { Resource, Shares } from '../core/common/shares.js';
@@ -112,7 +113,8 @@ class RelayedStream {
     server.once('closed', ({ code, details, refusal = '' }: Ended) => {
       const isOfClient = code === status.UNAUTHENTICATED && refusal !== '';
       if (!isOpen && !isOfClient) this.connect(next, details);
-      else if (refusal !== '') call.emit('error', refusalError(code, refusal, details) as Ended);
+      else if (refusal !== '')
+        call.emit('error', refusalError(code, refusal as ErrorCode, details) as Ended);
       else if (code !== status.OK) call.emit('error', { code, details });
       else {
         this.stop();

@@ -1,133 +1,17 @@
+import type {
+  AdminErrorCode,
+  CallErrorCode,
+  ProtocolErrorCode,
+} from '../core/common/refusal-codes.js';
+
 /** The stable name of a failure, for programs. */
-export type ErrorCode = CallErrorCode | AdminErrorCode | ProcessErrorCode | BackupErrorCode;
-
-/** Failures of `connect`, and of calls on keys, locks and leases. */
-export type CallErrorCode =
-  /** The `signal` of the call was aborted. `cause` is its reason. */
-  | 'ABORTED'
-  /** The write took effect, but its result is not known any more. */
-  | 'ALREADY_RESOLVED'
-  /** The value is not a whole number, or the sum would be beyond ±(2^53 − 1). */
-  | 'CANNOT_ADD'
-  /** The certificates or the key cannot be used. */
-  | 'CERTIFICATES'
-  /** The client is closed. */
-  | 'CLOSED'
-  /** The history does not go back that far. */
-  | 'COMPACTED'
-  /** The key does not satisfy `ifVersion` or `ifAbsent`. */
-  | 'CONDITION_NOT_MET'
-  /** Other writes of the same keys interfered until the timeout. */
-  | 'CONFLICT'
-  /** Every copy of a record is damaged. Unless it is ordered, a scan yields all others first. */
-  | 'DAMAGED'
-  /** A server has no free space. Reads and deletes continue. */
-  | 'DISK_FULL'
-  /** Two steps of a transaction that can run together write the same key. */
-  | 'DUPLICATE_KEY'
-  /** The revision of a read or of `compact` does not exist yet. */
-  | 'FUTURE_REVISION'
-  /** The builds of two programs, or of a program and its data, are too far apart. */
-  | 'INCOMPATIBLE_BUILD'
-  /** An argument is wrong, or the namespace does not exist or is of another kind. */
-  | 'INVALID'
-  /** A step of a transaction keeps the value or the lease of a key that does not exist. */
-  | 'KEY_NOT_FOUND'
-  /** The lease was not renewed in time, or was revoked. */
-  | 'LEASE_ENDED'
-  /** A lease with this id exists. */
-  | 'LEASE_EXISTS'
-  /** A write `under` a lock was refused, because the lock is lost. */
-  | 'LOCK_LOST'
-  /** The lock was not free in time. */
-  | 'LOCK_TIMEOUT'
-  /** The user lacks a permission. */
-  | 'NOT_ALLOWED'
-  /** Too few copies are in sync to accept writes. */
-  | 'NOT_ENOUGH_REPLICAS'
-  /** No answer arrived in time, and the write may have taken effect. */
-  | 'OUTCOME_UNKNOWN'
-  /** A shared resource, or the user's share of it, was full until the timeout. */
-  | 'OVERLOADED'
-  /** The namespace has reached its `maxBytes`. Reads and deletes continue. */
-  | 'QUOTA_EXCEEDED'
-  /** A key, a value or a list exceeds a limit. */
-  | 'TOO_LARGE'
-  /** A transaction has too many conditions or steps. */
-  | 'TOO_MANY_STEPS'
-  /** The certificate or the token is not valid. */
-  | 'UNAUTHENTICATED'
-  /** The servers cannot be reached. */
-  | 'UNAVAILABLE'
-  /** A stored value is not the text or the JSON that the handle expects. */
-  | 'UNDECODABLE'
-  /** The cluster was replaced, or a token, cursor or lock is of another one. */
-  | 'WRONG_CLUSTER'
-  /** The namespace was deleted, or a token, cursor or lock is of another one. */
-  | 'WRONG_NAMESPACE';
-
-/** Refusals of administrative commands. The message has the details. */
-export type AdminErrorCode =
-  /** The user `root` is always an administrator. */
-  | 'ALWAYS_ADMIN'
-  /** The request names things that exclude each other, such as `admin` and a prefix. */
-  | 'AMBIGUOUS'
-  /** The token would have expired already. */
-  | 'BAD_EXPIRY'
-  /** The kind of namespace is unknown, or does not take one of the settings. */
-  | 'BAD_MODE'
-  /** The name cannot be that of a namespace or a user, or `default` was to be deleted. */
-  | 'BAD_NAME'
-  /** The prefix of a permission is too long. */
-  | 'BAD_PREFIX'
-  /** The number of copies is out of range. */
-  | 'BAD_REPLICAS'
-  /** The time to live exceeds 10 years. */
-  | 'BAD_TTL'
-  /** The server has the only in-sync copy of a bucket. */
-  | 'DATA_LOSS'
-  /** The namespace exists with other settings. */
-  | 'EXISTS'
-  /** The only shard cannot be removed. */
-  | 'LAST_SHARD'
-  /** The namespace, user, permission or token does not exist. */
-  | 'NOT_FOUND'
-  /** The view leader is a standby. */
-  | 'NOT_LEADER'
-  /** The placement policy `shards` does not allow the command. */
-  | 'NOT_WITH_SHARDS'
-  /** The view leader still lacks reports of servers. Try again in a few seconds. */
-  | 'NOT_YET_KNOWN'
-  /** The permission allows neither reading nor writing. */
-  | 'NO_RIGHT'
-  /** No server is up that could take the data. */
-  | 'NO_SERVERS'
-  /** The command needs the placement policy `shards`. */
-  | 'NO_SHARDS'
-  /** The cluster has given up the server and its data. */
-  | 'SERVER_IS_GIVEN_UP'
-  /** The server stayed down, and its data is copied elsewhere. */
-  | 'SERVER_IS_REPLACED'
-  /** The server is up: drain it and stop it first. */
-  | 'SERVER_IS_UP'
-  /** A new server has registered before the view leader admits any. It tries again. */
-  | 'TOO_EARLY'
-  /** The cluster has too few servers for the change. */
-  | 'TOO_FEW_SERVERS'
-  /** The limit of namespaces, users, permissions or tokens is reached. */
-  | 'TOO_MANY'
-  /** A namespace with its own number of copies would exceed the limit of buckets. */
-  | 'TOO_MANY_BUCKETS'
-  /** The limit of servers is reached. */
-  | 'TOO_MANY_SERVERS'
-  /** No server has this id. */
-  | 'UNKNOWN_SERVER'
-  /** No shard has this number. */
-  | 'UNKNOWN_SHARD'
-  /** A server or a view leader lacks the protocol version that was to be activated. */
-  | 'UPGRADE_INCOMPLETE'
-  /** The view is too large for further namespaces, permissions or tokens. */
-  | 'VIEW_STORE_FULL';
+export type ErrorCode =
+  | CallErrorCode
+  | AdminErrorCode
+  | ProtocolErrorCode
+  | ProcessErrorCode
+  | BackupErrorCode
+  | CommandErrorCode;
 
 /** Reasons why a server or a view leader cannot start or continue. */
 export type ProcessErrorCode =
@@ -137,8 +21,6 @@ export type ProcessErrorCode =
   | 'EXHAUSTED'
   /** The disk or the process has failed. The message has the cause. */
   | 'FAILED'
-  /** The data directory or the view store belongs to another cluster. */
-  | 'FOREIGN_CLUSTER'
   /** Other machines could reach a port that has no certificates. */
   | 'INSECURE'
   /** Another process has the data directory open. */
@@ -153,14 +35,27 @@ export type ProcessErrorCode =
   | 'NOT_STANDALONE'
   /** A directory or a file cannot be read or written. */
   | 'NO_ACCESS'
+  /** The data was written by a version of kvs with another format. */
+  | 'UNKNOWN_FORMAT'
   /** A server cannot run on this platform, which is Windows. */
   | 'UNSUPPORTED'
-  /** The view leader has lost the view of a cluster whose servers still exist. */
-  | 'VIEW_LOST'
   /** The view has moved to another view store. */
   | 'VIEW_MOVED'
-  /** The view store does not answer. */
-  | 'VIEW_STORE_UNAVAILABLE';
+  /** The view store cannot be used. */
+  | `VIEW_STORE_${StoreProblem}`;
+
+/** Why etcd or Kubernetes cannot be used. Only `UNAVAILABLE` can end without an operator. */
+export type StoreProblem =
+  | 'UNAVAILABLE'
+  | 'SETTINGS'
+  | 'CERTIFICATE'
+  | 'LOGIN'
+  | 'DENIED'
+  | 'INSECURE'
+  | 'FULL'
+  | 'TOO_LARGE'
+  | 'COMPACTED'
+  | 'FOREIGN';
 
 /** Failures of the target of a backup. */
 export type BackupErrorCode =
@@ -170,12 +65,43 @@ export type BackupErrorCode =
   | 'FILE_EXISTS'
   /** The directory does not exist. */
   | 'FILE_NOT_FOUND'
+  /** The path is a directory. */
+  | 'NOT_A_FILE'
   /** S3 has refused the credentials, or there are none. */
   | 'S3_DENIED'
   /** S3 has refused a request. */
   | 'S3_REFUSED'
   /** S3 does not answer. */
   | 'S3_UNAVAILABLE';
+
+/** Failures that the command lines detect. */
+export type CommandErrorCode =
+  /** The file is no backup, or is damaged. */
+  | 'BAD_BACKUP'
+  /** The file cannot be imported. */
+  | 'BAD_FILE'
+  /** Another command has undone the move for which this one waited. */
+  | 'CANCELLED'
+  /** A command that `kvs-client` has started has failed. */
+  | 'COMMAND_FAILED'
+  /** A bug in kvs. */
+  | 'INTERNAL'
+  /** The namespace does not fit the data that is to be restored or imported. */
+  | 'NAMESPACE'
+  /** The target has data already. */
+  | 'NOT_EMPTY'
+  /** The file lacks the named column. */
+  | 'NO_COLUMN'
+  /** The program that was to be started does not exist. */
+  | 'NO_PROGRAM'
+  /** The view leader does not report the state of a move. */
+  | 'OLD_LEADER'
+  /** The output could not be written. */
+  | 'OUTPUT'
+  /** The command line is wrong. */
+  | 'USAGE'
+  /** The source of `import-etcd` cannot be used. */
+  | `ETCD_${StoreProblem}`;
 
 /** Whether a failed call can have had an effect. */
 export type FailureOutcome = 'not-done' | 'unknown';

@@ -9,13 +9,12 @@ const BRAND = Symbol.for('kvs.KvsError');
 export class KvsError extends Error {
   /** `AbortError` for the code `ABORTED`, because other libraries recognise an abort by that. */
   override readonly name: 'KvsError' | 'AbortError';
-  readonly code: ErrorCode;
   /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
   declare readonly oldestRevision?: number;
 
   constructor(
     /** Stable name for programs: `CONDITION_NOT_MET`, `ADDRESS_IN_USE`, … */
-    code: string,
+    readonly code: ErrorCode,
     message: string,
     /** What to do next. */
     readonly hint: string,
@@ -26,7 +25,6 @@ export class KvsError extends Error {
   ) {
     super(message, cause === undefined ? undefined : { cause });
     this.name = code === 'ABORTED' ? 'AbortError' : 'KvsError';
-    this.code = code as ErrorCode;
   }
 
   static {
@@ -45,7 +43,15 @@ export class KvsError extends Error {
   /** `hint` replaces the default one if the cause is known more precisely. */
   static ofCode(code: Code, detail: string, hint = CODES[code].hint): KvsError {
     const { name, exitCode, retryable, noEffect } = CODES[code];
-    return new KvsError(name, detail, hint, exitCode, retryable, noEffect ? 'not-done' : 'unknown');
+    const outcome = noEffect ? 'not-done' : 'unknown';
+    return new KvsError(
+      name === 'OK' ? 'INTERNAL' : name,
+      detail,
+      hint,
+      exitCode,
+      retryable,
+      outcome,
+    );
   }
 
   /** Creates the error of an operation that was refused. */
@@ -56,7 +62,7 @@ export class KvsError extends Error {
   }
 
   /** Creates the error of a process that cannot start or continue. */
-  static ofProcess(code: string, message: string, hint: string, cause?: unknown): KvsError {
+  static ofProcess(code: ErrorCode, message: string, hint: string, cause?: unknown): KvsError {
     return new KvsError(code, message, hint, 1, false, 'not-done', cause);
   }
 }

@@ -96,7 +96,7 @@ export class AuditedOperations implements OperationSink {
       // The reason names the key of a transaction that was refused, or the range.
       const isOfOne = keysOf(operation).length === 1 && ordered === null && !isOfBucket(kind);
       const [subject] = isOfOne ? subjectsOf([operation.key], view) : [''];
-      log.refuse(this.sender, method, refusalError(grpcStatus, name, detail), subject);
+      log.refuse(this.sender, method, refusalError(grpcStatus, 'NOT_ALLOWED', detail), subject);
       return;
     }
     const more = code === Code.Ok ? `,"version":${version}` : '';

@@ -1,6 +1,7 @@
 import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
+import type { ErrorCode } from '../runtime/error-code.js';
 import type { ClockReading, ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
@@ -59,7 +60,7 @@ export interface Registration {
 export class RegistrationRefused extends Error {
   readonly exitCode = 1;
   constructor(
-    readonly code: string,
+    readonly code: ErrorCode,
     message: string,
   ) {
     super(message);
@@ -236,7 +237,7 @@ export class LeaderLink {
     const code = error.refusal || UNNAMED;
     if (isFinal(error) && (!this.registered || code === GIVEN_UP)) {
       this.endAttempts();
-      this.onRefused(new RegistrationRefused(code, error.details));
+      this.onRefused(new RegistrationRefused(error.errorCode, error.details));
       return;
     }
     // Another view leader answers at the address. The server continues with its last view (V3).

@@ -6,7 +6,7 @@ import type {
   UntypedServiceImplementation,
 } from '@grpc/grpc-js';
 
-import { Code, CODES } from '../core/common/codes.js';
+import { Code } from '../core/common/codes.js';
 import { type Resource, Shares } from '../core/common/shares.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
 import { CallError, LEADER_FIELD } from '../transport/grpc/call-error.js';
@@ -89,9 +89,9 @@ export function notLeader(): Partial<ServiceError> {
 
 /** Passes a refusal on. Any other failure gets the code that states whether the call was sent. */
 function relayed(error: CallError): Partial<ServiceError> {
-  const { name } = CODES[error.mayHaveEffect ? Code.OutcomeUnknown : Code.Unavailable];
+  const own = error.mayHaveEffect ? 'OUTCOME_UNKNOWN' : 'UNAVAILABLE';
   const why = `view leader: ${error.refusal === '' ? error.reason : error.details}`;
-  const refusal = refusalError(error.status, error.refusal || name, why);
+  const refusal = refusalError(error.status, error.refusal === '' ? own : error.errorCode, why);
   if (error.active !== '') refusal.metadata!.set(LEADER_FIELD, error.active);
   return refusal;
 }

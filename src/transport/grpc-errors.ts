@@ -1,5 +1,6 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 
+import type { ErrorCode } from '../runtime/error-code.js';
 import { type Code, CODES } from '../core/common/codes.js';
 import { CODE_FIELD, LEADER_FIELD, STANDBY } from './grpc/call-error.js';
 
@@ -10,12 +11,12 @@ export function serviceError(code: Code, detail: string): Partial<ServiceError> 
 }
 
 /** Creates a refusal that is not in the table of operations, such as that of a registration. */
-export function preconditionError(code: string, detail: string): Partial<ServiceError> {
+export function preconditionError(code: ErrorCode, detail: string): Partial<ServiceError> {
   return { code: status.FAILED_PRECONDITION, details: detail, metadata: codeMetadata(code) };
 }
 
 /** Creates an error for a request that may succeed soon. */
-export function unavailableError(code: string, detail: string): Partial<ServiceError> {
+export function unavailableError(code: ErrorCode, detail: string): Partial<ServiceError> {
   return { code: status.UNAVAILABLE, details: detail, metadata: codeMetadata(code) };
 }
 
@@ -30,7 +31,7 @@ export function standbyError(active: string): Partial<ServiceError> {
 /** Creates the refusal of a request whose sender is unknown or has no permission. */
 export function refusalError(
   grpcStatus: status,
-  code: string,
+  code: ErrorCode,
   detail: string,
 ): Partial<ServiceError> {
   return { code: grpcStatus, details: detail, metadata: codeMetadata(code) };

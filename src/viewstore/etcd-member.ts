@@ -1,12 +1,13 @@
 import { isIP } from 'node:net';
 import { connect as connectSecure, type SecureContextOptions } from 'node:tls';
 
+import type { StoreProblem } from '../runtime/error-code.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { CallError, STATUS } from '../transport/grpc/call-error.js';
 import type { Callable } from '../transport/grpc/channel.js';
 import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
-import { connectionError, type Problem, storeError, unavailable } from './remote.js';
+import { connectionError, storeError, unavailable } from './remote.js';
 
 const CONNECT_MS = 3000;
 /** Least time between two attempts to open a connection that no call needs yet. */
@@ -17,7 +18,7 @@ const TLS_HINT = 'check --etcd-cacert, --etcd-cert and --etcd-key against the se
 const LOGIN_HINT = 'check --etcd-user and its password';
 
 /** etcd uses one gRPC status for several causes, and its API defines a text for each. */
-const REFUSALS: readonly (readonly [RegExp, Problem, string])[] = [
+const REFUSALS: readonly (readonly [RegExp, StoreProblem, string])[] = [
   [/permission denied/, 'DENIED', 'grant the user readwrite on the key /kvs/NAME in etcd'],
   [/authentication failed|user name is empty/, 'LOGIN', LOGIN_HINT],
   [/has been compacted/, 'COMPACTED', 'read a later revision'],

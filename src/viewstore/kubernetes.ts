@@ -3,17 +3,11 @@ import { once } from 'node:events';
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 
+import type { StoreProblem } from '../runtime/error-code.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { type Access, findAccess, type KubernetesOptions } from './kubernetes-access.js';
 import type { StoredValue, ViewStore } from './port.js';
-import {
-  connectionError,
-  insecure,
-  type Problem,
-  Routes,
-  storeError,
-  unavailable,
-} from './remote.js';
+import { connectionError, insecure, Routes, storeError, unavailable } from './remote.js';
 
 /** Marks a Secret as a view store. The API server lets no update change a type. */
 const TYPE = 'kvs/view';
@@ -152,7 +146,7 @@ export class KubernetesViewStore implements ViewStore {
 
   private refusal({ status, body }: Answer): KvsError {
     const what = `the API server answers ${status} ${body.message ?? ''}`.trim();
-    const error = (problem: Problem, hint: string): KvsError =>
+    const error = (problem: StoreProblem, hint: string): KvsError =>
       storeError(this.name, problem, what, hint);
     if (status === 401) return error('LOGIN', 'renew the token or the client certificate');
     if (status === 403) return error('DENIED', 'let this account get and update the Secret');

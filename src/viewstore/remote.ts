@@ -1,6 +1,7 @@
 // What the stores on other machines have in common: errors, files, and the choice of a route.
 import { readFile } from 'node:fs/promises';
 
+import type { StoreProblem } from '../runtime/error-code.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { isRefusedConnection } from '../transport/grpc/call-error.js';
 
@@ -13,28 +14,16 @@ const HEDGE_MS = { least: 100, most: 1000 } as const;
 const OVERTAKEN_MS = 2000;
 const REACH_HINT = 'check that the store runs, has a quorum, and can be reached from this machine';
 
-export type Problem =
-  | 'UNAVAILABLE'
-  | 'SETTINGS'
-  | 'CERTIFICATE'
-  | 'LOGIN'
-  | 'DENIED'
-  | 'INSECURE'
-  | 'FULL'
-  | 'TOO_LARGE'
-  | 'COMPACTED'
-  | 'FOREIGN';
-
 /** The facts of an error, for a caller that uses etcd for something else than a view. */
 export interface RemoteProblem {
-  readonly problem: Problem;
+  readonly problem: StoreProblem;
   readonly what: string;
 }
 
 /** Only `VIEW_STORE_UNAVAILABLE` is retryable: the other problems need an operator. */
 export function storeError(
   store: string,
-  problem: Problem,
+  problem: StoreProblem,
   what: string,
   hint: string,
 ): KvsError & RemoteProblem {

@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url';
 
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
+import { NO_VIEW } from '../../src/core/view/view.js';
 import { failureOf } from '../../src/cli/exit-code.js';
 import type { Write } from '../../src/client/index.js';
 import { Mode } from '../../src/core/view/namespace.js';
@@ -245,6 +246,10 @@ test('getr: a line a key in the order asked; one that is not there makes the exi
   };
   const { code, stdout } = await kvsClient(['getr', 'a', 'b'], { client });
   expect({ code, stdout }).toEqual({ code: 3, stdout: 'a x y 7\nb (not found)\n' });
+  const onTerminal = await kvsClient(['getr', 'a', 'b'], { client, terminal: true });
+  expect(onTerminal.stdout).toBe(
+    'KEY  VALUE        VERSION\na    x y                7\nb    (not found)\n',
+  );
   const json = await kvsClient(['getr', 'a', 'b', '-o', 'json'], { client });
   expect(
     json.stdout
@@ -255,6 +260,26 @@ test('getr: a line a key in the order asked; one that is not there makes the exi
     { key: 'a', found: true, value: 'x y', version: '7' },
     { key: 'b', found: false },
   ]);
+});
+
+test.each([
+  [1, [1, 1], 'on server 1, in one phase, because one log has all its keys'],
+  [2, [1, 1], 'by two-phase commit between 2 logs of server 1'],
+  [2, [4, 1], 'by two-phase commit between server 1 (coordinator) and server 4'],
+])('setr in %i logs with the primaries %j says how it committed', async (logs, primaries, how) => {
+  const rows = primaries.map((primary) => ({ replicas: [primary] }));
+  const client = {
+    view: async () => ({ ...NO_VIEW, rows, parameters: { ...NO_VIEW.parameters, bucketCount: 2 } }),
+    setr: async () => ({ txid: 't-1', version: 9, participants: logs, epoch: 3 }),
+  };
+  // The hash of alice is odd, and that of bob is even.
+  const { stdout } = await kvsClient(['setr', 'alice', '1', 'bob', '2'], { client });
+  expect(stdout).toBe(`committed version 9 ${how}\n`);
+});
+
+test.each(['shards', 'view', 'lock'])('the help of %s begins with its commands', async (group) => {
+  const { stdout } = await kvsClient([group, '--help']);
+  expect(stdout).toMatch(/\nCommands:\n.*\n\nOptions:\n.*\n\nGlobal Options:\n/s);
 });
 
 test('setr: the last "=" separates, deletions and conditions belong to one commit', async () => {
@@ -276,6 +301,7 @@ test('setr: the last "=" separates, deletions and conditions belong to one commi
     txid: 't-1',
     version: '9',
     participants: 2,
+    servers: [],
     epoch: 3,
   });
 });

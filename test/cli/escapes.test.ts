@@ -26,7 +26,10 @@ test.each<[string, (output: Output) => unknown]>([
   ['write', (output) => output.write(HOSTILE)],
   ['raw', (output) => output.raw(Buffer.from(HOSTILE))],
   ['note', (output) => output.note(`${HOSTILE}\nforged`)],
-  ['fail', (output) => output.fail(new CommandError(HOSTILE, HOSTILE, `${HOSTILE}\nforged`, 1))],
+  [
+    'fail',
+    (output) => output.fail(new CommandError(HOSTILE as never, HOSTILE, `${HOSTILE}\nforged`, 1)),
+  ],
 ])('`%s` escapes', async (_, use) => {
   for (const json of [false, true]) {
     const text = await printed(use, json, true);

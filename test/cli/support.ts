@@ -43,6 +43,7 @@ function clientOf(given: object): KvsClient {
     close: () => undefined,
     namespace: (): object => fake,
     space: () => Promise.resolve({ ...DEFAULT_NAMESPACE, number: 1 }),
+    view: () => Promise.resolve(NO_VIEW),
     ...given,
   };
   return Object.assign(fake, { detailed: fake, [FAKE_INTERNALS]: fake }) as unknown as KvsClient;

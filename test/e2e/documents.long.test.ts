@@ -40,14 +40,19 @@ test.each([
   });
 });
 
-test('the commands of kvs-client in the README print what their comments say', async () => {
-  const cluster = await startCluster(3);
+test('the first commands of the README print what their comments say', async () => {
+  const cluster = await startCluster(0);
   const env = { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_TIMEOUT: '60s' };
-  const lines = shellLinesIn('README.md').filter((line) => line.startsWith('bin/kvs-client.js '));
-  expect(lines.map((line) => line.split(' ')[1])).toEqual(['set', 'get', 'setr', 'get']);
+  for (let started = 0; started < 3; started++) cluster.spawnServer();
+  const lines = shellLinesIn('README.md').filter((line) => /^bin\/kvs-(client|server)/.test(line));
+  expect(lines.join()).toMatch(/kvs-server.*# epoch .* moved .* two-phase commit/);
   for (const line of lines) {
-    const { stdout } = await run('bash', ['-c', line], { cwd: root, env });
-    expect(stdout).toBe(/# prints (.*)/.exec(line)?.[1] ?? stdout);
+    if (line.startsWith('bin/kvs-server')) cluster.spawnServer();
+    else {
+      const { stdout } = await run('bash', ['-c', line], { cwd: root, env });
+      const comment = /# (.*)/.exec(line)?.[1] ?? '…';
+      expect(stdout).toMatch(new RegExp(`^${comment.replaceAll('…', '.*')}$`, 's'));
+    }
   }
 });
 

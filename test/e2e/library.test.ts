@@ -1,5 +1,5 @@
 // How the library connects, and its errors. The cases of its methods are in interface/.
-import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -66,19 +66,6 @@ test('errors of another copy of the library are instances of KvsError', async ()
     expect(await failureOf(copy.connect('no://'))).toBeInstanceOf(KvsError);
   });
   expect(new Error('other')).not.toBeInstanceOf(KvsError);
-});
-
-test('the type of codes has every refusal of an operator command', () => {
-  const source = (path: string): URL => new URL(`../../src/${path}`, import.meta.url);
-  const declared = readFileSync(source('runtime/error-code.ts'), 'utf8');
-  const codes = readdirSync(source('core/view-leader')).flatMap((file) => {
-    const text = readFileSync(source(`core/view-leader/${file}`), 'utf8');
-    return Array.from(
-      text.matchAll(/\b(?:cannot|unchanged)\(\s*('[A-Z_]+')/g),
-      ([, code]) => code!,
-    );
-  });
-  expect(codes.filter((code) => !declared.includes(code))).toEqual([]);
 });
 
 test('a lazy client starts while the cluster is down, and reports its connection', async () => {

@@ -23,7 +23,8 @@ test('changes are recorded with their arguments, but without secrets', async () 
       );
     },
   } as unknown as AuditLog;
-  const fail: Handler = (_, done) => done(preconditionError('NO_SERVER', 'there is no server 7'));
+  const fail: Handler = (_, done) =>
+    done(preconditionError('UNKNOWN_SERVER', 'there is no server 7'));
   let view = { epoch: 4, reason: '' };
   const handlers: Record<string, Handler> = {
     CreateToken: (_, done) => {
@@ -65,7 +66,7 @@ test('changes are recorded with their arguments, but without secrets', async () 
       epoch: 5,
       effect: view.reason,
     },
-    { ...from, method: 'RemoveServer', arguments: removal, outcome: 'NO_SERVER', reason },
+    { ...from, method: 'RemoveServer', arguments: removal, outcome: 'UNKNOWN_SERVER', reason },
     {
       ...from,
       method: 'Reshard',

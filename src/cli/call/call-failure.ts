@@ -14,7 +14,7 @@ const EXIT_CODES: ReadonlyMap<number, number> = new Map([
 
 /** Converts the gRPC error of any method of the process at `address`. */
 export function failureOfCall(error: CallError, address: string, mayHaveEffect: boolean): KvsError {
-  const name = error.code;
+  const name = error.errorCode;
   const isOfProcess = error.refusal !== '';
   const row = Object.values(CODES).find((one) => one.name === name);
   if (isOfProcess && row !== undefined) {

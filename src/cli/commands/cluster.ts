@@ -227,7 +227,7 @@ function viewScreen(output: Output, view: View, rows: readonly MemberRow[]): str
 async function showLocation(session: Session, key: Bytes): Promise<void> {
   await session.withKeys(async ({ client, space }) => {
     const located = await client.admin.locate(key, { namespace: space.name });
-    const { bucket, epoch, primary, replicas } = located;
+    const { bucket, shard, epoch, primary, replicas } = located;
     const hashed = keyIn(space.number, Buffer.from(key).toString('latin1'));
     const { bucketCount, policy } = (await internals(client).view()).parameters;
     const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
@@ -238,11 +238,12 @@ async function showLocation(session: Session, key: Bytes): Promise<void> {
     const isHashed = !isOrdered(hashed);
     const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
     await session.output.result(
-      { ...bytesField('key', key), ...(isHashed && { hash }), bucket, epoch, primary, replicas },
+      { ...bytesField('key', key), ...(isHashed && { hash }), ...located },
       [
         `key      ${session.keyText(key)}`,
         ...(isHashed ? [`hash     ${hash} (${hashName})`] : []),
         `bucket   ${bucket} (${rule}), unchanged since epoch ${epoch}`,
+        ...(shard === undefined ? [] : [`shard    ${shard}`]),
         `primary  ${primary}`,
         `others   ${others.length === 0 ? 'none' : others.join(', ')}`,
       ].join('\n'),

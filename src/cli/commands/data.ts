@@ -2,12 +2,15 @@ import { type Command, Option } from 'commander';
 
 import type { Bytes, Conditions, Write } from '../../client/index.js';
 import type { DetailedWrite } from '../../client/internal.js';
+import type { Ordinal } from '../../core/common/ids.js';
+import { bucketOf } from '../../core/view/key-location.js';
+import { keyIn } from '../../core/view/namespace.js';
 import { withKeys } from './namespaces.js';
 import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
 import { atRevision, clear, keysOnlyOption, limitOption, scan } from './keys.js';
 import { refuseUnlessOrdered } from '../keys.js';
 import { gather, parseAmount, parseDuration, parseLeaseId, parseVersion } from '../options.js';
-import { bytesField, plural, printable, secondsText } from '../output.js';
+import { bytesField, printable, secondsText, table } from '../output.js';
 import type { Session } from '../session.js';
 
 interface GetOptions extends InSession {
@@ -303,32 +306,48 @@ async function setr(
     const bytes = value === undefined ? {} : { value: await session.value(value) };
     filled.push({ ...write, key, ...bytes } as Write);
   }
-  await session.withKeys(async ({ keys: client }) => {
+  await session.withKeys(async ({ keys: client, inside, space }) => {
     const { txid, version, participants, epoch } = await client.setr(filled);
+    const view = await inside.view();
+    const primaries = filled.flatMap(({ key }) => {
+      const stored = keyIn(space.number, Buffer.from(key).toString('latin1'));
+      return view.rows[bucketOf(stored, view)]?.replicas[0] ?? [];
+    });
+    const servers = [...new Set(primaries)];
     await session.output.result(
-      { committed: true, txid, version: String(version), participants, epoch },
-      `committed version ${version} in ${plural(participants, 'log')}, transaction ${txid}`,
+      { committed: true, txid, version: String(version), participants, servers, epoch },
+      `committed version ${version} ${commitText(participants, servers)}`,
     );
   });
+}
+
+/** `servers`: the primaries of the keys. That of the first key is the coordinator. */
+function commitText(logs: number, servers: readonly Ordinal[]): string {
+  const [first, ...others] = servers.map((server) => `server ${server}`);
+  if (logs <= 1) return `on ${first}, in one phase, because one log has all its keys`;
+  if (others.length === 0) return `by two-phase commit between ${logs} logs of ${first}`;
+  const parties = [`${first} (coordinator)`, ...others];
+  return `by two-phase commit between ${parties.slice(0, -1).join(', ')} and ${parties.at(-1)}`;
 }
 
 async function getr(session: Session, keys: readonly Bytes[]): Promise<void> {
   await session.withKeys(async ({ keys: client }) => {
     const { output } = session;
     const records = await client.getr(keys);
-    for (const [index, record] of records.entries()) {
+    const lines = records.map((record, index) => {
       const key = keys[index] ?? '';
-      const name = bytesField('key', key);
-      if (record === null) {
-        await output.result({ ...name, found: false }, `${session.keyText(key)} (not found)`);
-        continue;
-      }
+      const json = { ...bytesField('key', key), found: record !== null };
+      if (record === null) return { json, cells: [session.keyText(key), '(not found)'] };
       const version = String(record.version);
-      await output.result(
-        { ...name, found: true, ...bytesField('value', record.value), version },
-        `${session.keyText(key)} ${printable(record.value)} ${version}`,
-      );
-    }
+      return {
+        json: { ...json, ...bytesField('value', record.value), version },
+        cells: [session.keyText(key), printable(record.value), version],
+      };
+    });
+    if (session.surroundings.stdout.isTTY === true && !output.json) {
+      const rows = lines.map(({ cells }) => cells);
+      await output.result({}, table(['KEY', 'VALUE', 'VERSION'], rows));
+    } else for (const { json, cells } of lines) await output.result(json, cells.join(' '));
     if (records.includes(null)) session.exitCode = Exit.NotFound;
   });
 }

@@ -12,6 +12,7 @@ import type {
   MemberStatus,
   ViewChangeStatus,
 } from '../../wire/gen/kvs/v1/leader.js';
+import { addWaitCommand } from './rebalance-wait.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { gather, parseSize, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
@@ -66,6 +67,7 @@ function addSteeringCommands(program: Command, session: Session): void {
     .command('status')
     .description('show what each server sends and receives, and what a move waits for')
     .action(() => showRebalance(session));
+  addWaitCommand(rebalance, session);
   rebalance
     .command('pause')
     .description('stop moving data; lost copies are still rebuilt')

@@ -3,10 +3,10 @@ import { type Command, Option } from 'commander';
 import type { ViewChangeStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { showPreview } from './rebalance.js';
 import { CommandError } from '../exit-code.js';
-import { count, plural } from '../output.js';
+import { plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
-import { changeLine, follow, takenBack } from '../view-change.js';
+import { changeLine, follow, movedLine, takenBack } from '../view-change.js';
 
 interface ChangeOptions {
   readonly servers: string;
@@ -79,8 +79,5 @@ function resultFields(done: ViewChangeStatus): Record<string, unknown> {
 function resultLine(replicas: number, done: ViewChangeStatus | null): string {
   if (done === null)
     return `${plural(replicas, 'replica')} to move; \`rebalance status\` shows how`;
-  const { replicasMoved, replicasLeast, recordsMoved, elapsedMs } = done;
-  const records = `${plural(recordsMoved, 'record')}, in ${(elapsedMs / 1000).toFixed(1)} s`;
-  const least = `(least possible ${count(replicasLeast)})`;
-  return `moved ${plural(replicasMoved, 'replica')} ${least}, ${records}`;
+  return movedLine(done);
 }

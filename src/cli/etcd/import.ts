@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 
+import type { ErrorCode } from '../../runtime/error-code.js';
 import { type KvsClient, KvsError } from '../../client/index.js';
 import { type Internals, internals } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
@@ -120,7 +121,7 @@ export class EtcdImport {
     throw this.refusal('NOT_EMPTY', 'has revisions of its own');
   }
 
-  private refusal(code: string, why: string): CommandError {
+  private refusal(code: ErrorCode, why: string): CommandError {
     const what = `namespace ${this.namespace} ${why}, and was not changed`;
     const hint = 'name another one with --namespace, or delete it first';
     return new CommandError(code, what, hint, Exit.Refused);

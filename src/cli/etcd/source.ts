@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer';
 import { setMaxListeners } from 'node:events';
 import process from 'node:process';
 
+import type { StoreProblem } from '../../runtime/error-code.js';
 import { int64Of } from '../../core/common/int64.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { sizeOf } from '../../core/common/operation.js';
@@ -9,7 +10,7 @@ import type { KeyVersion, RestoredLease, Revision } from '../../core/common/orde
 import { sleep } from '../../runtime/clock.js';
 import { EtcdConnection, type EtcdOptions } from '../../viewstore/etcd-connection.js';
 import type { EtcdMember, EtcdMethod } from '../../viewstore/etcd-member.js';
-import type { Problem, RemoteProblem } from '../../viewstore/remote.js';
+import type { RemoteProblem } from '../../viewstore/remote.js';
 import { toBinary } from '../../wire/binary.js';
 import type { KeyValue } from '../../wire/gen/etcd/mvcc.js';
 import {
@@ -34,11 +35,11 @@ const CALL_MS = 60_000;
 const ATTEMPTS = 8;
 const PAUSE_MS = 1000;
 
-const HINTS: Partial<Record<Problem, string>> = {
+const HINTS: Partial<Record<StoreProblem, string>> = {
   DENIED: 'use a user of etcd with the role root',
   COMPACTED: "stop etcd's clients, and let etcd keep more history than the import takes",
 };
-const EXITS: Partial<Record<Problem, number>> = {
+const EXITS: Partial<Record<StoreProblem, number>> = {
   UNAVAILABLE: Exit.Unavailable,
   SETTINGS: Exit.Usage,
   CERTIFICATE: Exit.NotAllowed,

@@ -426,6 +426,8 @@ export interface LocateOptions extends CallOptions {
 export interface Location {
   /** The share of the key space that has the key. */
   readonly bucket: number;
+  /** With the placement policy `shards`: the shard to which the bucket belongs, from 1 on. */
+  readonly shard?: number;
   /** Number of the configuration since which these servers hold the bucket. */
   readonly epoch: number;
   /** `HOST:PORT` of the server that serves the key. */

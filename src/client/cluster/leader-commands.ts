@@ -1,4 +1,4 @@
-import { Code, CODES } from '../../core/common/codes.js';
+import { Code } from '../../core/common/codes.js';
 import type { Epoch } from '../../core/common/ids.js';
 import { retryUntil } from '../../runtime/backoff.js';
 import { clock, keepingAlive } from '../../runtime/clock.js';
@@ -101,7 +101,7 @@ export class LeaderCommands {
       const denial = answer.denial() ?? this.identity.foreignIn(answer, address);
       if (denial !== null) throw denial;
       if (answer.status === STATUS.FAILED_PRECONDITION) {
-        throw KvsError.ofProcess(answer.code, answer.details, hint, answer);
+        throw KvsError.ofProcess(answer.errorCode, answer.details, hint, answer);
       }
       if (answer.status === STATUS.INVALID_ARGUMENT) {
         throw KvsError.ofCode(Code.Invalid, answer.reason);
@@ -161,8 +161,7 @@ export class LeaderCommands {
 }
 
 function unanswered({ what: why }: Cause): KvsError {
-  const { name, exitCode } = CODES[Code.OutcomeUnknown];
   const what = `the view leader did not answer (${why})`;
   const hint = 'a change may have taken effect, or may do so later: see `kvs-client status`';
-  return new KvsError(name, what, hint, exitCode, true, 'unknown');
+  return KvsError.ofCode(Code.OutcomeUnknown, what, hint);
 }

@@ -17,6 +17,7 @@ import {
   only,
   type OrderedAnswer,
   type OrderedRequest,
+  PLAIN_READ,
   type ReadOptions as RangeOptions,
   Relation,
   type Revision,
@@ -24,6 +25,7 @@ import {
 } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluation.js';
 import { keyIn, type Namespace } from '../../core/view/namespace.js';
+import { unmetVersion } from '../../core/view/unmet-condition.js';
 import { keyObjection, kindOf } from '../../core/view/validate-operation.js';
 import type { ErrorCode } from '../../runtime/error-code.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -102,7 +104,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     this.prefix = keyIn(space.number, '');
   }
 
-  exempt(): Store {
+  exempt(): OrderedStore<Through> {
     return new OrderedStore(this.connection, this.space, false);
   }
 
@@ -351,8 +353,36 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     const parts = { conditions: writes.flatMap(conditionsOf), success: writes.map(stepOf) };
     const result = await this.transact({ ...parts, isBare: true }, options);
     if (result.ordered.succeeded) return result;
-    const which = writes.length === 1 ? 'the key' : 'a key';
-    throw KvsError.ofCode(Code.ConditionNotMet, `${which} has another version`);
+    const why =
+      writes.length === 1
+        ? 'the key has another version'
+        : await this.unmetAt(result.ordered.revision, parts.conditions, options);
+    throw KvsError.ofCode(Code.ConditionNotMet, why);
+  }
+
+  /** Names the condition that failed at a revision, which the answer of a transaction omits. */
+  private async unmetAt(
+    revision: Revision,
+    conditions: readonly Comparison[],
+    { signal, timeoutMs }: CallOptions,
+  ): Promise<string> {
+    const options = { ...PLAIN_READ, revision, keysOnly: true };
+    const success = conditions.map(({ range }) => ({ type: 'read', range, options }) as const);
+    // The refusal is certain, so a failure of this read must not replace it.
+    const read = await this.exempt()
+      .transact({ success }, { signal, timeoutMs })
+      .catch(() => null);
+    for (const [at, { versions }] of (read?.ordered.results ?? []).entries()) {
+      const { range, number } = conditions[at]!;
+      const version = versions[0]?.modified ?? 0;
+      if (version === number) continue;
+      return unmetVersion(
+        this.prefix + range.start,
+        { exists: version > 0, version },
+        Number(number),
+      );
+    }
+    return 'a key has another version';
   }
 
   private read(

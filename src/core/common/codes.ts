@@ -1,3 +1,5 @@
+import type { RefusalCode } from './refusal-codes.js';
+
 /** Every answer code an operation can have. The numbers are those of `ResultCode` on the wire. */
 export const Code = {
   Ok: 1,
@@ -36,7 +38,7 @@ export type Code = (typeof Code)[keyof typeof Code];
 /** What a code means to the layers above; one row each, so that no layer has its own table. */
 export interface CodeRow {
   /** Stable name, as in JSON output and error lines. */
-  readonly name: string;
+  readonly name: RefusalCode | 'OK';
   /** gRPC status number. */
   readonly grpcStatus: number;
   /** Exit code of the command line. */
@@ -64,7 +66,7 @@ const GRPC = {
 } as const;
 
 function row(
-  name: string,
+  name: RefusalCode | 'OK',
   grpcStatus: number,
   exitCode: number,
   retryable: boolean,

@@ -1,5 +1,5 @@
-import type { Key, Sequence, Version } from './ids.js';
-import { ConditionKind, type ConditionalWrite } from './operation.js';
+import type { Sequence, Version } from './ids.js';
+import { ConditionKind } from './operation.js';
 
 /** State of a key: committed, or prepared and not committed yet. */
 export interface Current {
@@ -29,22 +29,4 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
       // These do not depend on the version of a record.
       return false;
   }
-}
-
-/** Reason for users why a transaction is refused. */
-export function unmetVersion(current: Current, ifVersion: Version): string {
-  return `one key's version is ${current.version}, not ${ifVersion}`;
-}
-
-/** Returns why a transaction is refused; '' if all conditions hold. */
-export function unmetIn(
-  writes: readonly ConditionalWrite[],
-  currentOf: (key: Key) => Current,
-): string {
-  for (const { key, condition, ifVersion } of writes) {
-    if (condition === ConditionKind.None) continue;
-    const current = currentOf(key);
-    if (!met(condition, ifVersion, current)) return unmetVersion(current, ifVersion);
-  }
-  return '';
 }

@@ -1,6 +1,7 @@
 import { assert } from '../common/assert.js';
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
-import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
+import { type Current, met, UNKNOWN } from '../common/condition.js';
+import { unmetIn } from '../view/unmet-condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import type { DedupResult } from '../protocol/messages.js';
 import {

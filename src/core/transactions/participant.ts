@@ -1,7 +1,8 @@
 import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { assert } from '../common/assert.js';
 import { transactionKey } from '../replication/replica-state.js';
-import { met, unmetVersion } from '../common/condition.js';
+import { met } from '../common/condition.js';
+import { unmetVersion } from '../view/unmet-condition.js';
 import {
   type Entry,
   entryBytes,
@@ -383,7 +384,8 @@ export class Participant {
     const { name: transaction } = place;
     const sinceMs = this.confirming.get(transaction) ?? this.host.now;
     if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) {
-      return { code: Code.ConditionNotMet, detail: unmetVersion(current, write.ifVersion) };
+      const detail = unmetVersion(write.key, current, write.ifVersion);
+      return { code: Code.ConditionNotMet, detail };
     }
     this.confirming.set(transaction, sinceMs);
     this.host.hastenBeacons();

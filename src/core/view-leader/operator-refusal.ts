@@ -1,16 +1,18 @@
+import type { RefusalCode } from '../common/refusal-codes.js';
+
 /** Reason why the view leader refused an operator command. Nothing was changed. */
 export interface OperatorRefusal {
   readonly ok: false;
-  readonly code: string;
+  readonly code: RefusalCode;
   readonly message: string;
 }
 
-export function cannot(code: string, message: string): OperatorRefusal {
+export function cannot(code: RefusalCode, message: string): OperatorRefusal {
   return { ok: false, code, message };
 }
 
 /** Like `cannot`, and says that nothing was changed. */
-export function unchanged(code: string, message: string): OperatorRefusal {
+export function unchanged(code: RefusalCode, message: string): OperatorRefusal {
   return cannot(code, `${message}; nothing was changed`);
 }
 

@@ -1,10 +1,11 @@
+import type { RefusalCode } from '../common/refusal-codes.js';
 import type { Ordinal } from '../common/ids.js';
 import type { ClockReading, ViewUpdate } from '../protocol/messages.js';
 import type { View, ViewDelta } from '../view/view.js';
 
 export interface LeaderRefusal {
   readonly type: 'refusal';
-  readonly code: string;
+  readonly code: RefusalCode;
   readonly message: string;
 }
 

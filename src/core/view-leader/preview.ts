@@ -1,3 +1,4 @@
+import type { RefusalCode } from '../common/refusal-codes.js';
 import { byDomain } from '../view/failure-domains.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { BucketCount } from '../protocol/messages.js';
@@ -61,7 +62,7 @@ export interface Preview {
 
 export type PreviewAnswer =
   | { readonly ok: true; readonly preview: Preview }
-  | { readonly ok: false; readonly code: string; readonly message: string };
+  | { readonly ok: false; readonly code: RefusalCode; readonly message: string };
 
 /** Size of each bucket; buckets without an entry are empty, or not counted yet. */
 export type Census = ReadonlyMap<BucketId, BucketCount>;

@@ -1,3 +1,4 @@
+import type { RefusalCode } from '../common/refusal-codes.js';
 import { BUILD, type Build, buildText, FIRST_PROTOCOL, protocolProblem } from '../common/build.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
@@ -37,7 +38,7 @@ export type RegisterAnswer =
       readonly clusterId: string;
       readonly view: View;
     }
-  | { readonly ok: false; readonly code: string; readonly message: string };
+  | { readonly ok: false; readonly code: RefusalCode; readonly message: string };
 
 /** Code of the refusal after which a server ends. */
 export const GIVEN_UP = 'SERVER_IS_GIVEN_UP';
@@ -114,7 +115,7 @@ export function buildRefusal({ build }: Registrant, protocol: number): RegisterA
   return problem && refuse(problem.code, problem.text);
 }
 
-function refuse(code: string, message: string): RegisterAnswer {
+function refuse(code: RefusalCode, message: string): RegisterAnswer {
   return { ok: false, code, message };
 }
 

@@ -18,7 +18,9 @@ import type { Range, Write } from '../../wire/gen/kvs/v1/kv.js';
 /** An answer ends with the record that reaches this size, because gRPC clients accept 4 MiB. */
 export const FULL_BYTES = 1024 * 1024;
 
-const STATUSES = new Map(Object.values(CODES).map(({ name, grpcStatus }) => [name, grpcStatus]));
+const STATUSES = new Map<string, number>(
+  Object.values(CODES).map(({ name, grpcStatus }) => [name, grpcStatus]),
+);
 
 export function invalid(why: string, hint?: string): KvsError {
   return KvsError.ofCode(Code.Invalid, why, hint);

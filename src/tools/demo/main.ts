@@ -83,7 +83,7 @@ async function show(cluster: LocalCluster, directory: string, keep: boolean): Pr
     await cluster.killAll();
     const what = error instanceof Error ? error.message : String(error);
     const kept = `everything was stopped; data and logs are in ${directory}`;
-    const failure = new CommandError('NOT_AS_CLAIMED', what, kept, Exit.Refused);
+    const failure = new CommandError('FAILED', what, kept, Exit.Refused);
     process.stderr.write(`\n${tails}\n\n${failureLine('demo', failure)}`);
     return failure.exitCode;
   }

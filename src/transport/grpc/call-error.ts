@@ -1,3 +1,4 @@
+import type { ErrorCode } from '../../runtime/error-code.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 
@@ -48,6 +49,15 @@ const REFUSALS: ReadonlySet<number> = new Set([
   STATUS.UNAUTHENTICATED,
 ]);
 
+/** Codes of statuses without the name of a refusal, such as those of a proxy. */
+const ERROR_CODES: ReadonlyMap<number, ErrorCode> = new Map([
+  [STATUS.INVALID_ARGUMENT, 'INVALID'],
+  [STATUS.NOT_FOUND, 'NOT_FOUND'],
+  [STATUS.PERMISSION_DENIED, 'NOT_ALLOWED'],
+  [STATUS.RESOURCE_EXHAUSTED, 'OVERLOADED'],
+  [STATUS.UNAUTHENTICATED, 'UNAUTHENTICATED'],
+]);
+
 /** Exit code when a client is unknown or has no permission. */
 const NOT_ALLOWED = 7;
 
@@ -74,6 +84,11 @@ export class CallError extends Error {
     return this.refusal || (STATUS_NAMES[this.status] ?? 'UNKNOWN');
   }
 
+  /** The code for users. The compiler has checked the name of a refusal at its sender. */
+  get errorCode(): ErrorCode {
+    return (this.refusal as ErrorCode | '') || (ERROR_CODES.get(this.status) ?? 'FAILED');
+  }
+
   /** The cause in plain words. */
   get reason(): string {
     return reasonOf(this.details);
@@ -95,7 +110,7 @@ export class CallError extends Error {
     const hint = isUnknown
       ? 'name a valid certificate (tls; --certs-dir, --user) or token (token; --token-file)'
       : 'an administrator may change permissions with `kvs-client user grant`';
-    return new KvsError(this.code, this.details, hint, NOT_ALLOWED, false, 'not-done', this);
+    return new KvsError(this.errorCode, this.details, hint, NOT_ALLOWED, false, 'not-done', this);
   }
 }
 

@@ -65,7 +65,7 @@ describe('a setr within one bucket', () => {
   test('that is refused changes nothing, and leaves a trace that speaks for its copies', () => {
     const cluster = one();
     const refused = cluster.setr([write('key-0', 'x'), write('key-1', 'x', 7)]);
-    const why = "one key's version is 0, not 7";
+    const why = 'the key "key-1" does not exist';
     const result = cluster.run(1, refused);
     expect(result).toMatchObject({ code: Code.ConditionNotMet, detail: why });
     expect(cluster.run(1, cluster.get('key-0'))).toMatchObject({ found: false });

@@ -143,6 +143,20 @@ export function keyCases(stage: Stage): void {
       expect(await codeOf(keys.setr([writes[1], writes[1]], options))).toBe('INVALID');
     });
 
+    testWrites('a refused setr names the condition that failed', async (keys, options) => {
+      const writes = ['anna', 'bärbel'].map((key) => ({ key, value: '1' }));
+      const { version } = await keys.setr(writes);
+      const met = { key: 'anna', value: '2', ifVersion: version };
+      for (const [unmet, why] of [
+        [{ key: 'bärbel', ifVersion: version + 1 }, `has version ${version}, not ${version + 1}`],
+        [{ key: 'bärbel', ifAbsent: true }, `exists, with version ${version}`],
+        [{ key: 'carl', ifVersion: version }, 'does not exist'],
+      ] as const) {
+        const refused = keys.setr([met, { ...unmet, value: '2' }], options);
+        await expect(refused).rejects.toThrow(`${unmet.key}" ${why}`);
+      }
+    });
+
     testWrites('setr and getr take 256 keys, with any options', async (keys, options) => {
       const names = Array.from({ length: 257 }, (_, at) => String(at));
       const writes = names.map((key) => ({ key, value: key, ifAbsent: true }));

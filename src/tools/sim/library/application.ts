@@ -25,7 +25,7 @@ export type Route = 'leaders' | 'all' | 'gateways' | 'balancer';
 const ROUTES: readonly Route[] = ['leaders', 'all', 'gateways', 'balancer', 'balancer', 'balancer'];
 const OPEN_AGAIN_MS = 50;
 const IMMORTAL: Runner = { alive: true, whenRunning: (action) => action() };
-const CODE_OF = new Map(Object.values(Code).map((code) => [CODES[code].name, code]));
+const CODE_OF = new Map<string, Code>(Object.values(Code).map((code) => [CODES[code].name, code]));
 
 export interface ApplicationOptions {
   /** Default: drawn. */

@@ -3,7 +3,7 @@ import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../core/transactions/waiting-votes.js';
 import { SnapshotReads } from '../../../core/operations/snapshot-reads.js';
-import { unmetIn } from '../../../core/common/condition.js';
+import { unmetIn } from '../../../core/view/unmet-condition.js';
 import { changesOf } from '../../../core/common/operation.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { Participant } from '../../../core/transactions/participant.js';

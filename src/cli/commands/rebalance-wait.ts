@@ -1,0 +1,49 @@
+import type { Command } from 'commander';
+
+import { LIMITS } from '../../core/common/limits.js';
+import { MemberState } from '../../core/view/view.js';
+import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
+import { wholeNumber } from '../options.js';
+import { plural } from '../output.js';
+import type { Session } from '../session.js';
+import { changeFields, changeLine, follow, movedLine } from '../view-change.js';
+
+/** Adds `rebalance wait`. */
+export function addWaitCommand(rebalance: Command, session: Session): void {
+  rebalance
+    .command('wait')
+    .description('wait until no data moves, and print the epoch and what the last change moved')
+    .option(
+      '--servers <number>',
+      'first wait until this many servers are up',
+      wholeNumber(1, LIMITS.servers),
+      1,
+    )
+    .addHelpText('after', '\nExample:\n  $ kvs-client rebalance wait --servers 4')
+    .action(({ servers }: { servers: number }) => wait(session, servers));
+}
+
+async function wait(session: Session, wanted: number): Promise<void> {
+  // Fails as other commands do if there is no cluster, whereas `follow` outlasts a restart.
+  let last = await session.surroundings.status(session.target);
+  await follow(session, 'rebalance:', (answer) => {
+    last = answer;
+    const up = serversIn(answer);
+    if (up < wanted) return `waiting for servers: ${up} of ${wanted} up`;
+    const { viewChange: change } = answer;
+    return change === undefined || change.phase === 'idle' ? null : changeLine(change);
+  });
+  if (session.surroundings.interrupted.aborted) return;
+  const { epoch, viewChange: change } = last;
+  const servers = serversIn(last);
+  const moved = change === undefined || change.replicasMoved === 0 ? '' : `; ${movedLine(change)}`;
+  await session.output.result(
+    { epoch, servers, ...(change && changeFields(change)) },
+    `epoch ${epoch}: ${plural(servers, 'server')}${moved}`,
+  );
+}
+
+/** Counts the servers that are up and may hold data. */
+function serversIn({ members }: GetStatusResponse): number {
+  return members.filter(({ member }) => member?.state === MemberState.Up && !member.drained).length;
+}

@@ -1,0 +1,47 @@
+import { type Current, met } from '../common/condition.js';
+import type { Key, Version } from '../common/ids.js';
+import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
+import { plainKey } from './namespace.js';
+
+/** Characters that a refusal repeats from each end of a long key. */
+const SHOWN = 60;
+
+/** Names the failed condition of a transaction. `key`: as it is stored. */
+export function unmetVersion(
+  key: Key,
+  { exists, version }: Pick<Current, 'exists' | 'version'>,
+  ifVersion: Version,
+): string {
+  const name = `the key ${quoted(plainKey(key))}`;
+  if (!exists) return `${name} does not exist`;
+  if (ifVersion === 0) return `${name} exists, with version ${version}`;
+  return `${name} has version ${version}, not ${ifVersion}`;
+}
+
+/** Returns why a transaction is refused; '' if all conditions hold. */
+export function unmetIn(
+  writes: readonly ConditionalWrite[],
+  currentOf: (key: Key) => Current,
+): string {
+  for (const { key, condition, ifVersion } of writes) {
+    if (condition === ConditionKind.None) continue;
+    const current = currentOf(key);
+    if (!met(condition, ifVersion, current)) return unmetVersion(key, current, ifVersion);
+  }
+  return '';
+}
+
+/** Returns a key as text, or in hexadecimal if it is not UTF-8. */
+function quoted(key: Key): string {
+  const bytes = Array.from(key, (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0'));
+  try {
+    return JSON.stringify(shortened(Array.from(decodeURIComponent(`%${bytes.join('%')}`))));
+  } catch {
+    return `0x${shortened(bytes)}`;
+  }
+}
+
+function shortened(parts: readonly string[]): string {
+  const excess = parts.length - 2 * SHOWN;
+  return (excess > 0 ? parts.toSpliced(SHOWN, excess, '…') : parts).join('');
+}
