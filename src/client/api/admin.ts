@@ -156,8 +156,6 @@ export interface Removed extends Planned {
     readonly server: string;
     readonly buckets: number;
     readonly records: number;
-    /** True if the copies were still being made or compared: any record may be missing or older. */
-    readonly unfinished: boolean;
   }[];
 }
 
@@ -426,6 +424,8 @@ export interface LocateOptions extends CallOptions {
 export interface Location {
   /** The share of the key space that has the key. */
   readonly bucket: number;
+  /** With the placement policy `shards`: the shard to which the bucket belongs, from 1 on. */
+  readonly shard?: number;
   /** Number of the configuration since which these servers hold the bucket. */
   readonly epoch: number;
   /** `HOST:PORT` of the server that serves the key. */
