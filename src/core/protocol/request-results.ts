@@ -123,7 +123,7 @@ export class RequestResults {
       results.deleteBelow(resolvedBelow);
     }
     // Below the floor, the abort of a leftover intent could replace a commit that was dropped.
-    if (clientSequence >= row.floor) results.add(clientSequence, result);
+    if (result.committed || clientSequence >= row.floor) results.add(clientSequence, result);
     this.kept += results.size - before;
     const { unresolved, perClient } = DEDUP_LIMITS;
     if (results.size > unresolved) this.trim(row, resolvedBelow === 0 ? unresolved : perClient);
