@@ -337,6 +337,15 @@ groups:
           summary: '{{ $labels.instance }} has found damaged or differing records.'
           runbook_url: docs/operating.md#kvsdatadamaged
 
+      - alert: KvsClockSkew
+        expr: kvs_server_clock_skew_seconds != 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The clock of {{ $labels.server }} differs from that of the view leader by {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operating.md#kvsclockskew
+
       - alert: KvsBackupOld
         expr: |
           max by (job) (kvs_backup_age_seconds) > 26 * 3600

@@ -147,7 +147,6 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       startupGraceMs: Math.max(STARTUP_GRACE_MS, 2 * options.downAfterMs),
       joinWindowMs: standalone === undefined ? JOIN_WINDOW_MS : 0,
       handoverWindowMs: HANDOVER_WINDOW_MS,
-      machine: options.machine,
       foundingDelayMs: standalone === undefined ? foundingDelayMs(options.listen) : 0,
     };
     const watches = new Shares(VIEW_WATCHES);

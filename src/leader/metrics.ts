@@ -130,6 +130,11 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
     byServer(({ member }) => isSlow(view, member.ordinal)),
   );
   page.gauge(
+    'kvs_server_clock_skew_seconds',
+    'How far the wall clock of the server is ahead of the view leader; 0 within 2 s',
+    byServer(({ skewMs }) => skewMs / 1000),
+  );
+  page.gauge(
     'kvs_server_records',
     'Records on the server, with the copies that it holds as a secondary',
     byServer(({ records }) => records),

@@ -494,8 +494,6 @@ function replyToWire(reply: LeaderReply): HeartbeatResponse {
       return updateToWire(reply);
     case 'refusal':
       return { message: { $case: 'refused', value: { code: reply.code, message: reply.message } } };
-    case 'clock':
-      return { message: { $case: 'clock', value: reply } };
     case 'notice':
       return { message: { $case: 'notice', value: { message: reply.message } } };
   }

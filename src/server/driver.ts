@@ -3,12 +3,7 @@ import { performance } from 'node:perf_hooks';
 import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
-import type {
-  ClockReading,
-  LeaderMessage,
-  PeerMessage,
-  ViewUpdate,
-} from '../core/protocol/messages.js';
+import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../core/common/operation.js';
 import { isOfLog, isRead } from '../core/common/operation-kinds.js';
 import { causalHalves } from '../core/protocol/causal-record.js';
@@ -206,10 +201,6 @@ export class Driver implements Outbox {
   registered(view: View): void {
     this.machine.registered(view.epoch);
     this.receiveView({ type: 'viewUpdate', view, delta: null });
-  }
-
-  receiveClock(reading: ClockReading): void {
-    this.run((now) => this.machine.onLeaderClock(reading, now, this));
   }
 
   receiveView(update: ViewUpdate): void {

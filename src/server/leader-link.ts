@@ -1,7 +1,7 @@
 import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
-import type { ClockReading, ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
+import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
@@ -104,7 +104,7 @@ export class LeaderLink {
     private readonly describe: () => RegisterRequest,
     private readonly log: Logger,
     private readonly onRegistered: (registration: Registration) => void,
-    private readonly onUpdate: (update: ViewUpdate | ClockReading) => void,
+    private readonly onUpdate: (update: ViewUpdate) => void,
     private readonly onRefused: (refusal: RegistrationRefused) => void,
   ) {
     this.absence = new LoggedProblem(log);
@@ -299,7 +299,6 @@ export class LeaderLink {
       if (ended) return;
       const { message } = response;
       if (message?.$case === 'notice') this.log.warn(message.value.message);
-      if (message?.$case === 'clock') this.onUpdate(message.value);
       if (message?.$case === 'refused') again(message.value.message);
       if (message?.$case !== 'update') return;
       let update: ViewUpdate;

@@ -274,8 +274,7 @@ export class ServerProcess {
         };
         joining = join().catch(this.fail);
       },
-      (update) =>
-        'type' in update ? this.driver?.receiveView(update) : this.driver?.receiveClock(update),
+      (update) => this.driver?.receiveView(update),
       (refused) => {
         settle(refused);
         this.fail(refused);
@@ -335,7 +334,6 @@ export class ServerProcess {
         ordinal,
         incarnation,
         secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)],
-        machine: this.options.machine,
       },
       settings,
       recovered,

@@ -72,18 +72,13 @@ export function probeFromWire({ starts = NO_STARTS, ...probe }: wire.CausalProbe
 
 export function markToWire(mark: CausalMark): wire.CausalMark {
   const underWay = Array.from(mark.underWay, ([bucket, number]) => ({ bucket, number }));
-  const cutoffs = mark.cutoffs.map(({ time, numbers }) => ({
-    time,
-    numbers: vectorToWire(numbers),
-  }));
-  return { ...mark, underWay, cutoffs, keyLow: mark.key[0], keyHigh: mark.key[1] };
+  return { ...mark, underWay, keyLow: mark.key[0], keyHigh: mark.key[1] };
 }
 
 export function markFromWire(mark: wire.CausalMark): CausalMark {
   const { keyLow, keyHigh, starts = NO_STARTS, ...rest } = mark;
   const underWay = new Map(mark.underWay.map(({ bucket, number }) => [bucket, number]));
-  const cutoffs = mark.cutoffs.map((one) => ({ ...one, numbers: vectorFromWire(one.numbers) }));
-  return { type: 'causalMark', ...rest, underWay, cutoffs, starts, key: [keyLow, keyHigh] };
+  return { type: 'causalMark', ...rest, underWay, starts, key: [keyLow, keyHigh] };
 }
 
 export function digestToWire({ after, end, leaves, ...rest }: CausalDigest): wire.CausalDigest {

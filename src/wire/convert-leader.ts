@@ -39,7 +39,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         usages: message.usages.map((one) => ({ ...one })),
         lateMs: message.lateMs,
         highestVersion: message.highestVersion,
-        sentMs: message.sentMs ?? undefined,
+        wallMs: message.wallMs,
         disk: message.disk ?? undefined,
         stall:
           stall === null
@@ -82,7 +82,7 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     usages: value.usages,
     lateMs: value.lateMs,
     highestVersion: value.highestVersion,
-    sentMs: value.sentMs ?? null,
+    wallMs: value.wallMs,
     disk: value.disk ?? null,
     stall: value.stall ?? null,
   });

@@ -35,7 +35,6 @@ import type {
   SelfMessage,
   StateStore,
 } from '../../src/core/protocol/outbox.js';
-import { machineId, VIEW_LEADER } from '../../src/core/protocol/server-clocks.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import {
   DamagedBucket,
@@ -167,8 +166,7 @@ export class Node implements Outbox {
     }
     const { now } = cluster;
     cluster.starts += 1;
-    const machine = cluster.machines.get(ordinal) ?? '';
-    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const, machine };
+    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
     const { cacheBytes } = cluster;
     const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds, cacheBytes };
@@ -205,11 +203,6 @@ export class Node implements Outbox {
 
   toLeader(message: LeaderMessage): void {
     this.toLeaderMessages.push(message);
-    const { cluster } = this;
-    if (message.type !== 'heartbeat' || message.sentMs === null || cluster.isLeaderDown) return;
-    const machine = machineId(cluster.machines.get(VIEW_LEADER) ?? '');
-    const reading = { sentMs: message.sentMs, wallMs: cluster.wallOf(VIEW_LEADER), machine };
-    this.work.push(() => this.machine.onLeaderClock(reading, cluster.now, this));
   }
 
   answer(request: number, result: Result): void {
@@ -363,10 +356,6 @@ export class Cluster {
   readonly forwards = new Map<number, { readonly node: Node; readonly request: number }>();
   /** What the wall clock of a server is wrong by, from its next start on. */
   readonly wallErrorsMs = new Map<Ordinal, number>();
-  /** Names of the machines, also for `VIEW_LEADER`; default: ''. */
-  readonly machines = new Map<Ordinal, string>();
-  /** True while the view leader does not report its clock. */
-  isLeaderDown = false;
   private suspendedMs = 0;
   /** Operations that one server hands to another are lost between these two. */
   isCut: (from: Ordinal, to: Ordinal) => boolean = () => false;

@@ -288,7 +288,7 @@ test('a causal write that was under way replaces the row of the checkpoint', asy
   };
   storage.store.put(causalHalf(1), toStored(write(1)));
   const known = [[1, 2]] as const;
-  const rest = { marked: [], number: 2, clock: 2, cutoffs: [], horizon: 0, whole: true };
+  const rest = { marked: [], number: 2, clock: 2, horizon: 0, whole: true };
   const causal = { known, former: [], unsafe: [write(2)], ...rest };
   await storage.checkpoint(new Map([[causalHalf(1), { ...meta(0), causal }]]), view(1));
   const copy = await copyOf(path);

@@ -1,5 +1,5 @@
 import { assert } from '../common/assert.js';
-import { type CausalChange, type Cutoff, type Gone, SKIPPED } from '../protocol/causal-change.js';
+import { type CausalChange, type Gone, SKIPPED } from '../protocol/causal-change.js';
 import {
   recordWireBytes,
   type CausalRecord,
@@ -282,12 +282,12 @@ export class CausalBucket {
     return { upTo, records, bytes };
   }
 
-  meta(number: number, clock: number, cutoffs: readonly Cutoff[]): CausalMeta {
+  meta(number: number, clock: number): CausalMeta {
     const [known, marked] = [Array.from(this.known), Array.from(this.marked)];
     const unsafe = Array.from(this.unsafe.values());
     const { horizon, whole } = this;
     const former = Array.from(this.former);
-    return { known, marked, former, unsafe, number, clock, cutoffs, horizon, whole };
+    return { known, marked, former, unsafe, number, clock, horizon, whole };
   }
 
   private indexAfter(number: number): number {

@@ -1,10 +1,9 @@
 import { AntiEntropy } from './anti-entropy.js';
 import { CausalBucket, latest, metaOf } from './bucket.js';
-import { type CausalChange, type Cutoff, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
+import { type CausalChange, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
 import { CausalClock, TIME_ERROR } from './clock.js';
 import { Confirmation } from './confirmation.js';
 import { ContextProofs } from './context-proofs.js';
-import { Cutoffs, withCutoff } from './cutoffs.js';
 import { PeerStarts } from './peer-starts.js';
 import { Probes } from './probes.js';
 import type { HashKey } from '../common/keyed-hash.js';
@@ -72,7 +71,6 @@ export interface RecoveredCausal {
   /** Number of the last write that it accepted. */
   readonly number: number;
   readonly clock: number;
-  readonly cutoffs: readonly Cutoff[];
 }
 
 /**
@@ -89,7 +87,6 @@ export class CausalServer {
   private readonly writes: CausalWrites;
   /** The servers from which this process has received a mark. */
   private readonly marked = new Set<Ordinal>();
-  readonly cutoffs: Cutoffs;
   private readonly clock: CausalClock;
   private readonly reads: CausalReads;
   private readonly graves: Tombstones;
@@ -121,16 +118,7 @@ export class CausalServer {
   ) {
     this.buckets = recovered.buckets;
     this.intake = new Intake(host);
-    this.cutoffs = new Cutoffs(host, recovered.cutoffs, {
-      hasReceived: (server) => this.marked.has(server),
-      used: () => this.proofs.used,
-      log: (cutoffs) => {
-        this.bucket(0).dirty = true;
-        const change = { ...NO_CAUSAL_CHANGE, cutoffs };
-        host.outbox.persist({ type: 'causal', bucket: 0, change });
-      },
-    });
-    this.clock = new CausalClock(host.clocks, this.cutoffs, recovered.clock);
+    this.clock = new CausalClock(host, recovered.clock);
     this.starts = new PeerStarts(host, secret, (server) => this.onStarted(server));
     this.probes = new Probes(host, this.starts);
     const ask = (bucket: CausalBucket, to: Ordinal): void =>
@@ -316,7 +304,6 @@ export class CausalServer {
     this.marked.add(from);
     if (mark.asks) this.gossip.markSoon(from);
     this.proofs.onKey(from, mark.key);
-    this.cutoffs.merge(mark.cutoffs);
     this.proofs.onNumber(from, mark.upTo);
     this.proofs.onNumber(this.host.self, mark.used);
     // What an earlier process acknowledged may not be on this disk.
@@ -338,14 +325,11 @@ export class CausalServer {
       starts,
       used,
       key: this.secret,
-      cutoffs: this.cutoffs.running,
     };
   }
 
   private onStarted(server: Ordinal): void {
     this.gossip.onStarted(server);
-    // Its reads wait for our acknowledgements, so they also get our cutoffs first.
-    if (this.cutoffs.running.length > 0) this.gossip.mark(server);
     this.sync.stopWith(server);
     for (const id of this.buckets.keys()) this.antiEntropy.suspect(id);
   }
@@ -378,11 +362,6 @@ export class CausalServer {
     return this.gossip.lagsMs();
   }
 
-  /** Call when the clock of another process is new or was set. */
-  onClock(): void {
-    if (hasCausal(this.host.view)) this.operations.onClock();
-  }
-
   /** Call when all writes up to `number` are durable here. */
   onDurable(number: number): void {
     this.writes.onDurable(number);
@@ -390,7 +369,6 @@ export class CausalServer {
 
   /** Call at the end of a batch of inputs. */
   flush(): void {
-    this.cutoffs.flush();
     this.gossip.flush();
     this.antiEntropy.flush();
     this.sync.flush();
@@ -411,7 +389,6 @@ export class CausalServer {
     const { now } = this.host;
     this.intake.tick();
     this.clock.tick();
-    this.cutoffs.tick();
     this.operations.resume();
     this.confirmation.tick();
     this.gossip.tick();
@@ -543,17 +520,13 @@ export class CausalServer {
     // Write numbers must continue even if no bucket is left to store them.
     const nothing = { known: [], marked: [], former: [], unsafe: [], horizon: 0, whole: false };
     const none = { ...nothing, number, clock };
-    const cutoffs = this.cutoffs.running.reduce(withCutoff, this.cutoffs.shown);
-    const cutoffsOf = (id: BucketId): readonly Cutoff[] => (id === 0 ? cutoffs : []);
-    for (const id of this.dropped) {
-      metas.set(causalHalf(id), metaOf({ ...none, cutoffs: cutoffsOf(id) }));
-    }
+    for (const id of this.dropped) metas.set(causalHalf(id), metaOf(none));
     this.dropped.clear();
     this.reads.marks.keepIn(this.buckets, this.host.view);
     for (const bucket of this.buckets.values()) {
       if (!bucket.dirty) continue;
       bucket.dirty = false;
-      metas.set(causalHalf(bucket.id), metaOf(bucket.meta(number, clock, cutoffsOf(bucket.id))));
+      metas.set(causalHalf(bucket.id), metaOf(bucket.meta(number, clock)));
     }
   }
 

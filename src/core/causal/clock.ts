@@ -1,7 +1,5 @@
 import { type CausalRecord, isLive, soundClock } from '../protocol/causal-record.js';
 import { type Context, STEPS } from '../common/session-context.js';
-import type { Cutoffs } from './cutoffs.js';
-import type { ServerClocks } from '../protocol/server-clocks.js';
 import { including, joined } from '../common/version-vector.js';
 
 /** How far the clock of a write may be ahead of this server's time. */
@@ -9,8 +7,6 @@ const AHEAD = 2000 * STEPS;
 /** How far the clock of a session may be ahead, because it has met a server with a wrong clock. */
 const AHEAD_HOURS = 24;
 const HOUR = 3_600_000 * STEPS;
-/** A wall clock that is this far behind the clock of writes is probably wrong. */
-const BEHIND = 60_000 * STEPS;
 
 /**
  * Tolerated difference between the times of two servers, in 1/1024 ms. What a session has seen
@@ -27,17 +23,11 @@ export class CausalClock {
   private ticked = 0;
 
   constructor(
-    private readonly servers: ServerClocks,
-    readonly cutoffs: Cutoffs,
+    private readonly host: { readonly wallMs: number },
     /** Latest clock of any write that this server has received. */
     private highest: number,
   ) {
     this.highest = soundClock(highest);
-  }
-
-  /** See `ServerClocks`. */
-  get isConfirmed(): boolean {
-    return this.servers.isConfirmed;
   }
 
   get latest(): number {
@@ -45,37 +35,7 @@ export class CausalClock {
   }
 
   get time(): number {
-    return Math.floor(this.servers.wallMs * STEPS);
-  }
-
-  /** Returns the time from which the time to live of a new value counts. */
-  startFor(context: Context): number {
-    return Math.max(this.timeFor(context), this.lateTime);
-  }
-
-  /** Like `time`, but of two clocks that disagree it is the later one. */
-  private get lateTime(): number {
-    return this.time + Math.ceil(this.servers.doubtMs * STEPS);
-  }
-
-  /** True if the session has seen a far later time, whose cutoff may not have arrived here. */
-  lacksCutoff({ ended }: Context): boolean {
-    return this.soundEnd(ended) !== ended && !this.cutoffs.hasAll;
-  }
-
-  /**
-   * True if no clock confirms one that ends the value, or that is behind the stored writes, or if
-   * the session may have seen the value expire. `context`: as the client has sent it.
-   */
-  isInDoubt(record: CausalRecord, context: Context): boolean {
-    if (record.expires === 0) return false;
-    if (this.isConfirmed) {
-      if (isLive(record, context.ended) || !this.lacksCutoff(context)) return false;
-      return isLive(record, this.timeFor(context, record));
-    }
-    const certain = Math.max(this.cutoffs.timeOf(record), context.ended);
-    if (!isLive(record, certain)) return false;
-    return !isLive(record, this.time) || this.time + BEHIND < this.highest;
+    return this.host.wallMs * STEPS;
   }
 
   /** Returns the clock of a write for which the client chose none. */
@@ -111,20 +71,19 @@ export class CausalClock {
   }
 
   /** Time at which a session sees values, so that what expired for it does not come back. */
-  timeFor({ ended }: Context, record: CausalRecord | null = null): number {
-    const passed = record !== null && record.expires > 0 ? this.cutoffs.timeOf(record) : 0;
-    return Math.max(this.time, this.soundEnd(ended), passed);
+  timeFor({ ended }: Context): number {
+    return Math.max(this.time, this.soundEnd(ended));
   }
 
-  /** Ignores an expiry time far ahead of two clocks, which comes from clocks that were wrong. */
+  /** Ignores an expiry time far ahead of this server, which comes from a wrong clock. */
   soundEnd(ended: number): number {
-    return ended === 0 || !this.isConfirmed || ended <= this.lateTime + TIME_ERROR ? ended : 0;
+    return ended <= this.time + TIME_ERROR ? ended : 0;
   }
 
   /** Returns the context of a session that has also seen this record, alive or expired. */
   contextWith(context: Context, record: CausalRecord): Context {
     const { writer, number, past, value, expires } = record;
-    const hasExpired = value !== null && !isLive(record, this.timeFor(context, record));
+    const hasExpired = value !== null && !isLive(record, this.timeFor(context));
     const ended = [context.ended, record.ended, hasExpired ? expires : 0];
     return {
       ...context,

@@ -18,7 +18,7 @@ const VERIFIED: Proof = { server: 0, epoch: 0, tag: 0 };
  */
 export class ContextProofs {
   /** For each server, the highest number that it is known to have used. */
-  readonly used = new Map<Ordinal, number>();
+  private readonly used = new Map<Ordinal, number>();
   /** Key of the running process of each server. */
   private readonly keys = new Map<Ordinal, HashKey>();
 

@@ -1,14 +1,13 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange } from '../protocol/causal-change.js';
 import type { CausalClock } from './clock.js';
-import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
 import type { ContextProofs } from './context-proofs.js';
 import type { Intake } from './intake.js';
 import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
-import { CausalWrites, ttlOf } from './writes.js';
+import { CausalWrites } from './writes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
@@ -44,7 +43,7 @@ interface CausalBuckets {
 export class CausalOperations {
   readonly reads: CausalReads;
   readonly writes: CausalWrites;
-  /** True while operations wait because the time of the servers is unknown. */
+  /** True while operations wait for the comparison after a start. */
   private isWaiting = true;
   private turn = 0;
   /** True once the server is about to stop. */
@@ -137,16 +136,6 @@ export class CausalOperations {
       this.pass(request, operation, bucket, row);
       return;
     }
-    if (!host.clocks.isKnown) {
-      this.isWaiting = true;
-      const why = 'this server has just started or woken, and waits for the clock of another one';
-      host.parking.add(request, operation, bucket, Code.Unavailable, why);
-      return;
-    }
-    if (!host.clocks.isConfirmed && isWrite(operation) && ttlOf(operation, host.view) > 0) {
-      host.parking.add(request, operation, bucket, Code.Unavailable, NO_TIME_TO_LIVE);
-      return;
-    }
     if (this.buckets.confirmation.isAwaited(bucket)) {
       this.isWaiting = true;
       const why = 'this server has just started, and compares its writes with the other replicas';
@@ -172,19 +161,13 @@ export class CausalOperations {
     return kind === OperationKind.Delete && !intake.hasRoomForTombstone(bucket(id), key);
   }
 
-  /** Call with each tick. Retries what waited, once the time of the servers is known. */
+  /** Call with each tick. Retries what waited. */
   resume(): void {
-    const { view, clocks } = this.host;
-    if (!hasCausal(view) || !clocks.isKnown) return;
+    if (!hasCausal(this.host.view)) return;
     this.skipNumbers();
     if (!this.isWaiting) return;
     this.isWaiting = false;
     for (const id of this.host.view.rows.keys()) this.host.parking.retry(id);
-  }
-
-  onClock(): void {
-    this.isWaiting = true;
-    this.resume();
   }
 
   private skipNumbers(): void {

@@ -5,7 +5,6 @@ import { Marks } from './marks.js';
 import { NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
-import { ONE_CLOCK } from '../protocol/server-clocks.js';
 import { bucketOf } from '../view/key-location.js';
 import { type Completion, DamagedBucket, damageMark } from '../protocol/outbox.js';
 import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
@@ -59,9 +58,6 @@ export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
   Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count' | 'log' | 'ttlMs'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
-const SET_BACK =
-  'clocks were set back, and this server has not reached all others since it started; start or ' +
-  'remove those, or begin a new session';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
 
 /**
@@ -73,8 +69,6 @@ export class CausalReads {
   readonly marks: Marks;
   /** A mark of each server that does not count yet. */
   private readonly announced = new Map<Ordinal, CausalMark>();
-  /** Buckets with parked reads that the cutoffs in a mark may decide. */
-  private readonly awaitingCutoffs = new Set<BucketId>();
   private isAdopting = false;
 
   constructor(
@@ -149,27 +143,13 @@ export class CausalReads {
       return;
     }
     if (isLost(record)) throw new DamagedBucket(causalHalf(bucket.id), LOST, key);
-    if (this.clock.isInDoubt(record, operation.context ?? context)) {
-      this.awaitClock(request, operation, bucket.id);
-      return;
-    }
-    const time = this.clock.timeFor(context, record);
+    const time = this.clock.timeFor(context);
     const found = isLive(record, time);
     const { value, clock: version, expires } = record;
     const ttlMs = found ? ttlOf(expires, time) : 0;
     const next = this.clock.contextWith(context, record);
     const answer = { found, value: found && !keysOnly ? value : null, version, ttlMs };
-    if (found) this.callbacks.answer(request, bucket.id, answer, next);
-    else {
-      const isNew = this.clock.cutoffs.show(record);
-      this.when(isNew, () => this.callbacks.answer(request, bucket.id, answer, next));
-    }
-  }
-
-  /** `isNew`: see `Cutoffs.show`. */
-  private when(isNew: boolean, proceed: () => void): void {
-    if (isNew) this.clock.cutoffs.afterLog(proceed);
-    else proceed();
+    this.callbacks.answer(request, bucket.id, answer, next);
   }
 
   private scan(
@@ -178,7 +158,6 @@ export class CausalReads {
     row: LogRow,
     step: ScanStep,
     context: Context,
-    isNew = false,
   ): void {
     const { host } = this;
     const { bucket: id } = operation;
@@ -204,16 +183,9 @@ export class CausalReads {
           records.push(damageMark(record.key));
           continue;
         }
-        if (this.clock.isInDoubt(record, operation.context ?? context)) {
-          this.awaitClock(request, operation, id);
-          return;
-        }
         next = this.clock.contextWith(next, record);
-        const time = this.clock.timeFor(context, record);
-        if (!isLive(record, time)) {
-          isNew = this.clock.cutoffs.show(record) || isNew;
-          continue;
-        }
+        const time = this.clock.timeFor(context);
+        if (!isLive(record, time)) continue;
         const { key, value, clock: version, expires } = record;
         records.push(scanned({ key, value, version }, ttlOf(expires, time), operation));
       }
@@ -222,12 +194,12 @@ export class CausalReads {
       // The next page begins after the last returned record, so a page must not be empty.
       if (more && records.length === 0 && last !== undefined) {
         if (host.now < step.untilMs) {
-          this.scan(request, operation, row, nextStep(step, last.key), next, isNew);
+          this.scan(request, operation, row, nextStep(step, last.key), next);
         } else host.refuse(request, id, Code.Unavailable, LATE_SCAN);
         return;
       }
       const found = { ...NOTHING, found: true, log, records, more };
-      this.when(isNew, () => this.callbacks.answer(request, id, found, next));
+      this.callbacks.answer(request, id, found, next);
     };
     host.outbox.scan(host.expect(onRead), {
       ...step,
@@ -249,33 +221,16 @@ export class CausalReads {
   private count(request: number, operation: Operation, row: LogRow, context: Context): void {
     const { host } = this;
     const { bucket } = operation;
-    let [isInDoubt, isNew] = [false, false];
-    const isCounted = (stored: StoredRecord): boolean => {
-      const record = fromStored(stored);
-      isInDoubt ||= this.clock.isInDoubt(record, operation.context ?? context);
-      if (isLive(record, this.clock.timeFor(context, record))) return true;
-      isNew = this.clock.cutoffs.show(record) || isNew;
-      return false;
-    };
-    countStep(host, causalHalves(row.buckets), operation, isCounted, (step) => {
+    const isCounted = (stored: StoredRecord): boolean =>
+      isLive(fromStored(stored), this.clock.timeFor(context));
+    countStep(host, causalHalves(row.buckets), operation, { isCounted }, (step) => {
       if (step === null) host.onDamaged(request, operation, bucket);
       else if (!this.servesAll(row.buckets)) host.route(request, operation);
-      else if (isInDoubt) this.awaitClock(request, operation, bucket);
       else {
         const found = { ...NOTHING, ...step, found: true, log: row.log };
-        this.when(isNew, () => this.callbacks.answer(request, bucket, found, context));
+        this.callbacks.answer(request, bucket, found, context);
       }
     });
-  }
-
-  /** Parks a read that has met a value which this server's clock cannot judge alone (TTL). */
-  private awaitClock(request: number, operation: Operation, id: BucketId): void {
-    const { clocks, parking } = this.host;
-    const lacksCutoff = this.clock.lacksCutoff(operation.context ?? NO_CONTEXT);
-    const why = `a value may have expired, but ${lacksCutoff ? SET_BACK : ONE_CLOCK}`;
-    if (lacksCutoff) this.awaitingCutoffs.add(id);
-    if (clocks.isConfirmed && !lacksCutoff) this.host.route(request, operation);
-    else parking.add(request, operation, id, Code.Unavailable, why);
   }
 
   /** A bucket that has left this server during a read may have been read as empty. */
@@ -374,10 +329,6 @@ export class CausalReads {
     // While gossip has a backlog, each mark would be replaced before it counts.
     if (!isSameRun || this.hasTaken(from, mark)) this.announced.set(from, mark);
     this.takeMarks();
-    for (const id of Array.from(this.awaitingCutoffs)) {
-      this.awaitingCutoffs.delete(id);
-      this.host.parking.retry(id);
-    }
   }
 
   /**

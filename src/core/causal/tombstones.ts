@@ -88,7 +88,7 @@ export class Tombstones {
 
   constructor(
     private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect' | 'room'>,
-    private readonly clock: Pick<CausalClock, 'time' | 'isConfirmed'>,
+    private readonly clock: Pick<CausalClock, 'time'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
   ) {
@@ -163,7 +163,7 @@ export class Tombstones {
 
   /** True when the record has expired by the clock of every server. */
   private hasExpired({ expires }: CausalRecord): boolean {
-    return this.clock.isConfirmed && expires > 0 && this.clock.time >= expires + TIME_ERROR;
+    return expires > 0 && this.clock.time >= expires + TIME_ERROR;
   }
 
   /** Schedules a sweep for the expiry of the record, or at once if its namespace was deleted. */

@@ -113,7 +113,7 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
       return;
     }
-    if (latest !== null && yieldsTo(operation, latest, this.clock.timeFor(NO_CONTEXT, latest))) {
+    if (latest !== null && yieldsTo(operation, latest, this.clock.time)) {
       this.answerWith(latest, request, bucket, context, latest.clock);
       return;
     }
@@ -216,7 +216,7 @@ export class CausalWrites {
       number,
       past,
       epoch: context.epoch,
-      expires: ttlMs > 0 ? this.clock.startFor(context) + ttlMs * STEPS : 0,
+      expires: ttlMs > 0 ? this.clock.timeFor(context) + ttlMs * STEPS : 0,
       ended: context.ended,
     };
     const entry = this.ports.isConfirmed(bucket) ? self : provisional(self);
@@ -224,7 +224,7 @@ export class CausalWrites {
     outbox.sendAfter(self, { type: 'causalDurable', number });
     const bytes = recordWireBytes(record);
     this.unsafe.add(user, bytes);
-    const time = this.clock.timeFor(context, latest);
+    const time = this.clock.timeFor(context);
     const previous = isLive(latest, time) ? latest.clock : 0;
     this.pending.push({
       number,
@@ -271,7 +271,7 @@ export class CausalWrites {
 }
 
 /** Returns the time to live that a write gives its value, ms; 0 if none. */
-export function ttlOf({ kind, key, ttlMs }: Operation, { namespaces }: View): number {
+function ttlOf({ kind, key, ttlMs }: Operation, { namespaces }: View): number {
   if (kind === OperationKind.Delete) return 0;
   return ttlMs || (namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
 }

@@ -265,7 +265,7 @@ export interface RestoredLease extends LeaseGrant {
   readonly owner: string;
   /** True if a step has granted it. */
   readonly endsWithKeys: boolean;
-  /** Time until it ends unless it is renewed, ms. Default: `ttlMs`, from the end of the restore. */
+  /** With `endsWithKeys`: the time until it ends, ms. Default: `ttlMs`. */
   readonly leftMs?: number | undefined;
 }
 
@@ -495,13 +495,4 @@ export function hasEnded(lease: LeaseId): string {
 /** Reason for users why a read or a compaction is refused with `FutureRevision`. */
 export function isInFuture(revision: Revision, newest: Revision): string {
   return `revision ${revision} does not exist yet; the newest one is ${newest}`;
-}
-
-/** True if the request may give a key a time to live of its own. */
-export function assignsTtl(request: OrderedRequest): boolean {
-  if (request.type === 'restore') return request.leases.some(({ endsWithKeys }) => endsWithKeys);
-  if (request.type !== 'transact') return false;
-  return stepsIn(request).some((step) => {
-    return step.type === 'put' ? step.ttlMs : step.type === 'expire' && step.grant;
-  });
 }

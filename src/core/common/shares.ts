@@ -23,7 +23,7 @@ export const RESOURCES = {
   prepared: { name: 'bytes of prepared transactions of a log', bound: 8 * MIB, share: 1 / 2 },
   votes: { name: 'bytes of waiting votes of a log', bound: 32 * MIB, share: 1 / 2 },
   pages: { name: 'pages of ordered keys being read in a log', bound: 32, share: 1 / 2 },
-  leases: { name: 'leases of a namespace', bound: 2 ** 21, share: 1 / 2 },
+  leases: { name: 'leases of a server', bound: 2 ** 21, share: 1 / 2 },
 } as const satisfies Record<string, Resource>;
 
 export type ResourceName = keyof typeof RESOURCES;

@@ -52,7 +52,7 @@ export interface SnapshotPart {
   readonly sequence: Sequence;
   /** The highest version that the log has given out. Revisions grow no faster. */
   readonly version: Version;
-  /** Clock of the log, by which its values expire, ms. */
+  /** Wall clock of the primary, by which its values expire, ms since 1970. */
   readonly clockMs: number;
 }
 

@@ -3,7 +3,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Key } from '../common/ids.js';
 import type { KeyRange } from '../common/ordered.js';
 import { isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
-import { type ConditionalWrite, KEPT_TTL, NO_TTL, type StoredRecord } from '../common/operation.js';
+import { KEPT_TTL, NO_TTL, type StoredRecord } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { walk } from '../records/scan-pages.js';
 import { expiryOf, withExpiry } from '../records/stored-value.js';
@@ -21,7 +21,7 @@ const MOST_SECTIONS = 4096;
 /** The keys from `start` up to the next section, which a sweep reads together. */
 interface Section {
   readonly start: Key;
-  /** Earliest time at which a value expires, by the log's clock; -Infinity if it is unknown. */
+  /** Earliest time at which a value expires, by the wall clock; -Infinity if it is unknown. */
   dueMs: number;
   isSweeping: boolean;
 }
@@ -32,7 +32,7 @@ function firstSections(): Section[] {
 }
 
 /**
- * Expires values of strong namespaces. The primary compares with the clock of the log (`LogClock`),
+ * Expires hashed values of strong namespaces. The primary compares a deadline with its wall clock,
  * and logs a delete. Once that is committed, no replica has the value, so it cannot come back,
  * whatever the clocks do. Records of deleted namespaces are removed in the same way.
  */
@@ -41,6 +41,10 @@ export class Expiry {
   private sections = firstSections();
   /** The earliest `dueMs` that the last call of `sweep` found. */
   private nextMs = Infinity;
+  /** True if the last sweep found more expired values than it could delete. */
+  private isBehind = false;
+  /** Values that got a deadline while the sweeps were behind, and that no sweep has made up for. */
+  private owed = 0;
 
   constructor(
     private readonly primary: Primary,
@@ -59,15 +63,11 @@ export class Expiry {
     return this.host.view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0;
   }
 
-  /** True if a write may assign a time to live. */
-  assignsTtl(writes: readonly Pick<ConditionalWrite, 'key' | 'value' | 'ttlMs'>[]): boolean {
-    return writes.some(({ key, value, ttlMs }) => value !== null && this.ttlFor(key, ttlMs) > 0);
-  }
-
   /** Like `stamped`, but with 0 the value never expires. */
   livingFor(key: Key, value: Uint8Array, ttlMs: number): Uint8Array {
-    const expiresMs = ttlMs > 0 ? this.primary.expiryIn(ttlMs, 'hashed key') : 0;
+    const expiresMs = ttlMs > 0 ? this.host.wallMs + ttlMs : 0;
     if (expiresMs > 0) hasten(this.sectionOf(key), expiresMs);
+    if (expiresMs > 0 && this.isBehind) this.owed += 1;
     return withExpiry(value, expiresMs);
   }
 
@@ -79,22 +79,27 @@ export class Expiry {
   /** True when the record has expired or its namespace is deleted. */
   isDue(record: StoredRecord): boolean {
     const endMs = this.endOf(record);
-    return endMs < Infinity && this.primary.clockMs >= endMs;
+    return endMs < Infinity && this.host.wallMs >= endMs;
   }
 
   /** Remaining lifetime of the record, ms. 0 if it never expires. */
   ttlOf(record: StoredRecord): number {
     const endMs = this.endOf(record);
-    return endMs < Infinity ? Math.max(1, Math.ceil(endMs - this.primary.clockMs)) : 0;
+    return endMs < Infinity ? Math.max(1, endMs - this.host.wallMs) : 0;
   }
 
   get isDueSoon(): boolean {
-    return this.primary.clockMs + SOON_MS >= this.nextMs;
+    return this.host.wallMs + SOON_MS >= this.nextMs;
   }
 
   /** Call when a namespace was deleted. All named ones are swept again. */
   wake(): void {
     for (const section of this.sections) if (section.start >= RESERVED) section.dueMs = -Infinity;
+  }
+
+  /** Calls `sweep` often enough to delete twice as many values as were written, if they are due. */
+  keepPace(sweep: () => void): void {
+    for (; this.owed >= SWEEP_DELETES / 2; this.owed -= SWEEP_DELETES / 2) sweep();
   }
 
   private sectionOf(key: Key): Section {
@@ -120,26 +125,25 @@ export class Expiry {
     if (!expiresInDefault && host.view.namespaces.size === 0) return false;
     if (!primary.holdsLease || !primary.writable) return false;
     if (this.sections.length > MOST_SECTIONS) this.sections = firstSections();
-    if (this.sections.some(({ dueMs }) => Number.isFinite(dueMs))) primary.keepTime();
     let most: Section | undefined;
     for (const section of this.sections) {
       if (section.isSweeping || (!expiresInDefault && section.start < RESERVED)) continue;
       if (section.dueMs < (most?.dueMs ?? Infinity)) most = section;
     }
     this.nextMs = most?.dueMs ?? Infinity;
-    if (most === undefined || primary.clockMs < most.dueMs) return false;
+    if (most === undefined || host.wallMs < most.dueMs) return false;
     this.sweepSection(most, end);
     return true;
   }
 
   private sweepSection(first: Section, end: (record: StoredRecord) => boolean): void {
     const { primary, host, sections } = this;
-    const { clockMs, state: log } = primary;
+    const { state: log } = primary;
     const range = { start: first.start, end: sections[sections.indexOf(first) + 1]?.start ?? '' };
     const size = Math.max(SECTION.records, log.counts(host.store).records * SECTION.share);
     let section = first;
     section.isSweeping = true;
-    section.dueMs = Math.max(clockMs + AGAIN_MS, this.nextLogged(range, log));
+    section.dueMs = Math.max(host.wallMs + AGAIN_MS, this.nextLogged(range, log));
     let [next, kept, ended] = [Infinity, 0, 0];
     const finish = (): void => {
       section.isSweeping = false;
@@ -164,6 +168,7 @@ export class Expiry {
       return true;
     };
     walk(host, log.buckets, range, page, (whole) => {
+      this.isBehind = ended === SWEEP_DELETES;
       if (!whole) next = -Infinity;
       finish();
     });

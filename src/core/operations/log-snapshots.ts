@@ -181,10 +181,9 @@ export class LogSnapshots {
   ): void {
     const { host } = this;
     const { buckets, commitPoint: sequence, version } = state;
-    const clockMs = state.clock.at(host.now);
     const result = Result.read(host, bucket, null, 0);
     result.log = state.id;
-    const parts = [{ buckets, server: host.self, sequence, version, clockMs }];
+    const parts = [{ buckets, server: host.self, sequence, version, clockMs: host.wallMs }];
     result.snapshot = { id: snapshot!.id, parts, committed };
     host.answer(request, result);
   }

@@ -1,5 +1,5 @@
 import { assert } from '../common/assert.js';
-import type { Key, LogId, Sequence, Version } from '../common/ids.js';
+import type { Epoch, Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Revision, Space } from '../common/ordered.js';
 import { KeySegments } from '../ordered/key-segments.js';
@@ -14,7 +14,6 @@ import {
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { Expiring, StopTotals } from '../replication/time-anchor.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
@@ -63,8 +62,8 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.clockMs;
   }
 
-  get leaseTime(): StopTotals {
-    return this.primary.leaseTime;
+  get founded(): Epoch {
+    return this.primary.founded;
   }
 
   get commitPoint(): Sequence {
@@ -81,10 +80,6 @@ export class OrderedAccess implements OrderedLog {
 
   get mayAct(): boolean {
     return this.primary.ready && this.primary.writable;
-  }
-
-  get isTimeInDoubt(): boolean {
-    return this.primary.isTimeInDoubt;
   }
 
   get isDiskFull(): boolean {
@@ -123,10 +118,6 @@ export class OrderedAccess implements OrderedLog {
       return [{ bucket, prefix, historyMs: history.ms, historyBytes: history.bytes }];
     });
     return this.known;
-  }
-
-  expiryIn(ms: number, of: Expiring): number {
-    return this.primary.expiryIn(ms, of);
   }
 
   keepTime(): void {

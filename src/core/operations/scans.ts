@@ -86,8 +86,15 @@ export class Scans {
   private count(request: number, operation: Operation): void {
     const { host, serving } = this;
     const { id, buckets } = this.primary.state;
-    const isCounted = (record: StoredRecord): boolean => !serving.expiry.isDue(record);
-    countStep(host, buckets, operation, isCounted, (step) => {
+    const due: StoredRecord[] = [];
+    const counter = {
+      isCounted(record: StoredRecord): boolean {
+        if (serving.expiry.isDue(record)) due.push(record);
+        return true;
+      },
+      isFull: () => due.length >= LIMITS.scanRecords,
+    };
+    countStep(host, buckets, operation, counter, (step) => {
       if (step === null) host.onDamaged(request, operation, id);
       else if (!serving.mayAnswer(request)) host.route(request, operation);
       else {
@@ -95,7 +102,7 @@ export class Scans {
         result.count = step.count;
         result.more = step.more;
         result.log = id;
-        host.answer(request, result);
+        if (!serving.awaitsEnd(request, operation, due, result)) host.answer(request, result);
       }
     });
   }

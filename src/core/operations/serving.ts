@@ -46,7 +46,7 @@ import { OperationKind } from '../common/operation-kinds.js';
 import { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
 import { transactionKey } from '../replication/replica-state.js';
-import { assignsTtl, putsOf } from '../common/ordered.js';
+import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
 import { isOverdue, UpdateTurns } from './update-turns.js';
@@ -58,7 +58,6 @@ import type { Shares, Usage } from '../common/shares.js';
 import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
 import { partResult, TOO_MUCH } from './snapshot-reads.js';
-import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { LIMITS } from '../common/limits.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';
@@ -137,7 +136,7 @@ export class Serving {
   /** `bucket`: the bucket of the operation. */
   submit(request: number, operation: Operation, bucket: BucketId): void {
     if (!this.primary.ready) {
-      this.park(request, operation, 'the primary is taking over, or compares clocks after a stop');
+      this.park(request, operation, 'the primary is taking over');
       return;
     }
     const isBehind = operation.after !== null && operation.kind === OperationKind.Get;
@@ -538,6 +537,7 @@ export class Serving {
     // Before leases end: a renewal that waits here came in time.
     this.retryWaiting();
     this.holds.sweep(this.host.now);
+    this.expiry.keepPace(() => this.sweep());
     this.scans.tick();
     this.clears.tick();
     this.participant.tick();
@@ -549,7 +549,7 @@ export class Serving {
 
   /** Returns the shares of this log that are nearly used up. Some have tags for their users. */
   nearlyFull(): Usage[] {
-    return [...this.primary.state.dedup.owners.nearlyFull(), ...this.ordered.nearlyFull()];
+    return this.primary.state.dedup.owners.nearlyFull();
   }
 
   get shares(): Shares[] {
@@ -631,17 +631,8 @@ export class Serving {
   }
 
   /** Logs an entry that changes no record. */
-  note(
-    kind: EntryKind,
-    version: Version = this.primary.state.version,
-    request = NO_REQUEST,
-    value: Uint8Array | null = null,
-  ): void {
-    this.log(kind, version, 0, request, '', value, null);
-  }
-
-  onTimeSkipped(): void {
-    this.ordered.onTimeSkipped();
+  note(kind: EntryKind, version: Version = this.primary.state.version, request = NO_REQUEST): void {
+    this.log(kind, version, 0, request, '', null, null);
   }
 
   current(key: Key): Current {
@@ -661,12 +652,11 @@ export class Serving {
     return this.host.isLost(key, isHead) && this.preparedOf(key) === undefined;
   }
 
-  /** Logs deletes for expired values of the keys, unless a prepared entry replaces them. */
+  /** Logs deletes for the keys whose newest values have expired. */
   endWhatIsDue(keys: readonly Key[]): void {
-    const { host, primary } = this;
     for (const key of keys) {
-      if (!this.expiry.mayBeDue(key) || this.preparedOf(key) !== undefined) continue;
-      const record = host.isLost(key, true) ? undefined : primary.state.headOf(key, host.store);
+      if (!this.expiry.mayBeDue(key)) continue;
+      const record = this.isLost(key, true) ? undefined : this.newest(key, true);
       if (record !== undefined && this.expiry.isDue(record)) this.endNow(record);
     }
   }
@@ -691,12 +681,15 @@ export class Serving {
     this.log(EntryKind.Delete, version, previous, NO_REQUEST, key, null, null);
   }
 
-  /** Parks a read until the deletes of its expired records are committed. True if it waits. */
+  /**
+   * Parks a read until the deletes of its expired records are committed. True if it waits. The
+   * result of a count includes the records, and is lowered by those that end.
+   */
   awaitsEnd(
     request: number,
     operation: Operation,
     records: readonly StoredRecord[],
-    result: Waiting['result'],
+    result: Draft<Result> | 'again',
   ): boolean {
     const due = records.filter((record) => this.expiry.isDue(record)).map(({ key }) => key);
     if (due.length === 0) return false;
@@ -705,8 +698,11 @@ export class Serving {
     if (this.parksIfClosed(request, operation, 'to agree that a value has expired')) return true;
     this.endWhatIsDue(due);
     const last = Math.max(...due.map((key) => this.preparedOf(key)?.sequence ?? 0));
+    const ended = due.filter((key) => !this.current(key).exists).length;
+    const isCount = result !== 'again' && operation.kind === OperationKind.Count;
+    if (isCount) result.count -= ended;
     // An expire may have renewed a record since it was read, so that it was never absent.
-    const isRenewed = due.some((key) => this.newest(key) !== undefined);
+    const isRenewed = !isCount && ended < due.length;
     if (last > 0) this.waits.add(last, request, operation, isRenewed ? 'again' : result);
     else if (isRenewed) this.host.slices.route(request, operation);
     // The expired values are gone already.
@@ -896,13 +892,6 @@ export class Serving {
     const { kind, key, ttlMs, ordered } = operation;
     const single = kind === OperationKind.Expire ? { key, value: EMPTY, ttlMs } : operation;
     const own = operation.writes === null ? [single] : changesOf(operation);
-    if (
-      this.primary.isTimeInDoubt &&
-      (ordered ? assignsTtl(ordered) : this.expiry.assignsTtl(own))
-    ) {
-      this.park(request, operation, NO_TIME_TO_LIVE);
-      return false;
-    }
     // A lease takes a row, too.
     const puts = ordered?.type === 'grant' ? [{ value: EMPTY }] : ordered && putsOf(ordered);
     const writes = puts ?? own;

@@ -205,7 +205,7 @@ export class HistoryTrimmer {
       // Revisions were skipped after it if it was lost for a while: see `SpaceRows.afterLoss`.
       const own = first - 1 + count;
       const last = own < next.compacted ? this.lastOfBlock(space, own) : own;
-      const isOld = lastMs < this.log.clockMs - space.historyMs;
+      const isOld = lastMs < this.host.wallMs - space.historyMs;
       if (stays(last, last > next.compacted && !isOld)) break;
       remove(next.kept);
       removedBytes += block.length;
@@ -240,7 +240,7 @@ export class HistoryTrimmer {
     const name = blockRow(revision + 1);
     if (rows.isLost(space, name)) return true;
     const block = rows.peekCommitted(space, name);
-    return block !== null && summaryOf(block).firstMs < this.log.clockMs - space.historyMs;
+    return block !== null && summaryOf(block).firstMs < this.host.wallMs - space.historyMs;
   }
 
   /** Returns the revision before the next block. `known`: one in the present block. */
@@ -302,7 +302,7 @@ export class HistoryTrimmer {
     if (first > 0 && rows.isLost(space, blockRow(first))) return true;
     const block = first === 0 ? null : rows.peekCommitted(space, blockRow(first));
     if (block === null) return false;
-    return summaryOf(block).firstMs < this.log.clockMs - space.historyMs * PART;
+    return summaryOf(block).firstMs < this.host.wallMs - space.historyMs * PART;
   }
 
   /**

@@ -35,18 +35,19 @@ export class KeyOperations {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly former: FormerVersions,
-    private readonly leases: Pick<Leases, 'timeLeft' | 'awaitsOverdue'>,
+    private readonly leases: Pick<Leases, 'timeLeft' | 'awaitsExpired'>,
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
     if (this.log.parksIfUnleased(request, operation)) return;
-    const version = this.spaces.rows.peek(space, keyWithin(space.prefix, operation.key), true);
+    const key = keyWithin(space.prefix, operation.key);
+    if (this.leases.awaitsExpired(request, operation, space, key)) return;
+    const version = this.spaces.rows.peek(space, key, true);
     if (version === undefined) {
       this.host.answer(request, Result.from(this.host, space.bucket));
       return;
     }
     const { lease } = version;
-    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, () => [lease])) return;
     const value = operation.keysOnly ? NO_BYTES : version.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
     if (lease !== 0) result.ttlMs = this.leases.timeLeft(space, lease);
@@ -63,14 +64,13 @@ export class KeyOperations {
       host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, space.prefix);
       return;
     }
+    if (this.leases.awaitsExpired(request, operation, space, key)) return;
     const state = spaces.rows.stateOf(space, false);
     const { revision, sweep } = state;
     if (sweep !== null) spaces.sweep(space, [key]);
     const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
-    const lease = former?.lease ?? 0;
-    if (lease !== 0 && this.leases.awaitsOverdue(request, operation, space, () => [lease])) return;
     const exists = former !== null && former.created > 0;
     const isLost = isUnknown(former, state);
     // Throws, because a condition needs the row.

@@ -1,8 +1,7 @@
 import type { Space, Revision } from '../common/ordered.js';
-import type { Key, LogId, Sequence, Version } from '../common/ids.js';
+import type { Epoch, Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { Expiring, StopTotals } from '../replication/time-anchor.js';
 import type { KeySegments } from './key-segments.js';
 
 /** An ordered namespace with the history that it keeps. */
@@ -18,7 +17,8 @@ export interface OrderedLog {
   readonly spaces: readonly KeptSpace[];
   /** Clock of the log, ms. */
   readonly clockMs: number;
-  readonly leaseTime: StopTotals;
+  /** See `LogRow`. */
+  readonly founded: Epoch;
   readonly commitPoint: Sequence;
   /** The newest logged version. No revision of a namespace of the log is higher. */
   readonly version: Version;
@@ -30,14 +30,10 @@ export interface OrderedLog {
   readonly isDiskFull: boolean;
   /** Like `isDiskFull`, but earlier: see `FullDisks.isShort`. */
   readonly isDiskShort: boolean;
-  /** See `StoppedTime.isInDoubt`. */
-  readonly isTimeInDoubt: boolean;
   /** Renewals that arrived before this time wait for no beacon any more, monotonic ms. */
   readonly servedMs: number;
   /** Returns null if the role has ended. */
   segmentsOf(space: Space): KeySegments | null;
-  /** Returns the clock of the log after `ms`, as the end of a lease. May log an entry. */
-  expiryIn(ms: number, of: Expiring): number;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
   /** Returns false if the write was answered, refused, or waits. */

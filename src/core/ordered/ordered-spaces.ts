@@ -9,13 +9,12 @@ import {
   hasEnded,
   isInFuture,
   type KeyVersion,
-  onlyKeyOf,
   type OrderedAnswer,
   type OrderedRequest,
   type Revision,
   type Space,
 } from '../common/ordered.js';
-import type { Shares, Usage } from '../common/shares.js';
+import type { Shares } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
@@ -56,7 +55,7 @@ import {
 } from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
-import { OrderedTransactions, rangesOf } from './transactions.js';
+import { OrderedTransactions } from './transactions.js';
 import { UncommittedAnswers } from './uncommitted-answers.js';
 import { covers, deletes, type RangeList } from '../records/range-lists.js';
 
@@ -199,11 +198,10 @@ export class OrderedSpaces implements SpaceWriter {
   ): void {
     switch (ordered.type) {
       case 'read':
-        if (this.awaitsOverdue(request, operation, space, ordered)) return;
+        if (this.awaitsExpired(request, operation, space, ordered)) return;
         this.reads.read(request, operation, space, ordered);
         break;
       case 'transact':
-        if (this.awaitsOverdue(request, operation, space, ordered)) return;
         this.transactions.submit(request, operation, space, ordered);
         break;
       case 'changes':
@@ -242,27 +240,15 @@ export class OrderedSpaces implements SpaceWriter {
     }
   }
 
-  /** A transaction with a read set does not wait, because the end of a lease may wait for it. */
-  private awaitsOverdue(
+  /** A former revision keeps its keys, and none ends during a restore. */
+  private awaitsExpired(
     request: number,
     operation: Operation,
     space: Space,
-    asked: Extract<OrderedRequest, { type: 'read' | 'transact' }>,
+    { range, options }: Extract<OrderedRequest, { type: 'read' }>,
   ): boolean {
-    if (this.readSets.has(space, request) || this.restores.isUnderWay(space)) return false;
-    return this.leases.awaitsOverdue(request, operation, space, () => {
-      const keys = (asked.type === 'read' ? [asked.range] : rangesOf(asked)).map(onlyKeyOf);
-      if (!keys.every((key) => key !== null)) return null;
-      // A read sees the committed version, whose end may be logged already.
-      const onlyReads = operation.kind === OperationKind.OrderedRead;
-      if (onlyReads && keys.some((key) => this.rows.pendingAt(space, newestRow(key)) > 0))
-        return null;
-      return keys.map((key) => this.rows.formerOf(space, newestRow(key))?.lease ?? 0);
-    });
-  }
-
-  onTimeSkipped(): void {
-    this.leases.onTimeSkipped();
+    if (options.revision > 0 || this.restores.isUnderWay(space)) return false;
+    return this.leases.awaitsExpired(request, operation, space, () => [range]);
   }
 
   /** Call when the entry is committed, before its waiting requests are answered. */
@@ -316,16 +302,12 @@ export class OrderedSpaces implements SpaceWriter {
     this.logged.delete(sequence);
   }
 
-  nearlyFull(): Usage[] {
-    return this.leases.shares.flatMap((one) => one.nearlyFull());
-  }
-
   get shares(): Shares[] {
-    return [this.reader.underWay, ...this.leases.shares];
+    return [this.reader.underWay];
   }
 
   get quiet(): boolean {
-    return !this.feed.isWatched && this.log.spaces.length === 0;
+    return !this.feed.isWatched && this.log.spaces.length === 0 && !this.leases.any;
   }
 
   get hasLeases(): boolean {
@@ -336,6 +318,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed.tick();
     this.rows.tick();
     this.former.tick();
+    this.leases.dropDeleted();
     if (!this.log.mayAct) return;
     // Damage stops only one kind of work in one namespace.
     for (const space of this.log.spaces) {
@@ -505,7 +488,7 @@ export class OrderedSpaces implements SpaceWriter {
       );
     }
     const before = this.before(space, former);
-    const written = rowsOf(versions, before, this.log.clockMs);
+    const written = rowsOf(versions, before, this.host.wallMs);
     for (const { key, value } of more) written.push({ key: prefix + key, value });
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision: before.state.revision + 1, versions, block };
@@ -528,7 +511,7 @@ export class OrderedSpaces implements SpaceWriter {
     const before = this.before(space);
     assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
-    const written = rowsOf(versions, before, this.log.clockMs, ranges);
+    const written = rowsOf(versions, before, this.host.wallMs, ranges);
     const tombstone = sweepRowsOf({ user, ...large, revision }, before.state.doubt);
     for (const { key, value } of [...tombstone, ...more]) {
       written.push({ key: prefix + key, value });
@@ -549,7 +532,7 @@ export class OrderedSpaces implements SpaceWriter {
       return deletes(sweep.ranges, key, former.lease);
     });
     if (keys.length === 0) return null;
-    const written = partRowsOf(keys, this.before(space), this.log.clockMs);
+    const written = partRowsOf(keys, this.before(space), this.host.wallMs);
     const entry = this.logStored(null, space, written, answerAt(revision), null);
     this.history.onPart(space, written[0]!.value!.length);
     const { lease = 0 } = sweep.ranges[0]!;

@@ -14,7 +14,7 @@ import {
 import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { AHEAD_MS, isAhead } from '../view/version-floor.js';
-import { checkpointIn } from './leases/checkpoints.js';
+import { withDeadline } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
   backupRow,
@@ -48,9 +48,6 @@ const AHEAD =
 const DAMAGED_PARTS =
   'every copy of what was restored so far is damaged; run the command again, with ' +
   '--existing keep for `kvs-client restore`, and it starts the namespace over';
-
-/** The checkpoint of a lease that has ended in the backup. 0 stands for none. */
-const LONG_AGO = 1;
 
 /** The rest of a part must wait for the end of a sweep. */
 const SWEEPING = Symbol('sweeping');
@@ -214,14 +211,18 @@ export class Restores {
     // A lost lease stays lost, because its row counts its keys.
     const leases = part.leases.filter(({ lease }) => !rows.isLost(space, leaseRow(lease)));
     const written = leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
-      const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      const checkpoint =
-        leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
-      // A checkpoint is rounded up, and the first read waits only for overdue leases (TTL).
-      const endMs = leftMs === 0 ? LONG_AGO : checkpoint;
-      return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
+      const row = { ...(rows.leaseOf(space, lease) ?? ENDED_LEASE), ...granted };
+      // Other leases begin again when the restore has ended.
+      const timed = row.endsWithKeys
+        ? withDeadline(row, this.host.wallMs, leftMs)
+        : { ...row, endMs: 0, hasDeadline: false };
+      return { key: leaseRow(lease), value: packLease(timed) };
     });
     let state = rows.stateOf(space, false);
+    if (!state.hasDeadlines && part.leases.some(({ endsWithKeys }) => endsWithKeys)) {
+      state = { ...state, hasDeadlines: true };
+      if (!part.isLast) written.push({ key: Row.state, value: packState(state) });
+    }
     if (part.isLast) {
       state = skippedTo(state, this.host.view.parameters.versionFloor ?? 0);
       for (const key of [Row.restore, backupRow(part.backup)]) written.push({ key, value: null });

@@ -1,4 +1,4 @@
-import type { Key } from '../common/ids.js';
+import type { Epoch, Key } from '../common/ids.js';
 import { int64Of } from '../common/int64.js';
 import type { StoredRecord } from '../common/operation.js';
 import { FIRST_REVISION, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
@@ -236,6 +236,8 @@ export interface SpaceState {
   readonly blockBytes: number;
   /** The latest transaction that deleted a key, or a later one. */
   readonly deleted: Revision;
+  /** True if a lease ever had a deadline. Otherwise no request waits for the leases to load. */
+  readonly hasDeadlines: boolean;
   /** In ascending order. */
   readonly gaps: readonly Gap[];
   /** Number of the newest part, and of the last one that was removed. `historyBytes` lacks them. */
@@ -260,6 +262,7 @@ export const NO_STATE: SpaceState = {
   block: 0,
   blockBytes: 0,
   deleted: 0,
+  hasDeadlines: false,
   gaps: [],
   parts: 0,
   trimmedParts: 0,
@@ -318,8 +321,12 @@ export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revisi
 
 export interface LeaseRow {
   readonly ttlMs: number;
-  /** Checkpoint: see `checkpointIn`. 0 while renewals are not logged. */
+  /** The deadline, or else a checkpoint, which is 0 while renewals are not logged. */
   readonly endMs: number;
+  /** True if it ends by the wall clock: the time to live of a key, and with `countsStops` all. */
+  readonly hasDeadline: boolean;
+  /** `LogRow.founded` at the checkpoint. */
+  readonly founded: Epoch;
   /** Upper bound of the bytes of an entry that lists its keys. */
   readonly heldBytes: number;
   /** Number of its keys. */
@@ -341,6 +348,8 @@ export interface LeaseRow {
 export const ENDED_LEASE: LeaseRow = {
   ttlMs: 0,
   endMs: 0,
+  hasDeadline: true,
+  founded: 0,
   heldBytes: 0,
   keys: 0,
   start: '',
@@ -485,6 +494,7 @@ export function heldKeyIn(row: string): Key {
 export function packLease(row: LeaseRow): Uint8Array {
   const { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys } = row;
   packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
+  packer.number(Number(row.hasDeadline)).number(row.founded);
   packer.text(start).text(owner).number(Number(endsWithKeys));
   return (row.countsFrom > 0 ? packer.number(row.countsFrom) : packer).take();
 }
@@ -493,14 +503,27 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
   const from = new Unpacker(bytes);
   const [ttlMs, endMs] = [from.number(), from.number()];
   const [heldBytes, keys] = [from.number(), from.number()];
+  const [hasDeadline, founded] = [from.number() > 0, from.number()];
   const [start, owner] = [from.text(), from.text()];
   const [endsWithKeys, countsFrom] = [from.number() > 0, from.isAtEnd ? 0 : from.number()];
-  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys, countsFrom };
+  return {
+    ttlMs,
+    endMs,
+    hasDeadline,
+    founded,
+    heldBytes,
+    keys,
+    start,
+    owner,
+    endsWithKeys,
+    countsFrom,
+  };
 }
 
 export function packState(state: SpaceState): Uint8Array {
   const { revision, compacted, historyBytes, trimmed, kept, block, blockBytes, deleted } = state;
   const numbers = [revision, compacted, historyBytes - blockBytes, trimmed, kept, block, deleted];
+  numbers.push(Number(state.hasDeadlines));
   const gaps = state.gaps.flatMap(({ after, end }) => [after, end]);
   return packed([...numbers, state.parts, state.trimmedParts, state.gaps.length, ...gaps]);
 }
@@ -517,6 +540,7 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     block: from.number(),
     blockBytes: 0,
     deleted: from.number(),
+    hasDeadlines: from.number() > 0,
     parts: from.number(),
     trimmedParts: from.number(),
     gaps: Array.from({ length: from.number() }, () => ({

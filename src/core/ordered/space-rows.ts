@@ -435,6 +435,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       block,
       blockBytes: length + (block === state.block ? state.blockBytes : 0),
       deleted: (effects & Effect.Deletes) === 0 ? state.deleted : revision,
+      hasDeadlines: state.hasDeadlines,
       gaps,
       parts,
       trimmedParts,

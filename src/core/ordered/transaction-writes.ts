@@ -76,7 +76,7 @@ function compactedRow(): Uint8Array {
   return row.take().slice(STAMP_BYTES);
 }
 
-/** Returns what a transaction logs. `atMs`: clock of the log. */
+/** Returns what a transaction logs. `atMs`: the wall clock. */
 export function rowsOf(
   versions: readonly KeyVersion[],
   before: Before,

@@ -92,6 +92,10 @@ export class OrderedTransactions {
       spaces.release(space, request);
       return;
     }
+    // A transaction that has begun to read was checked before, and its keys must not change now.
+    const hasBegun = this.fetched?.request === request || spaces.readSets.has(space, request);
+    const ranges = () => unionOf(rangesOf(transaction));
+    if (!hasBegun && this.leases.awaitsExpired(request, operation, space, ranges)) return;
     const { under } = transaction;
     if (under !== undefined && this.refusesIfLockLost(request, operation, space, under)) {
       spaces.release(space, request);
@@ -139,7 +143,7 @@ export class OrderedTransactions {
     else entry = spaces.logRows(operation, space, [], answerAt(revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
     this.reportRanges(operation, steps, changed);
-    if (evaluation.grants.length > 0) this.leases.keepPace(space);
+    if (evaluation.grants.length > 0) this.leases.keepPace(space, evaluation.grants.length);
   }
 
   /** Answers a retry of a logged transaction: what it read is still in the history (D4). */
@@ -281,7 +285,7 @@ export class OrderedTransactions {
       }
     }
     if (loggedBytes(versions, deleted) <= LIMITS.orderedBytes) {
-      return grants.length > 0 && this.leases.refusesNew(request, operation, space);
+      return grants.length > 0 && this.leases.refusesNew(request, operation);
     }
     this.host.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
     return true;
@@ -412,7 +416,7 @@ function leaseNeededBy(step: Step): LeaseId {
   return step.type === 'put' && !step.ttlMs ? step.lease : 0;
 }
 
-export function rangesOf(transaction: TransactRequest): KeyRange[] {
+function rangesOf(transaction: TransactRequest): KeyRange[] {
   return [
     ...stepsIn(transaction).map(rangeOfStep),
     ...conditionsIn(transaction).map(({ range }) => range),

@@ -8,12 +8,6 @@ export const SKIPPED: Ordinal = 0;
 /** A record that is removed. */
 export type Gone = Pick<CausalRecord, 'key' | 'clock' | 'writer' | 'number'>;
 
-/** The writes up to `numbers` existed at `time`, in 1/1024 ms: see `Cutoffs`. */
-export interface Cutoff {
-  readonly time: number;
-  readonly numbers: Vector;
-}
-
 /** Change of a bucket's causal half: one record of the server's log. */
 export interface CausalChange {
   /** Records to merge, each by its stamp. */
@@ -32,8 +26,6 @@ export interface CausalChange {
   readonly former: readonly Ordinal[] | null;
   /** The server does not hold the causal half any more. */
   readonly dropped: boolean;
-  /** They belong to the server, not to the bucket. */
-  readonly cutoffs: readonly Cutoff[];
 }
 
 export const NO_CAUSAL_CHANGE: CausalChange = {
@@ -45,5 +37,4 @@ export const NO_CAUSAL_CHANGE: CausalChange = {
   whole: null,
   former: null,
   dropped: false,
-  cutoffs: [],
 };

@@ -1,4 +1,4 @@
-import type { Cutoff, Gone } from './causal-change.js';
+import type { Gone } from './causal-change.js';
 import type { CausalRecord, Stamp } from './causal-record.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import type { HashKey } from '../common/keyed-hash.js';
@@ -64,7 +64,6 @@ export interface CausalMark {
   readonly used: number;
   /** Key with which the sender signs contexts. */
   readonly key: HashKey;
-  readonly cutoffs: readonly Cutoff[];
 }
 
 /** Shows that earlier messages have been handled or lost: see `Probes`. */

@@ -24,7 +24,7 @@ export const EntryKind = {
   /**
    * Changes no record. A new primary logs it first, so that the ballot of the last entry shows
    * which of two logs is more complete (Raft, §5.4). Later ones record the time (`LogClock`), by
-   * which results of silent clients are dropped. Some have a `TimeAnchor` as their value.
+   * which results of silent clients are dropped.
    */
   Begin: 10,
   /** The primary may propose learners to the view leader from here on, in this bucket epoch. */
@@ -79,7 +79,7 @@ export class Entry {
    * keys, the number of existing keys that it deletes.
    */
   readonly previous: Version;
-  /** Clock of the log (`LogClock`), by which values expire and retries age. */
+  /** Clock of the log (`LogClock`), by which leases and retries age. */
   readonly atMs: number;
   readonly client: ClientId;
   readonly clientSequence: number;

@@ -1,4 +1,3 @@
-import type { Cutoff } from './causal-change.js';
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
 import type { CommitStall } from './commit-stall.js';
@@ -112,17 +111,10 @@ export interface Beacon {
   readonly isProbe: boolean;
 }
 
-/** The wall clock of a process when it answered a request: see `ServerClocks`. */
-export interface ClockReading {
-  /** When the request was sent, by the monotonic clock of its sender, ms. */
-  readonly sentMs: number;
-  readonly wallMs: number;
-  /** See `machineId`. */
-  readonly machine: number;
-}
-
-export interface BeaconAnswer extends ClockReading {
+export interface BeaconAnswer {
   readonly type: 'beaconAnswer';
+  /** That of the beacon. */
+  readonly sentMs: number;
   readonly epoch: Epoch;
   /** The sender's disk has no room for more data. */
   readonly isFull: boolean;
@@ -196,8 +188,6 @@ export interface CausalMeta {
   /** Number and clock of the last causal write that the server had accepted, in any bucket. */
   readonly number: number;
   readonly clock: number;
-  /** The cutoffs of the server. Only bucket 0 has them. */
-  readonly cutoffs: readonly Cutoff[];
   /** See `CausalBucket`. */
   readonly horizon: number;
   readonly whole: boolean;
@@ -597,8 +587,8 @@ export class Heartbeat {
   readonly lateMs: number = 0;
   /** Highest version in the logs that it holds. */
   readonly highestVersion: Version = 0;
-  /** Requests a `ClockReading`: the monotonic clock of the server, ms. Mostly null. */
-  readonly sentMs: number | null = null;
+  /** Its wall clock, ms since 1970; 0: unknown. */
+  readonly wallMs: number = 0;
   /** Null until it is measured. */
   readonly disk: DiskUse | null = null;
 

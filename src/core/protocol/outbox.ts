@@ -300,7 +300,6 @@ export type SelfMessage =
   | { readonly type: 'installed'; readonly log: LogId; readonly transfer: number }
   | { readonly type: 'beat' }
   | { readonly type: 'causalDurable'; readonly number: number }
-  | { readonly type: 'cutoffsDurable'; readonly number: number }
   | { readonly type: 'causalDropped'; readonly bucket: BucketId }
   | {
       readonly type: 'logged';

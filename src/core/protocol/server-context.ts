@@ -4,7 +4,6 @@ import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
 import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
-import type { ServerClocks } from './server-clocks.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -30,6 +29,11 @@ export interface ServerSettings {
    * primary gives it its whole time to live, because a failover uses up much of a short lease.
    */
   readonly leaseCheckpointMs: number;
+  /**
+   * True if leases also count the time in which the server is stopped, by the wall clock. The store
+   * of `open` runs only while it has users, and they read the same clock.
+   */
+  readonly countsStops: boolean;
   /** See `HOLD_MS`. */
   readonly holdMs: number;
   /** Learners that a server catches up at a time, and pages that it fetches at a time. */
@@ -57,6 +61,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   gossipPaceMs: 10,
   intentAgeMs: 500,
   leaseCheckpointMs: 5000,
+  countsStops: false,
   holdMs: HOLD_MS,
   transfersAtOnce: 8,
   chunkBytes: 64 * 1024,
@@ -109,9 +114,8 @@ export interface ServerContext {
   readonly isKnown: boolean;
   /** Monotonic ms of the step being taken. */
   readonly now: number;
-  /** The wall clock of this machine, which may be wrong, ms since 1970: see `ServerClocks`. */
+  /** The wall clock of this machine, by which values expire, in whole ms since 1970. */
   readonly wallMs: number;
-  readonly clocks: ServerClocks;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
   /** Sends to a server, this one included. */

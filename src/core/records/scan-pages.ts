@@ -136,12 +136,18 @@ interface Counted {
   readonly records: AnsweredRecord[];
 }
 
+interface Counter {
+  readonly isCounted: (record: StoredRecord) => boolean;
+  /** Returns true to end the step with the present page. */
+  readonly isFull?: () => boolean;
+}
+
 /** Counts among the first records of the operation's range. `done` gets null if one is damaged. */
 export function countStep(
   host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost' | 'now'>,
   buckets: readonly BucketId[],
   operation: Operation,
-  isCounted: (record: StoredRecord) => boolean,
+  { isCounted, isFull }: Counter,
   done: (step: Counted | null) => void,
 ): void {
   const untilMs = host.now + COUNT_STEP.ms;
@@ -150,7 +156,7 @@ export function countStep(
   const page = (records: readonly StoredRecord[], key: Key): boolean => {
     for (const record of records) if (isCounted(record)) count += 1;
     read += records.length;
-    if (key === '' || (read < COUNT_STEP.records && host.now < untilMs)) return true;
+    if (key === '' || (read < COUNT_STEP.records && host.now < untilMs && !isFull?.())) return true;
     last.push({ key, value: NO_VALUE, version: 0 });
     return false;
   };

@@ -2,7 +2,7 @@ import type { StoredRecord } from '../common/operation.js';
 
 /**
  * A value of a strong namespace is stored as it is, or after a stamp: two marker bytes, then its
- * expiry time by the log's clock in ms (48 bits, big-endian, 0: never). A value has a stamp if it
+ * deadline in ms since 1970 (48 bits, big-endian, 0: never). A value has a stamp if it
  * expires, or if it would be mistaken for one with a stamp. So other values are never copied.
  */
 export const STAMP_BYTES = 8;

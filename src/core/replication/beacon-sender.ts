@@ -2,7 +2,6 @@ import { hasCausal } from '../view/namespace.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
-import { ENOUGH_CLOCKS } from '../protocol/server-clocks.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
 import { MemberState, remainingMembers } from '../view/view.js';
 import type { Primary } from './primary.js';
@@ -37,9 +36,9 @@ export class BeaconSender {
 
   /** Returns the answer of a secondary to its primary. */
   answerTo({ sentMs }: Beacon): BeaconAnswer {
-    const { view, room, self, wallMs, clocks } = this.host;
-    const [isFull, isShort, { machine }] = [room.isFull(self), room.isShort(self), clocks];
-    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, wallMs, machine, isFull, isShort };
+    const { view, room, self } = this.host;
+    const [isFull, isShort] = [room.isFull(self), room.isShort(self)];
+    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull, isShort };
   }
 
   send(primaries: ReadonlySet<Primary>): void {
@@ -55,7 +54,6 @@ export class BeaconSender {
     // Every replica accepts causal writes, so it must know whether the other replicas have room.
     if (hasCausal(view)) for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);
     peers.add(this.neighbourOf(self));
-    this.addClocks(peers);
     peers.delete(self);
     const { isLate } = this.host.throttle.commits;
     const beacon: Beacon = {
@@ -71,18 +69,6 @@ export class BeaconSender {
     for (const ordinal of otherSecondaries(view, self)) {
       if (peers.has(ordinal) || this.getsBeaconsOf(ordinal)) continue;
       outbox.send(ordinal, { ...beacon, isProbe: true });
-    }
-  }
-
-  /** Adds servers until the answers bring the clocks of three machines, as far as there are. */
-  private addClocks(peers: Set<Ordinal>): void {
-    const { view, self } = this.host;
-    const machines = new Set([self, ...peers].map((one) => view.members.get(one)?.machine));
-    for (const { ordinal, state, machine } of view.members.values()) {
-      if (machines.size >= ENOUGH_CLOCKS) return;
-      if (state !== MemberState.Up || machines.has(machine)) continue;
-      machines.add(machine);
-      peers.add(ordinal);
     }
   }
 

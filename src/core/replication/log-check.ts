@@ -75,7 +75,7 @@ export class LogCheck {
 
   /**
    * The clock of the log, as other replicas counted it, ms; 0 if unknown. Only replicas with the
-   * same last entry count, because a value that a replica lacks would expire early by its clock.
+   * same last entry count, because a lease that a replica lacks would end early by its clock.
    */
   get clockMs(): number {
     const { last, lastBallot } = endOf(this.state);
@@ -274,8 +274,6 @@ export function answerTail(
   const isPrefix = state.ballotAt(request.last) === request.lastBallot;
   const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
-    // Without the entry that records a skipped stop, leases would count that stop (L1).
-    const clockMs = last === state.last || state.isAnchorCommitted ? clock.at(host.now) : 0;
     host.send(from, {
       type: 'tail',
       log: id,
@@ -285,7 +283,7 @@ export function answerTail(
       promised,
       isTruncated,
       run,
-      clockMs,
+      clockMs: clock.at(host.now),
     });
   };
   if (after >= last || !isAhead(end, request)) {

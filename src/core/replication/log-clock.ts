@@ -5,12 +5,12 @@ interface Log {
 }
 
 /**
- * The clock of a log, in whole ms. Values expire by it, and entries carry it.
+ * The clock of a log, in whole ms. Leases and the results of requests age by it. Entries carry it.
  *
  * The monotonic clock of the primary drives it. Every other replica counts on from the last entry
  * that it received, on its own monotonic clock. So a new primary continues from the present moment,
- * and a value never ends early: each replica has the entry that wrote it, and counts only time that
- * has passed since. `StoppedTime` adds the time in which no replica counted.
+ * and a lease never ends early: each replica has its checkpoint, and counts only time that
+ * has passed since. The clock stands still while no replica runs.
  */
 export class LogClock {
   /** Clock of the log minus this server's monotonic clock. Unused while `heardMs` is set. */

@@ -10,14 +10,7 @@ export interface LogOperations {
   tick(): void;
   onCommitted(entry: Entry): void;
   /** Logs an entry that changes no record. */
-  note(
-    kind: EntryKind,
-    version?: Version,
-    request?: typeof NO_REQUEST,
-    value?: Uint8Array | null,
-  ): void;
-  /** Call when the clock of the log has skipped the time of a stop. */
-  onTimeSkipped(): void;
+  note(kind: EntryKind, version?: Version, request?: typeof NO_REQUEST): void;
   /** True when ticks would have no effect. */
   readonly quiet: boolean;
   /** True while a tick that comes late would delay something: see `TickSchedule`. */

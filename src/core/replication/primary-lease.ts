@@ -49,11 +49,6 @@ export class PrimaryLease {
     }
   }
 
-  /** True if this process has sent beacons at that time, and has not slept since. */
-  hasSent(sentMs: number): boolean {
-    return this.sentMs.has(sentMs);
-  }
-
   /**
    * Records that `from`, whose view had `epoch`, answered a beacon of ours. An answer to a beacon
    * of a former incarnation carries a time that is not in `sentMs`, and is ignored.

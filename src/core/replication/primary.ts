@@ -1,7 +1,7 @@
 import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { CatchUpSender } from './catch-up-sender.js';
-import { type Entry, entryBytes, EntryKind, NO_REQUEST } from '../protocol/entry.js';
+import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { FollowerProgress } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
@@ -26,15 +26,13 @@ import {
 import { LOST_REQUESTS } from '../protocol/request-results.js';
 import { versionAfterLoss } from '../view/version-floor.js';
 import type { LogOperations } from './log-operations.js';
-import { StoppedTime } from './stopped-time.js';
-import type { Expiring, StopTotals } from './time-anchor.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
 
 const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
-/** Most running time that the clock of the log loses in a stop that no clocks confirm, ms. */
+/** Most running time that the clock of the log loses when all replicas stop, ms. */
 const TIME_EVERY_MS = 5000;
 /** A gap reported within this time after a rewind belongs to a message sent before it. */
 const GAP_PAUSE_MS = 20;
@@ -49,7 +47,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   readonly followers = new Map<Ordinal, FollowerProgress>();
   readonly serving: Operations;
   readonly catchUp: CatchUpSender;
-  private readonly time: StoppedTime;
   /** Last entry that is durable on this server. */
   private durable: Sequence;
   /** Operations are served only after this entry is committed. */
@@ -91,10 +88,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.durable = state.commitPoint;
     this.logged = state.commitPoint;
     this.persisted = state.last;
-    this.time = new StoppedTime(state, host, {
-      logAnchor: (anchor) => this.logTime(state.version, anchor),
-      onSkipped: (ms) => this.onSkipped(ms),
-    });
     this.serving = makeOperations(this);
     this.catchUp = new CatchUpSender(this, host);
     this.inherited = endOf(state);
@@ -103,10 +96,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.confirmDurable();
   }
 
-  /**
-   * True when inherited entries are committed, no former primary can hold a lease, and the clock
-   * has the time of a stop.
-   */
+  /** True when inherited entries are committed, and no former primary can hold a lease. */
   get ready(): boolean {
     return this.begun;
   }
@@ -195,40 +185,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.state.clock.at(this.host.now);
   }
 
-  /** See `StoppedTime.isInDoubt`. */
-  get isTimeInDoubt(): boolean {
-    return this.time.isInDoubt;
-  }
-
-  get leaseTime(): StopTotals {
-    return this.time.leaseTime;
-  }
-
-  /** Returns the clock of the log after `ms`, as the expiry time of a value or a lease. */
-  expiryIn(ms: number, of: Expiring): number {
-    this.time.beforeExpiry(of);
-    return this.clockMs + ms;
-  }
-
-  /** Call when a wall clock is new or was set. `hasSlept`: it is that of this machine. */
-  onClock(hasSlept: boolean): void {
-    const wasInDoubt = this.time.isInDoubt;
-    if (hasSlept) this.time.reopen();
-    if (this.begun && !this.time.count() && hasSlept) this.begun = false;
-    if (!this.begun) this.host.markDirty(this);
-    else if (wasInDoubt && !this.time.isInDoubt) this.host.parking.retry(this.state.id);
-  }
-
-  private onSkipped(ms: number): void {
-    const { state } = this;
-    if (state.newestAnchor !== null) this.serving.onTimeSkipped();
-    if (!state.dedup.lacksResults(this.clockMs - ms)) return;
-    // The loss may be more recent than the stop, and its clients may still retry (D4).
-    this.serving.note(EntryKind.Begin, state.version, LOST_REQUESTS);
-    this.settleThrough = state.last;
-    this.begun = false;
-  }
-
   /**
    * Adopts a view. A new bucket epoch brings a new ballot. `takeover` is set if views were skipped,
    * because another server may have been primary in between (V2).
@@ -245,7 +201,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.state.promised = this.ballot;
     this.takeover = takeover ?? this.takeover;
     if (takeover !== null) this.inherited = endOf(this.state);
-    if (takeover !== null) this.time.reopen();
     this.settleThrough = takeover === null ? this.state.last : this.logBegin();
     this.logged = this.state.commitPoint;
     this.begun = false;
@@ -279,7 +234,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (!isAnew) this.logTime(Math.max(state.version, versionFloor));
     else if (!state.ended) {
       const version = versionAfterLoss(state.version, versionFloor);
-      this.serving.note(EntryKind.Begin, version, LOST_REQUESTS, this.time.afterLoss());
+      this.serving.note(EntryKind.Begin, version, LOST_REQUESTS);
     }
     return state.last;
   }
@@ -290,14 +245,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (this.state.version < versionFloor) this.logTime(versionFloor);
   }
 
-  /** Logs an entry that only carries the clock, and maybe a `TimeAnchor`. */
-  logTime(version = this.state.version, anchor: Uint8Array | null = null): void {
-    if (!this.state.ended) this.serving.note(EntryKind.Begin, version, NO_REQUEST, anchor);
+  /** Logs an entry that only carries the clock. */
+  logTime(version = this.state.version): void {
+    if (!this.state.ended) this.serving.note(EntryKind.Begin, version);
   }
 
-  /** Logs the clock, unless a recent entry has it. Call while values or leases wait to end. */
+  /** Logs the clock, unless a recent entry has it. Call while leases wait to end. */
   keepTime(): void {
-    this.time.keep();
     if (this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
   }
 
@@ -461,8 +415,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (tellCommit) this.tellCommit(follower);
     }
     this.catchUp.tick();
-    // The removal of the other machines ends the doubt, too.
-    if (this.time.isInDoubt) this.onClock(false);
     this.beginWhenReady();
     if (this.begun) this.serving.tick();
   }
@@ -482,7 +434,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   private get restOfLog(): Primary['rest'] {
     const { last, commitPoint } = this.state;
-    if (last > commitPoint || !this.holdsLease || this.time.isInDoubt) return 'none';
+    if (last > commitPoint || !this.holdsLease) return 'none';
     if (this.isEnding && !this.state.ended) return 'none';
     let rest: 'queued' | 'quiet' = 'quiet';
     for (const { learner, mode, permit, match, applied, toldCommit } of this.followers.values()) {
@@ -600,7 +552,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const isSettled = this.state.commitPoint >= this.inherited.last;
     assert(isSettled, 'a new primary serves only when the inherited entries are committed');
     this.takeover = null;
-    if (!this.time.count() || this.state.commitPoint < this.settleThrough) return;
     this.begun = true;
     this.serving.begin();
   }

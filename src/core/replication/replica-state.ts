@@ -61,11 +61,9 @@ const EMPTY = new Uint8Array(0);
 /** Key of the End entry in `decisions`: it has neither a client nor a sequence. */
 const END = transactionKey('', 0);
 const PROPOSED = 'proposed';
-const ANCHOR = 'anchor';
 
 /** Returns the key of the entry in `decisions`. */
 function decisionKey({ kind, client, clientSequence }: Entry): string {
-  if (kind === EntryKind.Begin) return ANCHOR;
   return kind === EntryKind.Propose ? PROPOSED : transactionKey(client, clientSequence);
 }
 
@@ -110,8 +108,8 @@ export class ReplicaState {
   /** Intent entries of unresolved transactions. */
   readonly intents = new Map<string, Entry>();
   /**
-   * Decisions that not every participant has confirmed. The End entry, the last Propose entry and
-   * the last `TimeAnchor` of the log are kept here, too.
+   * Decisions that not every participant has confirmed. The End entry and the last Propose entry
+   * of the log are kept here, too.
    */
   readonly decisions = new Map<string, Entry>();
   /** See `ReplicaMeta`. */
@@ -190,21 +188,7 @@ export class ReplicaState {
   /** True while a transaction is not resolved by all its participants. */
   get inDoubt(): boolean {
     const { intents, decisions } = this;
-    const others = Number(decisions.has(PROPOSED)) + Number(decisions.has(ANCHOR));
-    return intents.size > 0 || decisions.size > others;
-  }
-
-  /** The last `TimeAnchor` of the log, committed or prepared, or null. */
-  get newestAnchor(): Uint8Array | null {
-    for (let at = this.last; at > this.commitPoint; at -= 1) {
-      const entry = this.prepared.get(at);
-      if (entry?.kind === EntryKind.Begin && entry.value !== null) return entry.value;
-    }
-    return this.decisions.get(ANCHOR)?.value ?? null;
-  }
-
-  get isAnchorCommitted(): boolean {
-    return this.newestAnchor === (this.decisions.get(ANCHOR)?.value ?? null);
+    return intents.size > 0 || decisions.size > Number(decisions.has(PROPOSED));
   }
 
   /** Bucket epoch in which learners may be proposed to the view leader, or 0. */
@@ -377,7 +361,6 @@ export class ReplicaState {
       case EntryKind.Digest:
         break;
       case EntryKind.Begin:
-        if (entry.value !== null) this.decisions.set(ANCHOR, entry);
         this.dedup.sweep(entry.atMs);
         this.recordResult(entry, bucket, false, 0);
         break;

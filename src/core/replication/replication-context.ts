@@ -1,3 +1,4 @@
+import type { Shares } from '../common/shares.js';
 import type { CacheBudget } from '../common/cache-budget.js';
 import type { BucketId } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
@@ -24,6 +25,8 @@ export interface HistorySearch {
 /** The server context, extended by what the roles of a replicated log use. */
 export interface ReplicationContext extends ServerContext {
   readonly lease: PrimaryLease;
+  /** Counts the leases of all ordered namespaces that this server leads (R2). */
+  readonly leaseTimers: Shares;
   /** The logs that this server runs: see `runningLogs`. */
   readonly running: LogTable;
   /** True when no log that ends together with this one has an open transaction. */

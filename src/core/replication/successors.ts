@@ -1,16 +1,14 @@
 import type { BucketId, LogId } from '../common/ids.js';
 import { originsOf } from './lineage.js';
-import { Entry, EntryKind } from '../protocol/entry.js';
 import { inheritedRows } from '../protocol/request-results.js';
 import { type KeySpace, ReplicaState } from './replica-state.js';
-import { joinedAnchor, packAnchor, unpackAnchor } from './time-anchor.js';
 
 /**
  * Makes the replica of a log whose buckets come from logs that have ended, with all their entries
  * committed. Every replica has the same ends, so all make the same state, and nothing is sent.
  *
  * The new log continues from the highest sequence, ballot and version. Its clock is the earliest of
- * the former ones: a value may live longer after logs with different clocks were joined, but never
+ * the former ones: a lease may live longer after logs with different clocks were joined, but never
  * ends early. A partial copy continues at the first cursor of the former ones.
  */
 export function successorOf(
@@ -35,7 +33,7 @@ export function successorOf(
     ...(former.some((one) => one.expiresInDefault) && { expiresInDefault: true }),
     dedup: inheritedRows(new Set(buckets), tables, clockMs),
     intents: [],
-    decisions: anchorsOf(former),
+    decisions: [],
     origins: originsOf(buckets, former),
     causal: null,
   });
@@ -50,13 +48,4 @@ export function successorOf(
   if (state.isPartial) state.life = highest(({ life }) => life);
   state.blurredUpTo = state.last;
   return state;
-}
-
-/** Returns the entry with the `TimeAnchor` of the new log, if a former one has an anchor. */
-function anchorsOf(former: readonly ReplicaState[]): Entry[] {
-  const anchors = former.flatMap(({ newestAnchor: bytes }) => (bytes ? unpackAnchor(bytes) : []));
-  if (anchors.length === 0) return [];
-  const { commitPoint: sequence, commitBallot: ballot } = former[0]!;
-  const value = packAnchor(joinedAnchor(anchors));
-  return [Entry.of({ kind: EntryKind.Begin, sequence, ballot, value })];
 }

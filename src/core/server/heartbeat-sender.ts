@@ -139,7 +139,7 @@ export class HeartbeatSender {
         isBusy: host.isBusy,
         disk,
         stall,
-        sentMs: host.clocks.askLeader(),
+        wallMs: host.wallMs,
         usages: this.nearlyFull(primaries),
         lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
       }),

@@ -3,8 +3,7 @@ import { type KeySpace, ReplicaState } from '../replication/replica-state.js';
 import { successorOf } from '../replication/successors.js';
 import type { RecoveredCausal } from '../causal/causal-server.js';
 import { CausalBucket, latest } from '../causal/bucket.js';
-import { type CausalChange, type Cutoff, SKIPPED } from '../protocol/causal-change.js';
-import { withCutoff } from '../causal/cutoffs.js';
+import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import { holdersOf, mayBeFormer } from '../causal/gossip.js';
 import { Marks } from '../causal/marks.js';
 import { strongHalf } from '../protocol/causal-record.js';
@@ -84,7 +83,6 @@ export class LogReplay {
   /** Number of the last causal write, and latest clock of any. */
   private number = 0;
   private clock = 0;
-  private cutoffs: readonly Cutoff[] = [];
   private readonly marks: Marks;
 
   constructor(
@@ -124,7 +122,6 @@ export class LogReplay {
         const bucket: number = id;
         this.number = Math.max(this.number, causal.number);
         this.clock = Math.max(this.clock, causal.clock);
-        this.cutoffs = causal.cutoffs.reduce(withCutoff, this.cutoffs);
         this.causalBucket(strongHalf(bucket)).load(causal, store);
         continue;
       }
@@ -242,12 +239,12 @@ export class LogReplay {
       // Never accept an older ballot than that of the last entry.
       state.promised = state.newestBallot;
     }
-    const { view, logs, unread, number, clock, cutoffs } = this;
+    const { view, logs, unread, number, clock } = this;
     if (view !== null) {
       this.noteWhoLeft(view);
       this.marks.keepIn(this.causal, view);
     }
-    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock, cutoffs } };
+    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock } };
   }
 
   private replayCausal(id: BucketId, change: CausalChange): void {
@@ -256,7 +253,6 @@ export class LogReplay {
       return;
     }
     this.clock = latest(this.clock, change);
-    this.cutoffs = change.cutoffs.reduce(withCutoff, this.cutoffs);
     this.number = Math.max(this.number, change.known.get(SKIPPED) ?? 0);
     for (const { writer, number } of change.records) {
       if (writer === this.self && number > this.number) this.number = number;

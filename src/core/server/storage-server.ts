@@ -25,7 +25,6 @@ import { PrimaryLease, UNNOTICED } from '../replication/primary-lease.js';
 import { PaceMonitor } from '../replication/pace-monitor.js';
 import type { CatchUpReceiver } from '../replication/catch-up-receiver.js';
 import {
-  type ClockReading,
   type ReplicaMeta,
   type PeerMessage,
   Prepare,
@@ -55,10 +54,9 @@ import { ChangeHistory } from '../operations/change-history.js';
 import { LogSnapshots } from '../operations/log-snapshots.js';
 import { SnapshotReads } from '../operations/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
-import { machineId, ServerClocks, VIEW_LEADER } from '../protocol/server-clocks.js';
 import { Slices } from '../protocol/slices.js';
 import { isWatch, OpenOperations } from './open-operations.js';
-import type { Shares, Usage } from '../common/shares.js';
+import { Shares, type Usage } from '../common/shares.js';
 import { ParkedOperations } from './parked-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
@@ -102,8 +100,6 @@ export interface ProcessIdentity {
   readonly incarnation: number;
   /** Random, and new with each start. The first word is not 0. */
   readonly secret: HashKey;
-  /** Name of the machine. Default: ''. */
-  readonly machine?: string;
 }
 
 /**
@@ -116,7 +112,7 @@ export interface ProcessIdentity {
 export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
   readonly lease: PrimaryLease;
-  readonly clocks: ServerClocks;
+  readonly leaseTimers: Shares;
   readonly room = new FullDisks();
   readonly quotas = new Quotas(this);
   /** Set it to true while this process has no processor time left. */
@@ -190,7 +186,7 @@ export class StorageServer implements ReplicationContext {
     this.self = identity.ordinal;
     this.incarnation = identity.incarnation;
     this.now = now;
-    this.clocks = new ServerClocks(this, machineId(identity.machine ?? ''));
+    this.leaseTimers = Shares.of('leases', settings.bounds);
     this.ticks = new TickSchedule(this);
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.
@@ -234,6 +230,7 @@ export class StorageServer implements ReplicationContext {
     });
     this.reporter = new HeartbeatSender(this, this.incarnation, this, () => [
       ...this.open.nearlyFull(),
+      ...this.leaseTimers.nearlyFull(),
       ...this.outerUsages(),
     ]);
     this.pace = new PaceMonitor(this, () => this.replicas.primaries);
@@ -241,7 +238,7 @@ export class StorageServer implements ReplicationContext {
     this.causal = new CausalServer(this, recovered.causal, identity.secret);
     this.history = new ChangeHistory(this, (log) => this.replicas.get(log)?.state);
     // After a start from an old copy of the disk, the incarnation may have a used number.
-    const name = `${this.self}-${this.incarnation}-${Math.round(this.wallMs)}`;
+    const name = `${this.self}-${this.incarnation}-${this.wallMs}`;
     this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
     const { causal, repair, multiReads, history, snapshots } = this;
     const primaryOf = (log: LogId) => this.primaryOf(log);
@@ -250,7 +247,7 @@ export class StorageServer implements ReplicationContext {
   }
 
   get wallMs(): number {
-    return this.now + this.wallOffsetMs;
+    return Math.round(this.now + this.wallOffsetMs);
   }
 
   /**
@@ -260,27 +257,12 @@ export class StorageServer implements ReplicationContext {
   readWall(wallMs: number, now: number): void {
     const hasSlept = this.sleeps.read(now, wallMs, this.view.parameters.leaseMs * UNNOTICED);
     this.now = now;
-    if (hasSlept) this.clocks.slept();
     this.wallOffsetMs = wallMs - now;
     if (!hasSlept) return;
     this.ticks.onActivity();
     this.lease.slept();
     this.beacons.hasten();
     this.reporter.slept();
-    for (const primary of this.primaries) primary.onClock(true);
-  }
-
-  /** Handles the answer of the view leader to `Heartbeat.sentMs`. */
-  onLeaderClock(reading: ClockReading, now: number, outbox: Outbox): void {
-    this.enter(now, outbox);
-    if (this.clocks.hasAsked(reading.sentMs)) this.onClock(VIEW_LEADER, reading);
-    this.leave();
-  }
-
-  private onClock(from: Ordinal, reading: ClockReading): void {
-    if (!this.clocks.onReading(from, reading)) return;
-    for (const primary of this.primaries) primary.onClock(false);
-    this.causal.onClock();
   }
 
   /** Takes up the roles of the recovered view. Call once, before anything else. */
@@ -306,7 +288,6 @@ export class StorageServer implements ReplicationContext {
     else if (message.type === 'beat') {
       this.reporter.onDurable(this.replicas, this.disk, this.stalls.present);
     } else if (message.type === 'causalDurable') this.causal.onDurable(message.number);
-    else if (message.type === 'cutoffsDurable') this.causal.cutoffs.onDurable(message.number);
     else if (message.type === 'causalDropped') this.causal.onDropped(message.bucket);
     else if (message.type === 'gaveUp') this.replicas.onGaveUp(message.log);
     else if (message.type === 'installed') {
@@ -358,7 +339,6 @@ export class StorageServer implements ReplicationContext {
   /** Call at `ticks.dueMs`. */
   tick(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    this.clocks.refresh();
     this.throttle.tick(now, this.view);
     const { earlyMs, joiningMs } = this.ticks;
     this.beacons.tick(this.replicas.primaries, earlyMs);
@@ -415,7 +395,6 @@ export class StorageServer implements ReplicationContext {
   /** Call when the view leader answered the registration of this process with that epoch. */
   registered(epoch: Epoch): void {
     this.registeredEpoch = Math.min(this.registeredEpoch, epoch);
-    // The answer brings the view leader's clock.
     this.reporter.hurry();
   }
 
@@ -473,7 +452,7 @@ export class StorageServer implements ReplicationContext {
   /** The shared resources of this server and of the logs that it leads. For metrics. */
   get shares(): Shares[] {
     const ofLogs = Array.from(this.primaries).flatMap(({ serving }) => serving.shares);
-    return [...this.open.shares, this.causal.shares, ...ofLogs];
+    return [...this.open.shares, this.causal.shares, this.leaseTimers, ...ofLogs];
   }
 
   /** Number of open requests of watches. */
@@ -700,7 +679,6 @@ export class StorageServer implements ReplicationContext {
       case 'beaconAnswer':
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
         this.lease.heard(from, this.now);
-        if (this.lease.hasSent(message.sentMs)) this.onClock(from, message);
         for (const { serving } of this.replicas.primaries) serving.onBeaconAnswer();
         this.room.note(from, message.isFull, message.isShort);
         this.views.onEpoch(from, message.epoch);
@@ -829,7 +807,6 @@ export class StorageServer implements ReplicationContext {
     for (const [server, member] of view.members) {
       if (server !== this.self && hasLeft(member)) this.room.note(server, false);
     }
-    this.clocks.refresh();
     this.scrub.onUse();
     this.revocations.onView(before.users);
     this.lease.adopted(view.epoch);

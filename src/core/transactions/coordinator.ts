@@ -17,7 +17,6 @@ import {
   type Operation,
   Result,
 } from '../common/operation.js';
-import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { logFor } from '../view/log-layout.js';
 import { isUp } from '../view/view.js';
 import { bucketOf } from '../view/key-location.js';
@@ -228,7 +227,7 @@ export class Coordinator {
   }
 
   /** Why a transaction cannot take effect although all have agreed; `Code.Ok` if it can. */
-  private objection({ parts, requests }: Transaction): {
+  private objection({ requests }: Transaction): {
     readonly code: Code;
     readonly detail: string;
   } {
@@ -237,12 +236,6 @@ export class Coordinator {
     if (revocation !== null) return revocation;
     if (!primary.writable) {
       return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
-    }
-    // The writes to this log get their ends now, and the machine may have slept since its vote.
-    for (const { log, writes } of primary.isTimeInDoubt ? parts.values() : []) {
-      if (log === primary.state.id && serving.expiry.assignsTtl(writes)) {
-        return { code: Code.Conflict, detail: NO_TIME_TO_LIVE };
-      }
     }
     // The decision is the moment at which the transaction takes effect, so the lock counts now.
     if (requests.some(({ operation }) => serving.hasLost(operation))) {

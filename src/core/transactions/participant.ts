@@ -1,4 +1,3 @@
-import { NO_TIME_TO_LIVE } from '../protocol/server-clocks.js';
 import { assert } from '../common/assert.js';
 import { transactionKey } from '../replication/replica-state.js';
 import { met, unmetVersion } from '../common/condition.js';
@@ -339,9 +338,6 @@ export class Participant {
     const isUnknown = ({ key }: ConditionalWrite) =>
       isNamed(key) && !namespaces.has(namespaceOf(key));
     if (message.writes.some(isUnknown)) return 'wait';
-    if (this.primary.isTimeInDoubt && this.serving.expiry.assignsTtl(message.writes)) {
-      return { code: Code.NotEnoughReplicas, detail: NO_TIME_TO_LIVE };
-    }
     const crowded = this.serving.newClients.objection(message.client, this.host.now);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (crowded !== '') return { code: Code.Conflict, detail: crowded };

@@ -25,7 +25,6 @@ export interface ServedLog extends LogOperations {
     /** Returns why the values that the writes replace do not fit into an entry, or ''. */
     excessOf(writes: readonly EntryWrite[]): string;
   };
-  readonly expiry: { assignsTtl(writes: readonly ConditionalWrite[]): boolean };
   readonly newClients: {
     /** Returns why the client may not write here, or ''. */
     objection(client: ClientId, now: number): string;

@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import type { ClockReading, ViewUpdate } from '../protocol/messages.js';
+import type { ViewUpdate } from '../protocol/messages.js';
 import type { View, ViewDelta } from '../view/view.js';
 
 export interface LeaderRefusal {
@@ -14,12 +14,8 @@ export interface LeaderNotice {
   readonly message: string;
 }
 
-export interface LeaderClock extends ClockReading {
-  readonly type: 'clock';
-}
-
 /** What the view leader sends to a server. */
-export type LeaderReply = ViewUpdate | LeaderRefusal | LeaderNotice | LeaderClock;
+export type LeaderReply = ViewUpdate | LeaderRefusal | LeaderNotice;
 
 /** Why a connection failed. `refused`: by the port; `certificate`: by the view leader. */
 export type ConnectFailure = 'refused' | 'certificate' | 'other';

@@ -2,6 +2,7 @@ import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import { domainWarnings } from './domain-warnings.js';
 import { drainObstacle } from './server-removal.js';
 import type { FailureDomains } from '../view/failure-domains.js';
+import { type ClockSkews, skewWarning } from './clock-skews.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
@@ -64,6 +65,8 @@ export interface MemberStatus {
   readonly unheardSecondaries: Ordinal[];
   /** It is fetching damaged records from other replicas. */
   readonly isRepairing: boolean;
+  /** See `ClockSkews.of`. */
+  readonly skewMs: number;
   /** What its drain waits for, for people. Only `Member.emptied` shows the end. */
   readonly drainWaitsFor: string;
   /** Records of the running view change, planned and done, to other servers and from them. */
@@ -144,6 +147,7 @@ export interface StatusInputs {
   readonly unreachable: readonly string[];
   /** Nearly full shares of the view leader's own resources. */
   readonly usages: readonly Usage[];
+  readonly skews: ClockSkews;
   /** Where the live view leaders run. */
   readonly viewLeaders: readonly FailureDomains[];
   /** True when the server is up in the view, and sends heartbeats. */
@@ -187,6 +191,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     stalledMove(view, inputs),
     ...fullDisks(view, inputs),
     ...fullNamespaces(view, inputs),
+    skewWarning(members),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
     ...unprovenCopies(inputs).map(([, text]) => text),
@@ -439,6 +444,7 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       bytes: report?.bytes ?? 0,
       disk: report?.disk ?? null,
       primaryRecords: recordsLedBy(ordinal, view, inputs) ?? report?.primaryRecords ?? 0,
+      skewMs: inputs.isLive(ordinal) ? inputs.skews.of(ordinal) : 0,
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
       isSilent: state === MemberState.Up && !isLive(ordinal),

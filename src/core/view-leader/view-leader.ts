@@ -15,7 +15,7 @@ import {
   type Reconfigure,
   type ViewUpdate,
 } from '../protocol/messages.js';
-import { machineId } from '../protocol/server-clocks.js';
+import { ClockSkews } from './clock-skews.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
 import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
@@ -81,8 +81,6 @@ export interface LeaderSettings extends DetectorSettings, FloorSettings {
   readonly handoverWindowMs: number;
   /** Time after the start before a cluster is founded, ms: see `FoundingGuard`. Default: 0. */
   readonly foundingDelayMs?: number;
-  /** Name of the machine. Default: ''. */
-  readonly machine?: string;
 }
 
 /** The servers as they are, for a preview of other settings. */
@@ -105,8 +103,7 @@ export class ViewLeader {
   private readonly detector: FailureDetector;
   private readonly deaths: Deaths;
   private readonly reports = new Map<Ordinal, Heartbeat>();
-  /** `Heartbeat.sentMs` by server. The flush answers, because it has the present wall clock. */
-  private readonly clockRequests = new Map<Ordinal, number>();
+  private readonly skews = new ClockSkews();
   private readonly starts = new Map<Ordinal, number>();
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
@@ -380,11 +377,6 @@ export class ViewLeader {
   flush(now: number, wallMs: number, outbox: LeaderOutbox): void {
     this.wallOffsetMs = wallMs - now;
     this.flushedMs = now;
-    for (const [server, sentMs] of this.clockRequests) {
-      const machine = machineId(this.settings.machine ?? '');
-      outbox.send(server, { type: 'clock', sentMs, wallMs, machine });
-    }
-    this.clockRequests.clear();
     for (const { ordinal, address } of [...this.deaths.due(now), ...this.reachability.due(now)]) {
       outbox.tryConnect(ordinal, address);
     }
@@ -412,6 +404,7 @@ export class ViewLeader {
       reports: this.reports,
       defersDrops: this.planner.regrouping.defersDrops,
       census: this.census,
+      skews: this.skews,
       namespaces: namespaceSizes(this.draft.view, ({ number }) => this.sizes.of(number)),
       copiesChangedAt: this.draft.copiesChangedAt,
       wallMs: now + this.wallOffsetMs,
@@ -443,7 +436,7 @@ export class ViewLeader {
     }
     const before = this.reports.get(from);
     this.reports.set(from, beat);
-    if (beat.sentMs !== null) this.clockRequests.set(from, beat.sentMs);
+    if (beat.wallMs > 0) this.skews.note(from, beat.wallMs - now - this.wallOffsetMs, now);
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat.lateMs, now);
     for (const count of beat.census) this.census.set(count.bucket, count);

@@ -1,4 +1,4 @@
-import type { CausalChange, Cutoff } from '../../core/protocol/causal-change.js';
+import type { CausalChange } from '../../core/protocol/causal-change.js';
 import { type CausalRecord, fromStored, toStored } from '../../core/protocol/causal-record.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import type { CausalMeta } from '../../core/protocol/messages.js';
@@ -13,7 +13,6 @@ export function writeCausalMeta(out: ByteWriter, causal: CausalMeta): void {
   out.number(causal.clock);
   out.number(causal.horizon);
   out.boolean(causal.whole);
-  writeCutoffs(out, causal.cutoffs);
 }
 
 export function readCausalMeta(input: ByteReader): CausalMeta {
@@ -26,7 +25,6 @@ export function readCausalMeta(input: ByteReader): CausalMeta {
     clock: input.number(),
     horizon: input.number(),
     whole: input.boolean(),
-    cutoffs: readCutoffs(input),
   };
 }
 
@@ -46,7 +44,6 @@ export function writeCausal(out: ByteWriter, change: CausalChange): void {
   });
   out.boolean(change.dropped);
   out.list(change.whole === null ? [] : [change.whole], (whole) => out.boolean(whole));
-  writeCutoffs(out, change.cutoffs);
 }
 
 export function readCausal(input: ByteReader): CausalChange {
@@ -64,19 +61,7 @@ export function readCausal(input: ByteReader): CausalChange {
     former: input.list(() => input.list(() => input.u32()))[0] ?? null,
     dropped: input.boolean(),
     whole: input.list(() => input.boolean())[0] ?? null,
-    cutoffs: readCutoffs(input),
   };
-}
-
-function writeCutoffs(out: ByteWriter, cutoffs: readonly Cutoff[]): void {
-  out.list(cutoffs, ({ time, numbers }) => {
-    out.number(time);
-    writeVector(out, Array.from(numbers));
-  });
-}
-
-function readCutoffs(input: ByteReader): Cutoff[] {
-  return input.list(() => ({ time: input.number(), numbers: new Map(readVector(input)) }));
 }
 
 function writeCausalRecord(out: ByteWriter, record: CausalRecord): void {

@@ -68,17 +68,7 @@ export class CausalHistory {
   private readonly spent = new Set<string>();
   readonly writes: CausalWrite[] = [];
   reads = 0;
-  /**
-   * True when the faults are over and the servers have received each other's clocks. From then on
-   * values live as long as their TTL, although one clock may still be wrong.
-   */
-  isCalm = false;
-  /** True if one of only two machines has a wrong clock. Values may then end late (TTL). */
-  areClocksTied = false;
-  /**
-   * False if several clocks were wrong at a time. A value with a TTL may then end too early, or
-   * return after it has expired.
-   */
+  /** False once a clock was wrong. A value with a TTL may then end early or late, or return. */
   isTimeRight: () => boolean = () => true;
   private readonly byValue = new Map<string, CausalWrite>();
   private readonly sessions = new Map<number, Map<Key, Seen>>();
@@ -103,8 +93,7 @@ export class CausalHistory {
     }
     const ttlMs = this.byValue.get(toText(value) ?? '')?.ttlMs ?? 0;
     const errorMs = expires / STEPS - wallMs - ttlMs;
-    if (!this.isCalm || ttlMs === 0 || Math.abs(errorMs) < END_ERROR_MS) return;
-    if (this.areClocksTied && errorMs > 0) return;
+    if (!this.isTimeRight() || ttlMs === 0 || Math.abs(errorMs) < END_ERROR_MS) return;
     this.violated(key, `a value with a TTL of ${ttlMs} ms ends ${errorMs.toFixed(0)} ms late`);
   }
 
@@ -251,11 +240,7 @@ export class CausalHistory {
    * True if a delete with that clock or a later one may exist, or if the value may have expired.
    * `early`: a server with a wrong clock may have ended it, too.
    */
-  private mayBeDeleted(
-    key: Key,
-    clock: number,
-    early = !this.isCalm || !this.isTimeRight(),
-  ): boolean {
+  private mayBeDeleted(key: Key, clock: number, early = !this.isTimeRight()): boolean {
     return this.writes.some(
       (write) =>
         write.key === key &&

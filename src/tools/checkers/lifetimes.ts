@@ -8,6 +8,8 @@ export interface Lifetime {
   readonly acknowledgedMs: number;
   /** Most that the clocks by which it expires differ, although they are right. */
   readonly skewMs: number;
+  /** True if each replica judges it by its own clock, so that it may return within the skew. */
+  readonly isCausal: boolean;
 }
 
 /** One answer about a value. */
@@ -22,8 +24,6 @@ export interface Sighting {
 /** Checks that values end neither early nor late by the true time, and do not return (TTL). */
 export class Lifetimes {
   readonly violations: Violation[] = [];
-  /** Most that a value may outlive its time; Infinity if too few clocks are right. */
-  lateMs = Infinity;
   private readonly values = new Map<Key, Lifetime>();
   /** When each value was first seen to have expired. */
   private readonly goneMs = new Map<Key, number>();
@@ -46,8 +46,9 @@ export class Lifetimes {
     if (!isFound) this.goneMs.set(key, Math.min(goneMs, answeredMs));
     // Clocks are rounded to whole ms.
     if (earlyMs > 1 && (!isFound || leftMs > 0)) this.violated(key, `ends ${earlyMs} ms early`);
-    if (isFound && lateMs > this.lateMs) this.violated(key, `ends ${lateMs} ms late`);
-    if (isFound && sentMs > goneMs + skewMs) this.violated(key, 'came back after it had expired');
+    if (isFound && lateMs > 1) this.violated(key, `ends ${lateMs} ms late`);
+    if (isFound && sentMs > goneMs + (value.isCausal ? skewMs : 0))
+      this.violated(key, 'came back after it had expired');
   }
 
   private violated(key: Key, what: string): void {

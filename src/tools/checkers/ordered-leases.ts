@@ -26,8 +26,8 @@ export class OrderedLeases {
   readonly granted: LeaseId[] = [];
   /** Leases that `LeaseProber` judges, because it grants them again after their end. */
   readonly probed = new Set<LeaseId>();
-  /** True if several wall clocks were wrong, so that the time to live of a key may end early. */
-  areClocksWrong = (): boolean => false;
+  /** Most that the time to live of a key may end early or late, because wall clocks differ. */
+  expiryErrorMs = (): number => 0;
   /** Leases that are the time to live of a key. */
   private readonly ofKeys = new Set<LeaseId>();
   private readonly known = new Map<LeaseId, Known>();
@@ -92,9 +92,19 @@ export class OrderedLeases {
     this.seen.push({ revision, atMs });
   }
 
-  /** A transaction that only deletes is the end of a lease, and deletes all keys of it. */
-  ended({ revision, versions }: Change, state: State): void {
-    const lease = state.get(versions[0]?.key ?? '')?.lease ?? 0;
+  /** A transaction that only deletes ends one lease, or the times to live of several keys. */
+  ended(change: Change, state: State): void {
+    const leases = change.versions.map(({ key }) => state.get(key)?.lease ?? 0);
+    if (!leases.every((lease) => this.ofKeys.has(lease))) this.endedOne(leases[0]!, change, state);
+    else {
+      for (const lease of new Set(leases)) {
+        const versions = change.versions.filter((_, at) => leases[at] === lease);
+        this.endedOne(lease, { ...change, versions }, state);
+      }
+    }
+  }
+
+  private endedOne(lease: LeaseId, { revision, versions }: Change, state: State): void {
     const keys = Array.from(state.values()).filter((one) => lease !== 0 && one.lease === lease);
     const known = this.known.get(lease);
     const got = versions.map(({ key }) => JSON.stringify(key)).toSorted();
@@ -122,7 +132,7 @@ export class OrderedLeases {
   judge(state: State | null): void {
     for (const { lease, atMs } of this.ends) this.checkEnd(lease, atMs);
     for (const { key, lease } of state?.values() ?? []) {
-      if (lease !== 0)
+      if (lease !== 0 && !(this.ofKeys.has(lease) && this.expiryErrorMs() === Infinity))
         this.violated(`lease ${lease} never ended, and holds ${JSON.stringify(key)}`);
     }
   }
@@ -130,8 +140,9 @@ export class OrderedLeases {
   /** Checks that a lease which had ended at this time was not renewed within its time to live. */
   private checkEnd(lease: LeaseId, atMs: number): void {
     const { ttlMs = 0, renewedMs = 0, isRevoked = true } = this.known.get(lease) ?? {};
-    const earlyMs = renewedMs + ttlMs / this.drift - atMs;
-    if (isRevoked || earlyMs <= 0 || (this.ofKeys.has(lease) && this.areClocksWrong())) return;
+    const leastMs = this.ofKeys.has(lease) ? ttlMs - this.expiryErrorMs() : ttlMs / this.drift;
+    const earlyMs = renewedMs + leastMs - atMs;
+    if (isRevoked || earlyMs <= 0) return;
     this.violated(`lease ${lease} of ${ttlMs} ms ended ${earlyMs.toFixed(0)} ms too early`);
   }
 }

@@ -14,18 +14,11 @@ function before(left: Event, right: Event): boolean {
 /** Virtual time as a queue of events, in milliseconds. Nothing happens between two events. */
 export class Clock {
   now = 0;
-  /** True if the wall clock of any process was ever set: see `ProcessClock.stepWall`. */
-  wallsWereSet = false;
-  /** The wall clocks that were ever wrong, each by its `wallOffsetMs`. */
-  readonly wrongWalls = new Set<number>();
+  /** True once a process has read a wrong wall clock. Values may then end early or late. */
+  wasWallWrong = false;
   private readonly heap: Event[] = [];
   private scheduled = 0;
   private onSettled: (() => void) | null = null;
-
-  /** True once two wall clocks were wrong. That looks like a stop, so values may end early. */
-  get areSeveralWrong(): boolean {
-    return this.wrongWalls.size > 1;
-  }
 
   after(delayMs: number, action: () => void): void {
     const event = { atMs: this.now + Math.max(0, delayMs), order: this.scheduled++, action };
@@ -149,13 +142,12 @@ export class ProcessClock {
   }
 
   wallMs(): number {
-    if (this.wallErrorMs !== 0) this.clock.wrongWalls.add(this.wallOffsetMs);
+    if (this.wallErrorMs !== 0) this.clock.wasWallWrong = true;
     return Math.floor(this.clock.now + this.wallOffsetMs + this.wallErrorMs);
   }
 
   /** Changes the wall clock, as an operator or NTP does. */
   stepWall(byMs: number): void {
-    this.clock.wallsWereSet = true;
     this.wallErrorMs += byMs;
   }
 }

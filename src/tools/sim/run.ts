@@ -45,7 +45,6 @@ import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import {
   answeredWithinMs,
   drawSettings,
-  locationOf,
   type Settings,
   withSlowAfter,
   withSlowness,
@@ -72,8 +71,6 @@ import { World } from './world.js';
 
 /** Clients continue for this time after the last fault, ms. */
 const HEALING_MS = 3_000;
-/** After the last fault, servers learn each other's clocks within this time, ms. */
-const HEARD_MS = 4_000;
 /** Causal clients continue for this time after the last fault, ms. */
 const CAUSAL_HEALING_MS = 6_000;
 /** Time for remaining work to finish, ms. */
@@ -319,7 +316,7 @@ class Run {
     const drawn = random.fork('causal');
     const keys = named('c', drawn.whole(1, 8));
     const isOver = (): boolean => world.clock.now > settings.chaosMs + CAUSAL_HEALING_MS;
-    causal.isTimeRight = () => !world.clock.wallsWereSet;
+    causal.isTimeRight = () => !world.clock.wasWallWrong;
     const forger = new ContextForger(world, drawn.fork('forger'), isOver);
     world.onCausal = (server, { records }) => {
       for (const record of records.filter((one) => one.writer === server && !isLost(one))) {
@@ -335,24 +332,6 @@ class Run {
     for (let index = 0; index < BRIEF_CLIENTS; index++) {
       this.briefs.push(new BriefClient(world, index, drawn.fork(`brief ${index}`), play.over));
     }
-  }
-
-  /** Begins the check of TTLs. A server cannot correct its clock before another one has joined. */
-  private awaitRightClock(): void {
-    const { world } = this;
-    const right = world.hosts.filter(({ wallErrorMs }) => wallErrorMs === 0);
-    const hasJoined = right.some(({ process }) => isUp(world.view, process?.machine.self ?? 0));
-    if (!hasJoined && right.length < world.hosts.length) {
-      world.clock.after(100, () => this.awaitRightClock());
-      return;
-    }
-    world.clock.after(HEARD_MS, () => {
-      const machineOf = ({ node }: { node: number }) => locationOf(this.settings, node).machine;
-      const machines = new Set([world.leader, ...right].map(machineOf));
-      this.causal.isCalm = true;
-      this.causal.areClocksTied =
-        machines.size === 1 && world.hosts.some((host) => !machines.has(machineOf(host)));
-    });
   }
 
   private beginOrdered(): void {
@@ -451,7 +430,6 @@ class Run {
       world.leader.steer({ rateBytes: 0 });
       world.pageRecords = LARGE_PAGE;
     }
-    this.awaitRightClock();
     await world.clock.pass(HEALING_MS);
     await this.untilIdle();
     await world.clock.pass(REST_MS);

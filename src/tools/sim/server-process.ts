@@ -1,7 +1,7 @@
 import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { Entry } from '../../core/protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../../core/common/ids.js';
-import type { ClockReading, LeaderMessage, PeerMessage } from '../../core/protocol/messages.js';
+import type { LeaderMessage, PeerMessage } from '../../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../../core/common/operation.js';
 import { DamagedBucket, type DigestOptions } from '../../core/protocol/outbox.js';
 import type { View } from '../../core/view/view.js';
@@ -23,7 +23,7 @@ import type { Disk } from './disk.js';
 import type { Node } from './network.js';
 import { type PermissionChecker, ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
-import { locationOf, type Settings } from './settings.js';
+import { type Settings } from './settings.js';
 import type { SimulatedStore } from './store.js';
 import type { Watch } from './watch.js';
 
@@ -118,7 +118,6 @@ export class ServerProcess implements Outbox {
         ordinal,
         incarnation,
         secret: [disk.starts, ordinal],
-        machine: locationOf(world.settings, node).machine,
       },
       world.settings.server,
       disk.store,
@@ -205,10 +204,6 @@ export class ServerProcess implements Outbox {
     if (start < (this.starts.get(from) ?? 0)) return;
     this.starts.set(from, start);
     this.input((now) => this.machine.peer(from, message, now, this.effects));
-  }
-
-  receiveClock(reading: ClockReading): void {
-    this.input((now) => this.machine.onLeaderClock(reading, now, this.effects));
   }
 
   /** `answer` is called once, unless the process dies. */

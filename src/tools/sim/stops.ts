@@ -4,7 +4,6 @@ import { Operation, type Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { only, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
-import { SKEW_MS } from '../../core/protocol/server-clocks.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../core/protocol/server-context.js';
 import {
   FIRST_ORDERED,
@@ -18,66 +17,41 @@ import { toBytes, type Violation } from '../checkers/history.js';
 import { Lifetimes } from '../checkers/lifetimes.js';
 import type { Prng } from '../checkers/prng.js';
 import { calmSettings } from './long-move.js';
-import { CLIENTS, LEADER_NODE, type Node } from './network.js';
+import { CLIENTS } from './network.js';
 import type { ProcessSabotage } from './server-process.js';
-import { locationOf } from './settings.js';
-import { WALL_ERROR_MS, World } from './world.js';
+import { World } from './world.js';
 
 const CAUSAL = 1;
 const ROUNDS = 4;
-const DAY_MS = 24 * 3_600_000;
 const HISTORY = { ms: 600_000, bytes: 1e6 };
 const TIMEOUT_MS = 10_000;
-/** Most that a value may outlive its time: ticks, and the round trips that read the clocks. */
-const LATE_MS = 400;
-/** Processes that start read each other's clocks within this time. */
-const MEET_MS = 1000;
-/** Longer than a primary waits for other clocks. */
-const ALONE_MS = 4000;
 
 /**
- * A whole cluster is stopped, suspended or paused again and again, while one process or machine may
- * have a wrong wall clock. Values of every kind of namespace must end on time, also for reads that
- * arrive with the first messages afterwards (TTL).
+ * A whole cluster is stopped, suspended or paused again and again. Values of every kind of
+ * namespace must end on time, also for reads that arrive with the first messages afterwards (TTL).
  */
 export class Stops {
   private readonly world: World;
   private readonly lifetimes = new Lifetimes();
-  /** The processes whose clock may be wrong. */
-  private readonly wrong: readonly Node[];
   private sequence = 0;
   private open = 0;
   private answers = 0;
-  /** Until then a server may not reach enough clocks to outvote one that is behind. */
-  private misledUntilMs = 0;
-  private errorMs = 0;
 
   constructor(
     private readonly random: Prng,
     sabotage: ProcessSabotage,
   ) {
     const calm = calmSettings(random.fork('settings'));
-    const machines = random.pick([1, 2, 8]);
     const replicaCount = random.whole(1, 3);
     const settings = {
       ...calm,
       servers: random.whole(1, 4),
       joinsLater: 0,
       drift: 1,
-      locations: Array.from({ length: machines }, (_, at) => ({ zone: '', machine: `m${at}` })),
       view: { ...calm.view, bucketCount: 4, replicaCount, minInSync: 1, rebalanceRateBytes: 0 },
       server: DEFAULT_SERVER_SETTINGS,
     };
     this.world = new World(settings, random.fork('world'), sabotage);
-    const nodes = [LEADER_NODE, ...this.world.hosts.map(({ node }) => node)];
-    const machineOf = (node: Node): string => locationOf(settings, node).machine;
-    const isOneMachine = new Set(nodes.map(machineOf)).size === 1;
-    const clockOf = (node: Node): unknown => (isOneMachine ? node : machineOf(node));
-    const chosen = clockOf(random.pick(nodes));
-    this.wrong = random.chance(0.3) ? [] : nodes.filter((node) => clockOf(node) === chosen);
-    // With two clocks, nothing shows which one is wrong.
-    const isOutvoted = this.wrong.length === 0 || new Set(nodes.map(clockOf)).size > 2;
-    if (isOutvoted) this.lifetimes.lateMs = LATE_MS;
   }
 
   run(): Violation[] {
@@ -96,8 +70,6 @@ export class Stops {
       // Causal writes reach all replicas meanwhile, because the reads have no session.
       this.pass(random.pick([100, 400]));
       if (random.chance(0.5)) this.stop(forMs);
-      // A lone server gives up a stop that is within the difference of right clocks.
-      else if (forMs > SKEW_MS && random.chance(1 / 2)) this.wakeOneFirst(forMs);
       else this.suspend(forMs);
       for (let left = 6; left > 0; left -= 1) this.readAll(random.pick([10, 300, 1000]));
       this.awaitAnswers();
@@ -107,22 +79,13 @@ export class Stops {
     return [...violations, ...world.watch.violations];
   }
 
-  /** Kills all processes. Those with the wrong clock start first, and are asked at once. */
   private stop(forMs: number): void {
-    const { world, random, wrong } = this;
+    const { world } = this;
     for (const host of world.hosts) host.crash();
     world.leader.crash();
     this.pass(forMs);
-    this.setWrongClock();
-    const start = (isWrong: boolean): void => {
-      if (wrong.includes(LEADER_NODE) === isWrong) world.restartLeader();
-      for (const host of world.hosts) if (wrong.includes(host.node) === isWrong) host.start();
-    };
-    const aloneMs = random.pick([0, 200, 1500]);
-    if (this.errorMs < 0) this.misledUntilMs = world.clock.now + aloneMs + MEET_MS;
-    start(true);
-    this.readAll(aloneMs);
-    start(false);
+    world.restartLeader();
+    for (const host of world.hosts) host.start();
   }
 
   /** Lets all machines sleep, or pauses all processes. Reads wait in their sockets. */
@@ -135,28 +98,7 @@ export class Stops {
       else process.pause(ownMs);
     }
     this.pass(forMs - 10);
-    this.setWrongClock();
     this.readAll(0);
-  }
-
-  /** Lets all machines sleep. One server wakes long before the others, and gets new values. */
-  private wakeOneFirst(forMs: number): void {
-    const { world, random } = this;
-    const first = random.pick(world.running);
-    for (const process of [world.leader, ...world.running]) {
-      process.sleep(forMs + (process === first ? 0 : ALONE_MS));
-    }
-    this.pass(forMs);
-    for (const space of [0, 0, 0, CAUSAL, FIRST_ORDERED]) this.write(space, 600_000);
-    this.pass(ALONE_MS + MEET_MS);
-  }
-
-  private setWrongClock(): void {
-    const { world, wrong } = this;
-    const errorMs = wrong.length === 0 ? 0 : this.random.pick([-DAY_MS, 0, DAY_MS]);
-    this.errorMs = errorMs;
-    if (wrong.includes(LEADER_NODE)) world.leaders.setWall(errorMs);
-    for (const host of world.hosts) if (wrong.includes(host.node)) host.setWall(errorMs);
   }
 
   private write(space: number, ttlMs: number): void {
@@ -167,10 +109,9 @@ export class Stops {
     const fields = isOrdered(key)
       ? orderedFields(key, { type: 'transact', conditions: [], success: [put], failure: [] })
       : { kind: OperationKind.Set, key, value, ttlMs };
-    // Causal values expire by the clocks themselves, and others by the time that has passed.
-    const skewMs = space === CAUSAL ? 2 * WALL_ERROR_MS : 0;
+    const bounds = { skewMs: this.world.expiryErrorMs, isCausal: space === CAUSAL };
     this.send({ ...fields, client: 'stops'.padEnd(16, '.'), clientSequence: number }, () => {
-      this.lifetimes.written(key, { ttlMs, sentMs, acknowledgedMs: clock.now, skewMs });
+      this.lifetimes.written(key, { ttlMs, sentMs, acknowledgedMs: clock.now, ...bounds });
     });
   }
 
@@ -183,9 +124,6 @@ export class Stops {
       this.send(isRange ? orderedFields(key, read) : { kind: OperationKind.Get, key }, (result) => {
         const isFound = isRange ? result.ordered!.results[0]!.versions.length > 0 : result.found;
         this.answers += 1;
-        // Of two clocks that disagree, the one that is behind counts, and no session has seen more.
-        const isMisled = lifetimes.lateMs === Infinity || sentMs < this.misledUntilMs;
-        if (isFound && isMisled && namespaceOf(key) === CAUSAL) return;
         lifetimes.seen(key, { sentMs, answeredMs: world.clock.now, isFound, leftMs: result.ttlMs });
       });
     }

@@ -29,8 +29,8 @@ const LOOK_MS = 5;
 const CLOSE_MS = 0.5;
 /** Wall-clock time at which a run begins. */
 const START_MS = 1_700_000_000_000;
-/** Error of wall clocks without a fault. */
-export const WALL_ERROR_MS = 1000;
+/** Most that two wall clocks differ without a fault. Each run draws one. */
+const SKEWS_MS = [2, 2, 2000];
 /** A server whose clock is behind may rightly refuse a session this far ahead: docs/limits.md. */
 const FAR_AHEAD_MS = 12 * 3_600_000;
 
@@ -51,8 +51,6 @@ export class Host {
   broken = false;
   /** Error of the wall clock until it is corrected. */
   wallErrorMs = 0;
-  /** True if the wall clock of the machine was ever ahead. */
-  wasAhead = false;
   /** Number of starts and crashes, so that a pending start can be cancelled. */
   private life = 0;
   private killedLife = -1;
@@ -139,7 +137,6 @@ export class Host {
   /** Sets the wall clock, also for later starts of the server. */
   setWall(errorMs: number): void {
     this.wallErrorMs = errorMs;
-    this.wasAhead ||= errorMs > 0;
     this.process?.overrideWall(errorMs);
   }
 
@@ -260,6 +257,8 @@ export class World implements ServerWorld, LeaderWorld {
   pageRecords = 5;
   /** True if no fault of this run lets a value outlive its time to live by much. */
   isPunctual = false;
+  /** See `SKEWS_MS`. */
+  readonly skewMs: number;
   /** The server whose disk lost data, until it has fetched that again. */
   suspect: Host | null = null;
   /** Settings that the operator wants: the last durable ones and all that were requested later. */
@@ -290,6 +289,7 @@ export class World implements ServerWorld, LeaderWorld {
     this.shortChunks = settings.shortChunks;
     const { orderedLinks } = settings;
     this.codec = codecOf(settings);
+    this.skewMs = random.fork('skew').pick(SKEWS_MS);
     this.network = new Network(this.clock, random.fork('network'), this.trace, orderedLinks);
     this.network.weather = settings.weather;
     if (settings.slowness !== undefined) {
@@ -307,10 +307,15 @@ export class World implements ServerWorld, LeaderWorld {
   /** `wallErrorMs`: error of the machine's wall clock. Its usual difference outlasts restarts. */
   newClock(random: Prng, node: Node, wallErrorMs: number): ProcessClock {
     const { drift } = this.settings;
-    const drawnMs = START_MS + random.between(-WALL_ERROR_MS, WALL_ERROR_MS);
+    const drawnMs = START_MS + random.between(-this.skewMs / 2, this.skewMs / 2);
     const wallOffsetMs = this.wallOffsetsMs.get(node) ?? drawnMs;
     this.wallOffsetsMs.set(node, wallOffsetMs);
     return new ProcessClock(this.clock, random.between(1, drift), wallOffsetMs, wallErrorMs);
+  }
+
+  /** Most that a value may end early or late, because wall clocks differ and are rounded. */
+  get expiryErrorMs(): number {
+    return this.clock.wasWallWrong ? Infinity : this.skewMs + 2;
   }
 
   /** The correct wall-clock time. */

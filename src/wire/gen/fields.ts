@@ -1000,7 +1000,7 @@ export const FIELDS = {
     busy: [22, 'bool'],
     lateMs: [29, 'uint32'],
     highestVersion: [33, 'uint64'],
-    sentMs: [54, 'double'],
+    wallMs: [54, 'double'],
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],
     sizes: [50, 'LogSize', 'repeated'],
@@ -1074,12 +1074,6 @@ export const FIELDS = {
     update: [2, 'ViewUpdate'],
     refused: [3, 'Refused'],
     notice: [25, 'Notice'],
-    clock: [26, 'ClockReading'],
-  },
-  ClockReading: {
-    sentMs: [1, 'double'],
-    wallMs: [2, 'double'],
-    machine: [3, 'uint32'],
   },
   Notice: {
     message: [1, 'string'],
@@ -1353,8 +1347,6 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
     isFull: [3, 'bool'],
-    wallMs: [4, 'double'],
-    machine: [5, 'uint32'],
     isShort: [6, 'bool'],
   },
   Pulse: {
@@ -1575,11 +1567,6 @@ export const FIELDS = {
     used: [6, 'uint64'],
     keyLow: [7, 'uint32'],
     keyHigh: [8, 'uint32'],
-    cutoffs: [9, 'Cutoff', 'repeated'],
-  },
-  Cutoff: {
-    time: [1, 'uint64'],
-    numbers: [2, 'Seen', 'repeated'],
   },
   UnderWay: {
     bucket: [1, 'uint32'],

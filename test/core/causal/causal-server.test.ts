@@ -47,7 +47,7 @@ test('a checkpoint keeps the marks of a bucket apart from its vector', () => {
   const [before, after] = [new CausalBucket(5, 1), new CausalBucket(5, 1)];
   const marked = new Map([[2, 7]]);
   before.marked = marked;
-  after.load(before.meta(0, 0, []), new MapStore());
+  after.load(before.meta(0, 0), new MapStore());
   expect([after.marked, after.known]).toEqual([marked, NOTHING_SEEN]);
 });
 

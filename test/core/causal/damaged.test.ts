@@ -70,7 +70,7 @@ test('a server starts although a record is damaged that its log removes', () => 
   const disk = new MapStore();
   const before = recover(log.slice(0, removal), disk, { self: 2 });
   const metas = new Map([
-    [causalHalf(0), metaOf(before.causal.buckets.get(0)!.meta(0, before.causal.clock, []))],
+    [causalHalf(0), metaOf(before.causal.buckets.get(0)!.meta(0, before.causal.clock))],
   ]);
   disk.damaged.add(KEY);
   const { view } = before;
@@ -461,7 +461,7 @@ test('a holder with all writes repairs a record whose checksum is destroyed, dur
   // The disk has the damaged record of the checkpoint, and the log has the repair.
   const disk = new MapStore();
   disk.damaged.add(KEY);
-  const metas = new Map([[causalHalf(0), metaOf(bucket.meta(0, 2 ** 51, []))]]);
+  const metas = new Map([[causalHalf(0), metaOf(bucket.meta(0, 2 ** 51))]]);
   const { view } = cluster.node(1).machine;
   recover(cluster.node(1).log.slice(logged), disk, { self: 1, metas, view });
   expect(disk.get(causalHalf(0), KEY)).toEqual(store.get(causalHalf(0), KEY));

@@ -102,7 +102,7 @@ async function shiftedCluster(servers: number) {
   return { cluster, shift };
 }
 
-test('a cluster counts a sleep and a stop, and the wrong clock that starts first ends nothing', async () => {
+test('a cluster counts a sleep and a stop, except for its leases', async () => {
   const { cluster, shift } = await shiftedCluster(3);
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await fill(kvs, { a: HOUR_MS, b: 3 * HOUR_MS, c: 10 * HOUR_MS });
@@ -111,20 +111,28 @@ test('a cluster counts a sleep and a stop, and the wrong clock that starts first
   const { id } = await ordered.lease(HOUR_MS);
 
   for (const daemon of cluster.daemons) daemon.signal('SIGSTOP');
-  for (const { name } of cluster.daemons) shift(name, name === 'server-1' ? -100 : 2);
+  for (const { name } of cluster.daemons) shift(name, 2);
   const first = hoursLeft(kvs, keys);
   for (const daemon of cluster.daemons) daemon.signal('SIGCONT');
   expect(await first).toEqual(inEach([null, 1, 8, 2]));
 
   await cluster.killAll();
-  const [wrong, ...others] = cluster.servers;
-  for (const { name } of cluster.daemons) shift(name, name === wrong!.name ? 100 : 4);
-  wrong!.spawn();
+  for (const { name } of cluster.daemons) shift(name, 4);
   await cluster.restartLeader(cluster.leader);
   const second = hoursLeft(kvs, keys);
-  for (const server of others) server.spawn();
+  for (const server of cluster.servers) server.spawn();
   expect(await second).toEqual(inEach([null, null, 6, 1]));
   expect(await ordered.inspectLease(id)).not.toBeNull();
+});
+
+test('status warns of a server whose clock differs, until it is set', async () => {
+  const { cluster, shift } = await shiftedCluster(1);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const status = async () => JSON.stringify(await kvsClient(['status'], { client }));
+  shift('server-1', 1);
+  await waitFor('the warning', 60_000, async () => /clock .* ahead of/.test(await status()));
+  shift('server-1', 0);
+  await waitFor('its end', 60_000, async () => !/clock .* ahead of/.test(await status()));
 });
 
 test('a stop counts after the values have moved to other logs and servers', async () => {

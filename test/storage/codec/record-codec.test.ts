@@ -91,7 +91,6 @@ const causalRecord = fc.record({
   ended: count,
 });
 const marks = fc.array(fc.tuple(fc.nat(), fc.integer({ min: 1 })), { maxLength: 3 });
-const cutoffs = fc.array(fc.record({ time: count, numbers: vector }), { maxLength: 2 });
 const causalChange = fc.record({
   records: fc.array(causalRecord, { maxLength: 3 }),
   gone: fc.array(fc.record({ key: binary, clock: count, writer: small, number: count }), {
@@ -103,7 +102,6 @@ const causalChange = fc.record({
   whole: fc.option(fc.boolean()),
   former: fc.option(fc.array(small, { maxLength: 3 })),
   dropped: fc.boolean(),
-  cutoffs,
 });
 
 /** Only what the log really has: see the tests of the wire for entries of every kind. */
@@ -169,7 +167,6 @@ const meta: fc.Arbitrary<ReplicaMeta> = fc.record({
       marked: marks,
       horizon: count,
       whole: fc.boolean(),
-      cutoffs,
     }),
   ),
 });

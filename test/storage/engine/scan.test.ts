@@ -317,7 +317,7 @@ test('a count ends a step among many deleted keys, and the engine then stores th
   const host = hostOf(engine);
   const stepFrom = (start: string): Promise<unknown> =>
     new Promise((resolve) => {
-      countStep(host, [0], { key: start, end: '' } as never, () => true, resolve);
+      countStep(host, [0], { key: start, end: '' } as never, { isCounted: () => true }, resolve);
     });
   expect(await stepFrom('')).toMatchObject({
     count: 0,

@@ -38,7 +38,7 @@ export class LeaseTimers {
   constructor(
     nowMs: number,
     /** Counts the leases of each user. */
-    readonly shares = Shares.of('leases'),
+    private readonly shares = Shares.of('leases'),
   ) {
     this.begun = Math.floor(nowMs / PERIOD_MS);
   }
@@ -83,6 +83,11 @@ export class LeaseTimers {
     if (timer === undefined) return;
     const schedule = this.remove(lease, timer);
     if (this.schedules.delete(timer.owner)) this.schedules.set(timer.owner, schedule);
+  }
+
+  /** Gives the shares back. Call when the timers are not used any more. */
+  release(): void {
+    for (const [lease, timer] of this.timers) this.remove(lease, timer);
   }
 
   private remove(lease: LeaseId, { period, owner }: Timer): Schedule {

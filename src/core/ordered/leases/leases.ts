@@ -12,14 +12,16 @@ import {
   type LeaseId,
   type LeaseStatus,
   only,
+  onlyKeyOf,
   type OrderedRequest,
   type Space,
 } from '../../common/ordered.js';
-import { Shares } from '../../common/shares.js';
 import type { Entry, EntryWrite } from '../../protocol/entry.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import { mayRead, type Users } from '../../view/access.js';
-import { checkpointIn, leftOf } from './checkpoints.js';
+import { hasCheckpoint, leftOf, withCheckpoint, withDeadline } from './checkpoints.js';
+import type { Deadline } from './deadlines.js';
+import { KeyExpiry } from './key-expiry.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from '../ordered-log.js';
@@ -33,6 +35,7 @@ import {
   leaseRow,
   newestRow,
   packLease,
+  packState,
   Row,
   unpackLease,
 } from '../rows.js';
@@ -40,6 +43,8 @@ import type { SpaceWriter } from '../space-writer.js';
 import { keysShownBy, loggedBytes } from '../transaction-writes.js';
 import { Unpacker } from '../../records/packing.js';
 import { deletionOf, meets } from '../../records/range-lists.js';
+import { bare } from '../../records/stored-value.js';
+import { namespaceOf } from '../../view/namespace.js';
 import { justAfter } from '../../records/scan-pages.js';
 
 /** Leases that end in one step, and leases whose keys are read for their end at one time. */
@@ -50,9 +55,8 @@ const LISTED = 4;
 const SWEEP_WAIT_MS = 100;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
-/** After a longer time without a tick, the process was stopped, and leases may be overdue, ms. */
-const STALL_MS = 250;
 
+type LeaseWithRow = readonly [LeaseId, LeaseRow];
 type TimeToLive = Extract<OrderedRequest, { type: 'timeToLive' }>;
 
 /** A lease that takes no further keys, because its keys must be read for its end. */
@@ -76,7 +80,9 @@ interface FoundKeys {
 /** The leases of one namespace at the primary. */
 interface Table {
   readonly space: Space;
+  /** A lease with a deadline has a timer only while it is being ended. */
   readonly timers: LeaseTimers;
+  readonly expiry: KeyExpiry;
   /** The leases without a checkpoint, which are due when they should get one. */
   readonly unlogged: LeaseTimers;
   /** The last entry that cleared checkpoints. */
@@ -84,18 +90,14 @@ interface Table {
   readonly ending: Map<LeaseId, Ending>;
   /** Set if damage has stopped the loading of leases after this row. */
   stoppedAfter: string | null;
-  /** Passes over the stored leases that are under way. */
-  loads: number;
+  /** True when all stored leases have their timers or deadlines. */
+  isLoaded: boolean;
   /** The leases that have ended during the first pass, whose pages may still have them. */
   ended: Set<LeaseId> | null;
-  /** The last tick or pass, monotonic ms. */
-  tickedMs: number;
-  /** Time of a takeover or a stop, until the leases that were over then have ended; or null. */
-  behindMs: number | null;
-  /** The last entry that ended a lease with keys. */
-  endedAt: Sequence;
-  /** The value of `endedAt` when no lease was overdue any more; Infinity until then. */
-  caughtUpAt: Sequence;
+  /** While more leases are due than one step ends: the entry whose commit begins the next step. */
+  continuesAt: Sequence;
+  /** New leases that no step has made up for: see `keepPace`. */
+  owed: number;
 }
 
 /**
@@ -104,13 +106,16 @@ interface Table {
  *
  * A lease that was not granted or renewed lately has a checkpoint in the log, from which the next
  * primary continues. A renewal is acknowledged only when the committed state has no
- * checkpoint, so no lease ends early, and frequent renewals are not logged.
+ * checkpoint, so no lease ends early, and frequent renewals are not logged. A lease with a
+ * deadline on the wall clock has no checkpoint, and each of its renewals is logged.
  */
 export class Leases {
   private readonly tables = new Map<Key, Table>();
   /** Namespaces in which operations wait for the end of a lease. */
   private readonly awaited = new Set<Key>();
   private readonly access: LeaseAccess;
+  /** For renewals that wait for an entry: the leases whose deadlines it moves. */
+  private readonly prolonged = new WeakMap<Operation, ReadonlySet<LeaseId>>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -121,10 +126,14 @@ export class Leases {
     this.access = new LeaseAccess(spaces, log, host, (...walk) => this.walkHeld(...walk));
   }
 
-  /** True if the lease exists, also if it is not committed yet. */
+  /** True if the lease exists and has not expired, also if it is not committed yet. */
   isThere(space: Space, lease: LeaseId): boolean {
-    const isRevoked = this.tableOf(space).timers.get(lease)?.ttlMs === 0;
-    return !isRevoked && this.spaces.rows.newest(space, leaseRow(lease)) !== null;
+    const timer = this.tableOf(space).timers.get(lease);
+    if (timer?.ttlMs === 0) return false;
+    const bytes = this.spaces.rows.newest(space, leaseRow(lease));
+    if (bytes === null || timer !== undefined) return bytes !== null;
+    const { hasDeadline, endMs } = unpackLease(bytes);
+    return !hasDeadline || this.host.wallMs < endMs;
   }
 
   /** True if the lease is revoked or over, and its end is not committed yet. */
@@ -166,67 +175,87 @@ export class Leases {
       this.spaces.awaitSweep(request, operation, space);
       return;
     }
-    if (this.refusesNew(request, operation, space)) return;
+    if (this.refusesNew(request, operation)) return;
     const { identity: owner } = operation;
-    const row = { ...this.newRow(space), ttlMs, owner, endsWithKeys: false };
+    const { countsStops: hasDeadline } = this.host.settings;
+    const row = { ...this.newRow(space), ttlMs, owner, endsWithKeys: false, hasDeadline };
     const entry = this.create(operation, space, lease, row);
-    this.delayCheckpoint(this.tableOf(space), lease);
     this.log.awaits(entry.sequence, request, operation, 'written');
+    this.keepPace(space, 1);
   }
 
   /** Refuses a new lease, and returns true, if the user has used up its share (R2). */
-  refusesNew(request: number, { identity }: Operation, space: Space): boolean {
-    const { shares } = this.tableOf(space).timers;
+  refusesNew(request: number, { identity }: Operation): boolean {
+    const { leaseTimers: shares } = this.host;
     if (shares.hasRoom(identity)) return false;
     this.host.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
     return true;
   }
 
-  get shares(): Shares[] {
-    return Array.from(this.tables.values(), ({ timers }) => timers.shares);
-  }
-
   /**
    * Grants a lease for the transaction that is logged next. It exists already if an earlier primary
-   * failed between the two entries; then its time begins again. It has a checkpoint from the start,
-   * because such a lease is rarely renewed.
+   * failed between the two entries; then its time begins again.
    */
   provide(space: Space, grant: LeaseGrant, owner: string): void {
     const { lease, ttlMs } = grant;
     const row = this.spaces.rows.leaseOf(space, lease) ?? { ...this.newRow(space), ttlMs, owner };
-    this.create(null, space, lease, { ...row, endMs: checkpointIn(this.log, row, row.ttlMs) });
-    this.tableOf(space).unlogged.delete(lease);
+    this.create(null, space, lease, row);
   }
 
-  /** Stops the timers of the leases whose rows a transaction removes. `written`: stored rows. */
+  /** Follows the rows of leases that a transaction changes or removes. `written`: stored rows. */
   onWritten({ prefix }: Space, written: readonly EntryWrite[]): void {
     const table = this.tables.get(prefix);
     if (table === undefined) return;
     for (const { key, value } of written) {
-      if (value !== null || !key.startsWith(Row.lease, prefix.length)) continue;
-      this.forget(table, leaseIn(key.slice(prefix.length)));
+      if (!key.startsWith(Row.lease, prefix.length)) continue;
+      const lease = leaseIn(key.slice(prefix.length));
+      if (value === null) this.forget(table, lease);
+      else if (!table.timers.get(lease)?.ttlMs) {
+        const row = unpackLease(bare({ value }));
+        if (row.hasDeadline) table.expiry.note(lease, row);
+      }
     }
   }
 
-  private forget({ timers, unlogged, ended }: Table, lease: LeaseId): void {
+  private forget({ timers, unlogged, expiry, ended }: Table, lease: LeaseId): void {
     timers.delete(lease);
     unlogged.delete(lease);
+    expiry.onRemoved(lease);
     ended?.add(lease);
   }
 
   /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended, 0 if lost. */
   timeLeft(space: Space, lease: LeaseId): number {
     const table = this.tableOf(space);
-    if (table.loads > 0) this.resume(table, lease);
+    const deadline = table.expiry.deadlines.get(lease);
+    if (deadline !== undefined) return Math.max(1, deadline.endMs - this.host.wallMs);
     const timer = table.timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
     const row = this.spaces.rows.intactLeaseOf(space, lease);
-    return row === undefined ? 0 : Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE)));
+    return row === undefined
+      ? 0
+      : Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE, this.host.wallMs)));
   }
 
-  /** Ends leases that are due, because writes can create more of them than the ticks end. */
-  keepPace(space: Space): void {
-    this.host.guarded(() => this.endNext(space, this.tableOf(space)));
+  /** Call after leases were granted. Ends twice as many if they are due, so no backlog grows. */
+  keepPace(space: Space, granted: number): void {
+    const table = this.tableOf(space);
+    if (table.continuesAt === Infinity) return;
+    for (table.owed += 2 * granted; table.owed >= ENDED_AT_ONCE; table.owed -= ENDED_AT_ONCE) {
+      this.host.guarded(() => this.step(table));
+    }
+  }
+
+  /** Ends some leases and deletes some expired keys, so neither delays the other. */
+  private step(table: Table): void {
+    const { space, timers, expiry } = table;
+    table.continuesAt = Infinity;
+    if (!this.log.mayAct) return;
+    const hasMore = expiry.sweep();
+    this.endNext(space, table);
+    if (hasMore || timers.due(this.log.servedMs) !== null) {
+      table.continuesAt = this.spaces.rows.pendingIn(space) || Infinity;
+    }
   }
 
   private newRow(space: Space): LeaseRow {
@@ -234,14 +263,37 @@ export class Leases {
   }
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
-    const { ttlMs } = row;
+    const { ttlMs, hasDeadline } = row;
+    const table = this.tableOf(space);
+    const timed = hasDeadline ? withDeadline(row, this.host.wallMs) : { ...row, endMs: 0 };
     const { revision } = this.spaces.rows.stateOf(space, false);
-    const written = [{ key: leaseRow(lease), value: packLease(row) }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
-    const entry = this.spaces.logRows(operation, space, written, answer);
-    this.tableOf(space).ending.delete(lease);
+    const entry = this.spaces.logRows(
+      operation,
+      space,
+      this.rowsOf(table, [[lease, timed]]),
+      answer,
+    );
+    table.ending.delete(lease);
+    if (hasDeadline) return entry;
+    // A renewal must wait for the entry that clears a checkpoint.
+    if (row.endMs > 0) table.clearedAt = entry.sequence;
     this.start(space, lease, ttlMs);
+    this.delayCheckpoint(table, lease);
     return entry;
+  }
+
+  /** Returns the writes of leases that are logged next, and notes their deadlines. */
+  private rowsOf({ space, timers, expiry }: Table, leases: readonly LeaseWithRow[]): EntryWrite[] {
+    const state = this.spaces.rows.stateOf(space, false);
+    const written = leases.map(([lease, row]) => ({ key: leaseRow(lease), value: packLease(row) }));
+    const timed = leases.filter(([, row]) => row.hasDeadline);
+    for (const [lease, row] of timed) {
+      timers.delete(lease);
+      expiry.note(lease, row);
+    }
+    if (timed.length === 0 || state.hasDeadlines) return written;
+    return [{ key: Row.state, value: packState({ ...state, hasDeadlines: true }) }, ...written];
   }
 
   /**
@@ -262,12 +314,27 @@ export class Leases {
     const table = this.tableOf(space);
     const states = leases.flatMap((lease) => this.renewed(space, lease) ?? []);
     const renewed = states.filter(({ ttlMs }) => ttlMs > 0).map(({ lease }) => lease);
-    this.clearCheckpoints(table, renewed);
+    const byWall = renewed.filter((lease) => !table.timers.has(lease));
+    const prolonged = this.prolonged.get(operation);
+    this.prolonged.delete(operation);
+    if (byWall.length > 0 && prolonged === undefined && this.log.mayAct) {
+      const moved = byWall.map((lease): LeaseWithRow => {
+        return [lease, withDeadline(rows.leaseOf(space, lease)!, this.host.wallMs)];
+      });
+      this.log.awaits(this.logLeases(space, moved), request, operation, 'again');
+      this.prolonged.set(operation, new Set(byWall));
+      return;
+    }
+    this.clearCheckpoints(
+      table,
+      renewed.filter((lease) => table.timers.has(lease)),
+    );
     if (this.log.mayAct && renewed.some((lease) => this.isClearing(table, lease))) {
       this.log.awaits(table.clearedAt, request, operation, 'again');
       return;
     }
     const known = states.filter(({ lease, ttlMs }) => {
+      if (!table.timers.has(lease)) return ttlMs === 0 || prolonged?.has(lease);
       return ttlMs === 0 || (table.unlogged.has(lease) && !this.isClearing(table, lease));
     });
     const [first] = leases;
@@ -296,8 +363,8 @@ export class Leases {
     const row = rows.committed(space, name);
     if (isThere !== (row !== null)) return null;
     if (row === null) return { lease, ttlMs: 0 };
-    const { ttlMs } = unpackLease(row);
-    this.start(space, lease, ttlMs);
+    const { ttlMs, hasDeadline } = rows.leaseOf(space, lease)!;
+    if (!hasDeadline) this.start(space, lease, ttlMs);
     return { lease, ttlMs };
   }
 
@@ -306,7 +373,10 @@ export class Leases {
     const { space, unlogged } = table;
     const cleared = new Map<LeaseId, LeaseRow>();
     for (const lease of leases) {
-      const row = unlogged.has(lease) ? null : this.spaces.rows.leaseOf(space, lease);
+      const row =
+        unlogged.has(lease) && !this.host.settings.countsStops
+          ? null
+          : this.spaces.rows.leaseOf(space, lease);
       if (row !== null && row.endMs > 0) {
         if (!this.log.mayAct) continue;
         cleared.set(lease, { ...row, endMs: 0 });
@@ -329,8 +399,8 @@ export class Leases {
   /** Logs the ends of leases that were not renewed lately. */
   private setCheckpoints(table: Table): void {
     const { space, timers, unlogged } = table;
-    const { now } = this.host;
-    const changed: [LeaseId, LeaseRow][] = [];
+    const { now, wallMs, settings } = this.host;
+    const changed: LeaseWithRow[] = [];
     for (let left = CHECKPOINTS_AT_ONCE; left > 0; left -= 1) {
       const lease = unlogged.due(now);
       // A renewal that waits for its entry must find the lease without a checkpoint.
@@ -339,17 +409,19 @@ export class Leases {
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
-      // The end of a key would make the log give up a stop that is not confirmed yet (TTL).
-      if (row.endsWithKeys && this.log.isTimeInDoubt) this.delayCheckpoint(table, lease);
-      else changed.push([lease, { ...row, endMs: checkpointIn(this.log, row, leftMs) }]);
+      // With `countsStops`, the lease is from a backup or from another kind of server.
+      const timed = settings.countsStops
+        ? withDeadline(row, wallMs, leftMs)
+        : withCheckpoint(this.log, row, leftMs);
+      changed.push([lease, timed]);
     }
     this.logLeases(space, changed);
   }
 
   /** Returns the sequence of the last entry, or 0 without leases. */
-  private logLeases(space: Space, leases: readonly (readonly [LeaseId, LeaseRow])[]): Sequence {
+  private logLeases(space: Space, leases: readonly LeaseWithRow[]): Sequence {
     const answer = answerAt(this.spaces.rows.stateOf(space, false).revision);
-    const written = leases.map(([lease, row]) => ({ key: leaseRow(lease), value: packLease(row) }));
+    const written = this.rowsOf(this.tableOf(space), leases);
     let last = 0;
     for (let at = 0; at < written.length; at += CHECKPOINTS_AT_ONCE) {
       const part = written.slice(at, at + CHECKPOINTS_AT_ONCE);
@@ -440,7 +512,8 @@ export class Leases {
     const { now } = this.host;
     const stored = unpackLease(row);
     const { ttlMs, keys } = stored;
-    const { endMs = now + leftOf(this.log, stored) } = this.tableOf(space).timers.get(lease) ?? {};
+    const { endMs = now + leftOf(this.log, stored, this.host.wallMs) } =
+      this.tableOf(space).timers.get(lease) ?? {};
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
@@ -509,7 +582,8 @@ export class Leases {
 
   /** Refuses a request whose lease has ended. Waits until the end is committed. */
   refuse(request: number, operation: Operation, space: Space, lease: LeaseId): void {
-    if (this.spaces.rows.committed(space, leaseRow(lease)) !== null) {
+    const [{ rows }, name] = [this.spaces, leaseRow(lease)];
+    if ((rows.committed(space, name) ?? rows.newest(space, name)) !== null) {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
@@ -522,70 +596,38 @@ export class Leases {
   }
 
   get any(): boolean {
-    return Array.from(this.tables.values()).some(({ timers }) => timers.any);
+    return Array.from(this.tables.values()).some(
+      ({ timers, expiry }) => timers.any || expiry.deadlines.any,
+    );
   }
 
-  /**
-   * Parks a request until the leases that were over at a takeover or after a stop have ended, so
-   * that it meets no expired key (TTL). `met` returns the leases of its keys, or null if they are
-   * unknown. True if it waits.
-   */
-  awaitsOverdue(
+  /** Call before a request reads a key or ranges. True if it waits: see `KeyExpiry`. */
+  awaitsExpired(
     request: number,
     operation: Operation,
     space: Space,
-    met: () => readonly LeaseId[] | null,
+    read: Key | (() => readonly KeyRange[]),
   ): boolean {
+    const { rows } = this.spaces;
+    if (!rows.stateOf(space, false).hasDeadlines) return false;
     const table = this.tableOf(space);
-    if (!this.log.leaseTime.hasKeys || !this.isBehind(table)) return false;
-    if (met()?.every((lease) => lease === 0 || this.timeLeft(space, lease) !== 1)) return false;
-    const why = 'keys that have expired during a stop or a failover are being deleted';
-    this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
-    return true;
-  }
-
-  private isBehind(table: Table): boolean {
-    const { timers, ending } = table;
-    if (this.host.now - table.tickedMs > STALL_MS && timers.any) this.fallBehind(table);
-    if (table.behindMs === null) return false;
-    const { servedMs, commitPoint } = this.log;
-    if (table.caughtUpAt === Infinity) {
-      if (table.loads > 0 || ending.size > 0) return true;
-      if (timers.any && (servedMs < table.behindMs || timers.due(servedMs) !== null)) return true;
-      table.caughtUpAt = table.endedAt;
+    const ranges = typeof read === 'string' ? [only(read)] : read();
+    for (const key of table.isLoaded ? [] : ranges.map(onlyKeyOf)) {
+      if (key === null) {
+        const why = 'the new primary is reading the deadlines of the keys';
+        this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
+        return true;
+      }
+      const { lease = 0 } = rows.formerOf(space, newestRow(key)) ?? {};
+      if (lease !== 0) this.resume(table, lease);
     }
-    if (table.caughtUpAt > commitPoint) return true;
-    table.behindMs = null;
-    return false;
-  }
-
-  private fallBehind(table: Table): void {
-    table.behindMs = table.tickedMs = this.host.now;
-    table.caughtUpAt = Infinity;
-  }
-
-  /** Ends overdue leases as fast as the log commits, and then retries the waiting requests. */
-  private catchUp(table: Table): void {
-    const { space } = table;
-    if (table.behindMs === null && !this.isBehind(table)) return;
-    this.host.guarded(() => this.endNext(space, table));
-    if (!this.isBehind(table)) this.host.parking.retry(this.log.id, [space.prefix]);
-  }
-
-  /** Call when the clock of the log has skipped a sleep, which the timers have not counted. */
-  onTimeSkipped(): void {
-    for (const table of this.tables.values()) {
-      this.fallBehind(table);
-      this.load(table.space, table, Row.lease);
-    }
+    return table.expiry.awaitsEnd(request, operation, ranges);
   }
 
   tick(space: Space): void {
     const table = this.tableOf(space);
-    this.catchUp(table);
-    table.tickedMs = this.host.now;
     if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
-    this.endNext(space, table);
+    this.step(table);
     this.setCheckpoints(table);
     if (table.timers.any) this.log.keepTime();
   }
@@ -600,24 +642,47 @@ export class Leases {
   onCommitted(prefix: Key): void {
     if (this.awaited.delete(prefix)) this.host.parking.retry(this.log.id, [prefix]);
     const table = this.tables.get(prefix);
+    if (table === undefined) return;
+    table.expiry.onCommitted();
+    if (table.continuesAt <= this.log.commitPoint) this.step(table);
     // The next end may have waited for this entry.
-    if (table !== undefined && table.ending.size > 0) this.endNext(table.space, table);
-    if (table !== undefined && table.behindMs !== null) this.catchUp(table);
+    else if (table.ending.size > 0) this.endNext(table.space, table);
   }
 
   /** Stops the timers of a namespace. Its next use loads them from the store. */
   suspend({ prefix }: Space): void {
+    const table = this.tables.get(prefix);
+    table?.timers.release();
+    table?.expiry.deadlines.release();
     this.tables.delete(prefix);
   }
 
+  /** Stops the timers of deleted namespaces. */
+  dropDeleted(): void {
+    const { namespaces } = this.host.view;
+    for (const { space } of this.tables.values()) {
+      if (namespaces.get(namespaceOf(space.prefix))?.deleted !== false) this.suspend(space);
+    }
+  }
+
   end(): void {
-    this.tables.clear();
+    for (const { space } of this.tables.values()) this.suspend(space);
     this.awaited.clear();
+  }
+
+  private beginEnd({ timers }: Table, { lease, owner }: Deadline): boolean {
+    if (timers.has(lease)) return false;
+    timers.start(lease, 0, -Infinity, owner);
+    return true;
   }
 
   private awaitEnd(request: number, operation: Operation, space: Space, lease: LeaseId): void {
     const { id } = this.log;
     const why = `lease ${lease} is being ended`;
+    const table = this.tableOf(space);
+    const deadline = table.expiry.deadlines.get(lease);
+    if (deadline !== undefined && deadline.endMs <= this.host.wallMs)
+      this.beginEnd(table, deadline);
     this.awaited.add(space.prefix);
     this.host.parking.add(request, operation, id, Code.Unavailable, why, space.prefix);
   }
@@ -631,60 +696,70 @@ export class Leases {
   private tableOf(space: Space): Table {
     const known = this.tables.get(space.prefix);
     if (known !== undefined) return known;
+    // Loading and ending leases is the server's own work.
+    const own = { ...space, user: '' };
     const table: Table = {
-      // Loading and ending leases is the server's own work.
-      space: { ...space, user: '' },
-      timers: new LeaseTimers(this.host.now, Shares.of('leases', this.host.settings.bounds)),
+      space: own,
+      timers: new LeaseTimers(this.host.now, this.host.leaseTimers),
+      expiry: new KeyExpiry(own, this.spaces, this.log, this.host, {
+        beginEnd: (deadline) => this.beginEnd(table, deadline),
+        awaitEnd: (request, operation, lease) => this.awaitEnd(request, operation, own, lease),
+      }),
       unlogged: new LeaseTimers(this.host.now),
       clearedAt: 0,
       ending: new Map(),
       stoppedAfter: null,
-      loads: 0,
+      isLoaded: false,
       ended: new Set(),
-      tickedMs: this.host.now,
-      behindMs: this.host.now,
-      endedAt: 0,
-      caughtUpAt: Infinity,
+      continuesAt: Infinity,
+      owed: 0,
     };
     this.tables.set(space.prefix, table);
     this.load(table.space, table, Row.lease);
     return table;
   }
 
-  /** Starts the timers of the leases that earlier primaries granted, and corrects those of keys. */
+  /** Starts the timers of the leases that earlier primaries granted. */
   private load(space: Space, table: Table, after: string): void {
     table.stoppedAfter = null;
-    table.loads += 1;
     this.reader.names(space, after, (rows, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
-      table.loads -= 1;
       if (rows === null) table.stoppedAfter = after;
       const leases = (rows ?? []).filter(({ name }) => name.startsWith(Row.lease));
       for (const { name, bytes, damage } of leases) {
         const lease = leaseIn(name);
-        const isNewest = table.ended?.has(lease) === false && !table.timers.has(lease) && !damage;
+        const isNewest = table.ended?.has(lease) === false && !damage;
         this.resume(table, lease, isNewest ? unpackLease(bytes) : undefined);
       }
       if (hasMore && leases.length > 0 && leases.length === rows?.length) {
         this.load(space, table, leases.at(-1)!.name);
-      } else table.ended = null;
-      this.catchUp(table);
+        return;
+      }
+      table.ended = null;
+      table.isLoaded = rows !== null;
+      if (table.isLoaded) this.host.parking.retry(this.log.id, [space.prefix]);
     });
   }
 
   /** `row`: null if the lease has ended or is lost. A lost one stays until it is revoked. */
   private resume(
-    { space, timers, unlogged }: Table,
+    { space, timers, unlogged, expiry }: Table,
     lease: LeaseId,
     row = this.spaces.rows.intactLeaseOf(space, lease) ?? null,
   ): void {
-    const timer = timers.get(lease);
-    if (row === null || timer?.ttlMs === 0) return;
-    if (timer !== undefined && !(row.endsWithKeys && row.endMs > 0)) return;
-    timers.start(lease, row.ttlMs, this.host.now - row.ttlMs + leftOf(this.log, row), row.owner);
+    if (row === null || expiry.deadlines.get(lease) !== undefined) return;
+    if (row.hasDeadline) expiry.note(lease, row);
+    if (row.hasDeadline || timers.has(lease)) return;
+    const { now, settings } = this.host;
+    timers.start(
+      lease,
+      row.ttlMs,
+      now - row.ttlMs + leftOf(this.log, row, this.host.wallMs),
+      row.owner,
+    );
     // At once, so that primaries that fail in quick succession do not prolong the lease.
-    if (row.endMs === 0) unlogged.start(lease, 0, this.host.now);
+    if (!hasCheckpoint(this.log, row) || settings.countsStops) unlogged.start(lease, 0, now);
   }
 
   private endNext(space: Space, table: Table): void {
@@ -833,8 +908,8 @@ export class Leases {
   /** Lets a lease continue that its revoker may not end. */
   private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
     const row = this.spaces.rows.intactLeaseOf(space, lease);
-    if (row === undefined || row === null) timers.delete(lease);
-    else this.start(space, lease, row.ttlMs, leftOf(this.log, row));
+    if (row === undefined || row === null || row.hasDeadline) timers.delete(lease);
+    else this.start(space, lease, row.ttlMs, leftOf(this.log, row, this.host.wallMs));
   }
 
   private onEnded(
@@ -843,10 +918,8 @@ export class Leases {
     deleted: readonly KeyVersion[],
     { user, isExpiry }: { readonly user: string; readonly isExpiry: boolean },
   ): void {
-    const table = this.tableOf(space);
-    this.forget(table, lease);
+    this.forget(this.tableOf(space), lease);
     if (deleted.length === 0) return;
-    table.endedAt = this.spaces.rows.pendingIn(space);
     const keys = deleted.map(({ key }) => space.prefix + key);
     const cause = isExpiry ? 'ExpireLease' : 'RevokeLease';
     this.host.outbox.deleted({ cause, user, keys, revision: deleted[0]!.modified, lease });

@@ -18,9 +18,6 @@ const PATIENCE_MS = 20_000;
 /** An unanswered write takes effect within this time, ms, or never. */
 const DOUBT_MS = 60_000;
 
-/** In a punctual run a value may outlive its time by a quarter of it, plus this, ms. */
-const LATE_MS = 1000;
-
 /** A value that was written and may be present. */
 interface Wrote {
   readonly value: string;
@@ -80,7 +77,8 @@ export class BriefClient {
   private outlive(untilMs: number): void {
     this.get((result) => {
       const { clock } = this.world;
-      if (result !== null && !result.found) this.idle = true;
+      // A clock that was ahead has assigned a late deadline.
+      if (result !== null && (!result.found || clock.wasWallWrong)) this.idle = true;
       else if (clock.now < untilMs) clock.after(50, () => this.outlive(untilMs));
       else {
         this.violated(result === null ? 'not answered although all was healed' : 'never expired');
@@ -121,9 +119,9 @@ export class BriefClient {
       this.waits = false;
       if (last === null) return;
       this.over = last.value;
-      const earlyMs = last.begunMs + last.ttlMs / world.settings.drift - now;
+      const earlyMs = last.begunMs + last.ttlMs - world.expiryErrorMs - now;
       // An unanswered write may have replaced it and expired.
-      if (earlyMs > 0 && this.doubts.length === 0 && !world.clock.areSeveralWrong) {
+      if (earlyMs > 0 && this.doubts.length === 0) {
         this.violated(`${last.value} was gone ${earlyMs} ms too early`);
       }
       return;
@@ -131,8 +129,8 @@ export class BriefClient {
     if (value === this.over) this.violated(`${value} came back after it had expired`);
     if (value === last?.value) {
       const lateMs = begunMs - last.endedMs - last.ttlMs;
-      const isLate = world.isPunctual && lateMs > LATE_MS + last.ttlMs / 4;
-      if (isLate) this.violated(`${value} was still there ${lateMs} ms after its end`);
+      if (lateMs > world.expiryErrorMs)
+        this.violated(`${value} was still there ${lateMs} ms after its end`);
       return;
     }
     const found = this.doubts.find((one) => one.value === value);

@@ -39,12 +39,11 @@ export class ContextForger {
 
   /** Call when a server logs a write that it has accepted. */
   took({ key, past, epoch, clock }: CausalRecord): void {
-    const { view, watch, hosts, clock: time } = this.world;
+    const { view, watch, clock: time } = this.world;
     const isForged = ([server, number]: [Ordinal, number]): boolean =>
       number >= NUMBER && !isGivenUp(view, server);
     // A server whose own clock is ahead cannot know that the forged one is.
-    const isTimeRight = !time.wallsWereSet && !hosts.some(({ wasAhead }) => wasAhead);
-    const isAhead = this.clocks.has(clock) && isTimeRight;
+    const isAhead = this.clocks.has(clock) && !time.wasWallWrong;
     if (!Array.from(past).some(isForged) && epoch < EPOCH && !isAhead) return;
     const what = `a forged context or clock was stored with ${plainKey(key)}`;
     watch.violations.push({ promise: 'S2', what, keys: [] });

@@ -29,7 +29,7 @@ export class OrderedClients {
   ) {
     const { drift, thinkMs } = world.settings;
     this.history = new OrderedHistory(drift);
-    this.history.leases.areClocksWrong = () => world.clock.areSeveralWrong;
+    this.history.leases.expiryErrorMs = () => world.expiryErrorMs;
     const isSmall = random.chance(0.25);
     const small = { ms: random.pick([500, 2000]), bytes: random.pick([100, 2000, 1e9]) };
     this.limits = isSmall ? small : EVERYTHING;

@@ -102,7 +102,7 @@ export class RangeOwner extends Owner {
 
   /** Gives a key a short time to live and removes that again, which may be too late. */
   private *race(key: Key): Steps {
-    const { clock, settings } = this.world;
+    const { clock } = this.world;
     const ttlMs = this.random.whole(1, 60);
     const begunMs = clock.now;
     yield* this.expire(key, ttlMs);
@@ -111,9 +111,8 @@ export class RangeOwner extends Owner {
     const read = yield { kind: OperationKind.Get, key };
     const { found } = yield { kind: OperationKind.Expire, key };
     if (found && !read.found) this.violated(`an expire brought ${key} back`);
-    // The clock of a log is rounded to whole ms.
-    const isEarly = clock.now - begunMs < (ttlMs - 1) / settings.drift;
-    if (!found && isEarly && !clock.areSeveralWrong) this.violated(`${key} expired early`);
+    const isEarly = clock.now - begunMs < ttlMs - this.world.expiryErrorMs;
+    if (!found && isEarly) this.violated(`${key} expired early`);
     if (found) this.keys.set(key, { ...held, hasTtl: false });
     else this.keys.delete(key);
   }

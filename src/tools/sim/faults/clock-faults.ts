@@ -25,19 +25,6 @@ export const restartPrimary: Injector = (world, random) => {
   return `kill -9 server on host ${primary.node}, back at once`;
 };
 
-/**
- * Kills all view leaders until the faults end, and restarts a server. Only that one then lacks a
- * reading of the view leader's clock, so its time may differ from that of the others.
- */
-export const restartWithoutLeader: Injector = (world, random) => {
-  if (!world.leader.alive || !world.hosts.every((host) => host.isVerified)) return null;
-  const host = random.pick(world.hosts);
-  for (const process of world.leaders.all) process.crash();
-  host.kill();
-  world.clock.after(1, () => host.start());
-  return `kill -9 all view leaders, and restart server on host ${host.node}`;
-};
-
 /** In leases: some sleeps go unnoticed, some exceed the time after which a server is down. */
 const SLEEPS = [0.04, 1, 6, 20];
 

@@ -4,7 +4,7 @@ const DAY_MS = 24 * 3_600_000;
 
 /**
  * Sets the wall clock of one machine, always the same, a day ahead, maybe until the end of the run.
- * In half of the runs the server starts with it, before it has received another clock.
+ * In half of the runs the server starts with it.
  */
 export const dayAhead: Injector = (world, random) => {
   const [host] = world.hosts;
@@ -21,11 +21,4 @@ export const dayAhead: Injector = (world, random) => {
   const until = forMs < Infinity ? `for ${forMs} ms` : 'for good';
   const how = restarts ? ', and the server restarted' : '';
   return `wall clock on host ${host.node} a day ahead ${until}${how}`;
-};
-
-/** Like `dayAhead`, but always until the end and without a restart, so that no write is lost. */
-export const dayAheadForGood: Injector = ({ hosts }) => {
-  const host = hosts[0]!;
-  host.setWall(DAY_MS);
-  return `wall clock on host ${host.node} a day ahead for good`;
 };

@@ -1,19 +1,15 @@
 import { CausalServer } from '../../../core/causal/causal-server.js';
 import { CausalBucket } from '../../../core/causal/bucket.js';
 import { CausalClock } from '../../../core/causal/clock.js';
-import { STEPS } from '../../../core/common/session-context.js';
 import { RecordComparison } from '../../../core/causal/record-comparison.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
-import { ServerClocks } from '../../../core/protocol/server-clocks.js';
 import { loneServer } from '../clients/lone-writer.js';
-import { restartWithoutLeader } from '../faults/clock-faults.js';
 import { delayCausalRequests } from '../faults/link-faults.js';
-import { dayAheadForGood } from '../faults/wrong-day.js';
 import { CALM } from '../network.js';
 import type { Settings } from '../settings.js';
-import { crashAlone, crashOne, stepWall } from '../faults/faults.js';
-import { wrap, wrapGetter } from './patch.js';
+import { crashAlone, crashOne } from '../faults/faults.js';
+import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 4;
@@ -29,10 +25,6 @@ function threeCopies(more: Partial<Settings>): (drawn: Settings) => Settings {
     weather: CALM,
     ...more,
   }));
-}
-
-function latestOf(clock: CausalClock): number {
-  return Math.max(clock['latest'], Math.floor(clock['servers'].wallMs * STEPS));
 }
 
 /** Sabotages of the clocks, copies and comparisons of causal namespaces. */
@@ -84,29 +76,10 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
       }),
   },
   {
-    name: 'own-clock-believed',
-    breaks: 'TTL: a server whose clock is wrong ends values by it',
-    // Expiry is checked only after the healing, so the phase of faults is short.
-    settings: threeCopies({ chaosMs: 1_000, thinkMs: 30 }),
-    faults: [dayAheadForGood],
-    causal: CLIENTS,
-    install: () =>
-      wrapGetter(ServerClocks.prototype, 'wallMs', (_, clocks) => clocks['host'].wallMs),
-  },
-  {
-    name: 'expires-by-order',
-    breaks: 'TTL: what pulls the clock of writes ahead moves the ends of values',
-    // While most clocks are ahead, servers accept writes from the future.
-    settings: threeCopies({ chaosMs: 3_000, faultEveryMs: 200, thinkMs: 60 }),
-    faults: [stepWall],
-    causal: CLIENTS,
-    install: () => wrapGetter(CausalClock.prototype, 'time', (_, clock) => latestOf(clock)),
-  },
-  {
     name: 'expired-by-own-clock',
     breaks: 'D5: a replica serves what its reader has already seen to expire',
     settings: threeCopies({ chaosMs: 8_000, faultEveryMs: 1_000, thinkMs: 30, isBalanced: true }),
-    faults: [restartWithoutLeader],
+    faults: [crashOne],
     causal: CLIENTS,
     install: () => wrap(CausalClock.prototype, 'timeFor', (_, { time }) => time),
   },

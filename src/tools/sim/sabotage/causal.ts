@@ -10,8 +10,7 @@ import { Serving } from '../../../core/operations/serving.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { separateServers } from '../faults/link-faults.js';
 import { CALM, Network } from '../network.js';
-import { crashAlone, crashSeveral, drainWriter, loseDisk, retireWriter } from '../faults/faults.js';
-import { ignoreStops } from './clocks.js';
+import { crashAlone, drainWriter, loseDisk, retireWriter, stepWall } from '../faults/faults.js';
 import { together, type Undo, wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 import { Result } from '../../../core/common/operation.js';
@@ -156,7 +155,6 @@ export const CAUSAL: readonly Sabotage[] = [
     name: 'expiry-not-agreed',
     breaks: 'TTL: the primary answers that a value has expired, and does not log that',
     causal: 1,
-    // The log has few other entries, which would keep its time, and is served again quickly.
     settings: ({ view, server, disk, ...drawn }) => ({
       ...drawn,
       servers: 1,
@@ -171,11 +169,10 @@ export const CAUSAL: readonly Sabotage[] = [
       thinkMs: 60,
       attemptMs: 100,
     }),
-    faults: [crashSeveral],
+    faults: [stepWall],
     install: () =>
       together(
-        // The value returns only if the clock of the log goes back, as after an unconfirmed stop.
-        ignoreStops(),
+        // The value returns only if the wall clock goes back.
         wrap(Serving.prototype, 'sweep', () => false),
         wrap(Serving.prototype, 'awaitsEnd', (_, self, [request, , records]) => {
           if (!records.some((record) => self['expiry'].isDue(record))) return false;

@@ -492,10 +492,8 @@ export interface Heartbeat {
   lateMs: number;
   /** Highest version in the logs that the server holds. */
   highestVersion: number;
-  /** Requests a ClockReading: the server's monotonic clock, returned as it is. */
-  sentMs?:
-    | number
-    | undefined;
+  /** The server's wall clock, in milliseconds since 1970. */
+  wallMs: number;
   /** Shares of the server's resources that users have nearly used up. */
   usages: Usage[];
   disk:
@@ -631,22 +629,10 @@ export interface Reconfigure {
 
 /** The view leader sends no update to a server that has the newest view. */
 export interface HeartbeatResponse {
-  message:
-    | { $case: "update"; value: ViewUpdate }
-    | { $case: "refused"; value: Refused }
-    | { $case: "notice"; value: Notice }
-    | { $case: "clock"; value: ClockReading }
-    | undefined;
-}
-
-/** The view leader's wall clock. Values expire only by a time that several clocks confirm. */
-export interface ClockReading {
-  /** That of the heartbeat. */
-  sentMs: number;
-  /** Milliseconds since 1970. */
-  wallMs: number;
-  /** Hash of the name of the machine, whose processes share a clock. */
-  machine: number;
+  message: { $case: "update"; value: ViewUpdate } | { $case: "refused"; value: Refused } | {
+    $case: "notice";
+    value: Notice;
+  } | undefined;
 }
 
 /** A message that the server writes to its log for the operator. */
@@ -5112,7 +5098,7 @@ function createBaseHeartbeat(): Heartbeat {
     busy: false,
     lateMs: 0,
     highestVersion: 0,
-    sentMs: undefined,
+    wallMs: 0,
     usages: [],
     disk: undefined,
     sizes: [],
@@ -5207,8 +5193,8 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     if (message.highestVersion !== 0) {
       writer.uint32(264).uint64(message.highestVersion);
     }
-    if (message.sentMs !== undefined) {
-      writer.uint32(433).double(message.sentMs);
+    if (message.wallMs !== 0) {
+      writer.uint32(433).double(message.wallMs);
     }
     for (const v of message.usages) {
       Usage.encode(v!, writer.uint32(242).fork()).join();
@@ -5480,7 +5466,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
               break;
             }
 
-            message.sentMs = reader.double();
+            message.wallMs = reader.double();
             continue;
           }
           case 30: {
@@ -5622,7 +5608,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.busy = object.busy ?? false;
     message.lateMs = object.lateMs ?? 0;
     message.highestVersion = object.highestVersion ?? 0;
-    message.sentMs = object.sentMs ?? undefined;
+    message.wallMs = object.wallMs ?? 0;
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.sizes = object.sizes?.map((e) => LogSize.fromPartial(e)) || [];
@@ -6561,9 +6547,6 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
       case "notice":
         Notice.encode(message.message.value, writer.uint32(202).fork()).join();
         break;
-      case "clock":
-        ClockReading.encode(message.message.value, writer.uint32(210).fork()).join();
-        break;
     }
     return writer;
   },
@@ -6605,14 +6588,6 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
             message.message = { $case: "notice", value: Notice.decode(reader, reader.uint32()) };
             continue;
           }
-          case 26: {
-            if (tag !== 210) {
-              break;
-            }
-
-            message.message = { $case: "clock", value: ClockReading.decode(reader, reader.uint32()) };
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6649,92 +6624,7 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
         }
         break;
       }
-      case "clock": {
-        if (object.message?.value !== undefined && object.message?.value !== null) {
-          message.message = { $case: "clock", value: ClockReading.fromPartial(object.message.value) };
-        }
-        break;
-      }
     }
-    return message;
-  },
-};
-
-function createBaseClockReading(): ClockReading {
-  return { sentMs: 0, wallMs: 0, machine: 0 };
-}
-
-export const ClockReading: MessageFns<ClockReading> = {
-  encode(message: ClockReading, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.sentMs !== 0) {
-      writer.uint32(9).double(message.sentMs);
-    }
-    if (message.wallMs !== 0) {
-      writer.uint32(17).double(message.wallMs);
-    }
-    if (message.machine !== 0) {
-      writer.uint32(24).uint32(message.machine);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): ClockReading {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseClockReading();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 9) {
-              break;
-            }
-
-            message.sentMs = reader.double();
-            continue;
-          }
-          case 2: {
-            if (tag !== 17) {
-              break;
-            }
-
-            message.wallMs = reader.double();
-            continue;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.machine = reader.uint32();
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<ClockReading>): ClockReading {
-    return ClockReading.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<ClockReading>): ClockReading {
-    const message = createBaseClockReading();
-    message.sentMs = object.sentMs ?? 0;
-    message.wallMs = object.wallMs ?? 0;
-    message.machine = object.machine ?? 0;
     return message;
   },
 };

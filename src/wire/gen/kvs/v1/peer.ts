@@ -45,10 +45,7 @@ export enum EntryKind {
   ENTRY_KIND_COMMIT = 8,
   /** ENTRY_KIND_END - The last entry of a log, whose buckets get other logs. */
   ENTRY_KIND_END = 9,
-  /**
-   * ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time.
-   * The value, if there is one, relates the clock of the log to wall clocks.
-   */
+  /** ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time. */
   ENTRY_KIND_BEGIN = 10,
   /** ENTRY_KIND_PROPOSE - The primary may propose learners to the view leader from here on. */
   ENTRY_KIND_PROPOSE = 11,
@@ -240,10 +237,6 @@ export interface BeaconAnswer {
   sentMs: number;
   /** The sender's disk is nearly full. */
   isFull: boolean;
-  /** The sender's wall clock, in milliseconds since 1970. */
-  wallMs: number;
-  /** Hash of the name of the sender's machine, whose processes share a clock. */
-  machine: number;
   /** The sender's disk has less than twice the free space at which `is_full` is set. */
   isShort: boolean;
 }
@@ -592,14 +585,6 @@ export interface CausalMark {
   /** The two halves of the key with which the sender signs contexts. */
   keyLow: number;
   keyHigh: number;
-  cutoffs: Cutoff[];
-}
-
-/** The writes up to these numbers existed at that time, so they stay expired if clocks go back. */
-export interface Cutoff {
-  /** In 1/1024 milliseconds since 1970. */
-  time: number;
-  numbers: Seen[];
 }
 
 /** The sender's writes to the bucket, up to that number. */
@@ -2754,7 +2739,7 @@ export const Beacon: MessageFns<Beacon> = {
 };
 
 function createBaseBeaconAnswer(): BeaconAnswer {
-  return { epoch: 0, sentMs: 0, isFull: false, wallMs: 0, machine: 0, isShort: false };
+  return { epoch: 0, sentMs: 0, isFull: false, isShort: false };
 }
 
 export const BeaconAnswer: MessageFns<BeaconAnswer> = {
@@ -2767,12 +2752,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     }
     if (message.isFull !== false) {
       writer.uint32(24).bool(message.isFull);
-    }
-    if (message.wallMs !== 0) {
-      writer.uint32(33).double(message.wallMs);
-    }
-    if (message.machine !== 0) {
-      writer.uint32(40).uint32(message.machine);
     }
     if (message.isShort !== false) {
       writer.uint32(48).bool(message.isShort);
@@ -2817,22 +2796,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
             message.isFull = reader.bool();
             continue;
           }
-          case 4: {
-            if (tag !== 33) {
-              break;
-            }
-
-            message.wallMs = reader.double();
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.machine = reader.uint32();
-            continue;
-          }
           case 6: {
             if (tag !== 48) {
               break;
@@ -2861,8 +2824,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.isFull = object.isFull ?? false;
-    message.wallMs = object.wallMs ?? 0;
-    message.machine = object.machine ?? 0;
     message.isShort = object.isShort ?? false;
     return message;
   },
@@ -6108,7 +6069,6 @@ function createBaseCausalMark(): CausalMark {
     used: 0,
     keyLow: 0,
     keyHigh: 0,
-    cutoffs: [],
   };
 }
 
@@ -6140,9 +6100,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     }
     if (message.keyHigh !== 0) {
       writer.uint32(64).uint32(message.keyHigh);
-    }
-    for (const v of message.cutoffs) {
-      Cutoff.encode(v!, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -6232,14 +6189,6 @@ export const CausalMark: MessageFns<CausalMark> = {
             message.keyHigh = reader.uint32();
             continue;
           }
-          case 9: {
-            if (tag !== 74) {
-              break;
-            }
-
-            message.cutoffs.push(Cutoff.decode(reader, reader.uint32()));
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6268,74 +6217,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.used = object.used ?? 0;
     message.keyLow = object.keyLow ?? 0;
     message.keyHigh = object.keyHigh ?? 0;
-    message.cutoffs = object.cutoffs?.map((e) => Cutoff.fromPartial(e)) || [];
-    return message;
-  },
-};
-
-function createBaseCutoff(): Cutoff {
-  return { time: 0, numbers: [] };
-}
-
-export const Cutoff: MessageFns<Cutoff> = {
-  encode(message: Cutoff, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.time !== 0) {
-      writer.uint32(8).uint64(message.time);
-    }
-    for (const v of message.numbers) {
-      Seen.encode(v!, writer.uint32(18).fork()).join();
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): Cutoff {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseCutoff();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.time = longToNumber(reader.uint64());
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
-              break;
-            }
-
-            message.numbers.push(Seen.decode(reader, reader.uint32()));
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<Cutoff>): Cutoff {
-    return Cutoff.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<Cutoff>): Cutoff {
-    const message = createBaseCutoff();
-    message.time = object.time ?? 0;
-    message.numbers = object.numbers?.map((e) => Seen.fromPartial(e)) || [];
     return message;
   },
 };

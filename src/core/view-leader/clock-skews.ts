@@ -1,0 +1,40 @@
+import type { Ordinal } from '../common/ids.js';
+import type { Member } from '../view/view.js';
+
+/** Two servers then differ by less than the `TIME_ERROR` that causal namespaces tolerate. */
+const TOLERATED_MS = 2000;
+/** A heartbeat that was delayed looks like a clock that is behind, but not for this long. */
+const LASTING_MS = 3000;
+
+/** How far the wall clock of each server is ahead of the view leader's, by its heartbeats (TTL). */
+export class ClockSkews {
+  /** Only servers beyond the tolerance, with the times of the first and the last such heartbeat. */
+  private readonly skews = new Map<Ordinal, { aheadMs: number; firstMs: number; lastMs: number }>();
+
+  note(server: Ordinal, aheadMs: number, now: number): void {
+    const { firstMs = now } = this.skews.get(server) ?? {};
+    if (Math.abs(aheadMs) <= TOLERATED_MS) this.skews.delete(server);
+    else this.skews.set(server, { aheadMs, firstMs, lastMs: now });
+  }
+
+  /** Returns a lasting skew beyond the tolerance, ms, or 0. It is negative for a clock behind. */
+  of(server: Ordinal): number {
+    const skew = this.skews.get(server);
+    return skew !== undefined && skew.lastMs - skew.firstMs >= LASTING_MS ? skew.aheadMs : 0;
+  }
+}
+
+/** Names the server whose clock differs most; '' if all are synchronised. */
+export function skewWarning(all: readonly { member: Member; skewMs: number }[]): string {
+  const [worst, ...others] = all
+    .filter(({ skewMs }) => skewMs !== 0)
+    .toSorted((left, right) => Math.abs(right.skewMs) - Math.abs(left.skewMs));
+  if (worst === undefined) return '';
+  const { member, skewMs } = worst;
+  const how = `${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`;
+  const more = others.length > 0 ? ` (${others.length + 1} servers differ)` : '';
+  return (
+    `the clock of server ${member.ordinal} (${member.address}) is ${how} the view leader's` +
+    `${more}, so values may expire early or late: synchronise the clocks, for example with NTP`
+  );
+}
