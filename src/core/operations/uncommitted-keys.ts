@@ -5,6 +5,7 @@ import type { PreparedEntries } from '../replication/prepared-entries.js';
 
 /** State of a key after the prepared entries, against which later conditions are checked. */
 export interface PreparedKey {
+  /** 0 if the key is deleted. */
   readonly version: Version;
   readonly exists: boolean;
   readonly sequence: Sequence;
@@ -30,12 +31,12 @@ export class UncommittedKeys {
 
   private note({ kind, key, version, sequence, transaction }: Entry, commitPoint: Sequence): void {
     const { Set, Delete, Commit, Add } = EntryKind;
+    const set = (written: Key, exists: boolean): void =>
+      this.keys.set(written, { version: exists ? version : 0, exists, sequence }, commitPoint);
     if (kind === Set || kind === Delete || kind === Add) {
-      this.keys.set(key, { version, exists: kind !== Delete, sequence }, commitPoint);
+      set(key, kind !== Delete);
     } else if (kind === Commit && transaction !== null) {
-      for (const write of transaction.writes) {
-        this.keys.set(write.key, { version, exists: write.value !== null, sequence }, commitPoint);
-      }
+      for (const write of transaction.writes) set(write.key, write.value !== null);
     }
   }
 }
