@@ -44,7 +44,6 @@ import {
 import {
   type Completion,
   DamagedBucket,
-  LostVersion,
   type Outbox,
   type Outlook,
   type SelfMessage,
@@ -511,7 +510,7 @@ export class StorageServer implements ReplicationContext {
     const key = error?.key;
     const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
     const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
-    const why = error instanceof LostVersion ? `${what} ${error.message}` : lossOf(what);
+    const why = lossOf(what);
     if (isLogged)
       this.refuse(request, at, Code.AlreadyResolved, `the write took effect, but ${why}`);
     else this.refuse(request, at, Code.Damaged, why);
@@ -745,7 +744,7 @@ export class StorageServer implements ReplicationContext {
   noteDamage(error: unknown): Outlook {
     if (!(error instanceof DamagedBucket)) throw error;
     const repair = isCausalHalf(error.bucket) ? this.causal : this.repair;
-    const outlook = error instanceof LostVersion ? 'lost' : repair.onDamage(error);
+    const outlook = repair.onDamage(error);
     this.damage = { error, outlook };
     return outlook;
   }
