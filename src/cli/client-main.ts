@@ -27,6 +27,7 @@ import { addDataCommands } from './commands/data.js';
 import { addUpgradeCommands } from './commands/upgrade.js';
 import { addUserCommands } from './commands/users.js';
 import { CommandError, Exit, type Failure, failureOf } from './exit-code.js';
+import { withClusterFlags } from './advice.js';
 import { ALIASES } from './habits.js';
 import { groupHelp } from './help-groups.js';
 import {
@@ -266,7 +267,11 @@ function tell(
   const asked = /(?:^|\n)(?:-o\n?|--output[=\n])json(?:\n|$)/.test(argv.join('\n'));
   const isNamed = program.getOptionValueSource('output') === 'cli';
   const json = output === 'json' || asked || (!isNamed && process.env['KVS_OUTPUT'] === 'json');
-  new Output(program.name(), stdout, stderr, json).fail(failure);
+  const [message = '', hint = ''] = [failure.message, failure.hint].map((text) => {
+    // Usage errors repeat no argument, because it may be a secret.
+    return failure.code === 'USAGE' ? text : withClusterFlags(text, program);
+  });
+  new Output(program.name(), stdout, stderr, json).fail({ ...failure, message, hint });
 }
 
 /** Loads the library only when a command needs it, so that usage errors and help are fast. */

@@ -6,7 +6,7 @@ import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
-import type { ServerOptions } from '../server/server-process.js';
+import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { parseUrl } from '../transport/address.js';
 import {
   auditOptions,
@@ -16,8 +16,9 @@ import {
   runDaemon,
 } from './daemon.js';
 import { DEV_ADDRESS, type DevSettings, devSettings, startDev } from './dev.js';
-import { CommandError } from './exit-code.js';
+import { CommandError, failureOf } from './exit-code.js';
 import { groupHelp } from './help-groups.js';
+import { directoryInUse, recordLaunch } from './launch.js';
 import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
 
@@ -173,6 +174,7 @@ export function main(argv: string[]): Promise<number> {
     );
   addLocationOptions(program);
   groupHelp(program, HELP_GROUPS);
+  const launchOf = recordLaunch(program);
   return runDaemon<Settings | DevSettings>(program, argv, {
     settings: (options) => {
       const { listen, advertise, http, dataDir, scrubInterval } = options;
@@ -217,11 +219,19 @@ export function main(argv: string[]): Promise<number> {
       const server =
         'dev' in settings
           ? await startDev(settings, log)
-          : await (await import('../server/start.js')).startServer({ ...settings, log });
+          : await startMember({ ...settings, log, launch: launchOf(settings.leader) });
       // Set last, because Node.js compiles its own modules again once a flag has changed.
       setFlagsFromString(HEAP_GROWTH);
       return server;
     },
+  });
+}
+
+async function startMember(options: ServerOptions): Promise<RunningServer> {
+  const { startServer } = await import('../server/start.js');
+  return startServer(options).catch((error: unknown) => {
+    const { launch } = options;
+    throw launch && failureOf(error).code === 'IN_USE' ? directoryInUse(launch) : error;
   });
 }
 

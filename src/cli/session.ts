@@ -13,6 +13,9 @@ import { type ClusterUrl, parseUrl } from '../transport/address.js';
 import type { ClientIdentity } from '../transport/security/credentials.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
+import { shellLine } from '../core/common/advice.js';
+import { SOME_LEADER } from '../core/view/launch.js';
+import { withClusterFlags } from './advice.js';
 import { CommandError, Exit } from './exit-code.js';
 import { type Keys, keysIn } from './keys.js';
 import { Output, printable, type Terminal } from './output.js';
@@ -92,6 +95,12 @@ export class Session {
     const { stdout, stderr } = this.surroundings;
     const { output } = this.program.opts<GlobalOptions>();
     return new Output(this.program.name(), stdout, stderr, output === 'json', output === 'wide');
+  }
+
+  /** Completes the commands in a text of the view leader with the way to this cluster. */
+  advice(text: string): string {
+    const option = shellLine([`--leader=${this.url?.addresses ?? DEFAULT_LEADER}`]);
+    return withClusterFlags(text, this.program).replaceAll(SOME_LEADER, () => option);
   }
 
   get backupKeyFile(): string | undefined {

@@ -32,21 +32,31 @@ export function changeFields(change: ViewChangeStatus): Record<string, unknown> 
 
 /** Describes the progress of a view change. */
 export function changeLine(change: ViewChangeStatus): string {
-  if (change.phase === 'idle') return change.paused ? 'none; rebalancing is paused' : 'none';
+  const { phase, paused, cancelled, secondsLeft, waitsFor } = change;
+  if (phase === 'idle') return paused ? 'none; rebalancing is paused' : 'none';
+  const waits = waitsFor === '' ? '' : `; waits: ${waitsFor}`;
+  if (phase === 'blocked') return `waits: ${waitsFor || 'servers are down'}`;
+  // The counts are still those of the former change.
+  if (phase === 'waiting') return `planning${waits}`;
   const { replicasPlanned, replicasMoved, recordsPlanned, recordsMoved } = change;
+  const records = `${count(recordsMoved)} of ${plural(recordsPlanned, 'record')}`;
+  // A server that returns has its replicas, and needs only what it has missed.
+  if (replicasPlanned === 0) {
+    if (phase === 'dropping') return `finishing${waits}`;
+    return `catching up${recordsPlanned > 0 ? `, ${records}` : ''}${waits}`;
+  }
   // Replicas are handed over at the end, so the records show the progress until then.
   const share = Math.max(
     replicasMoved / Math.max(1, replicasPlanned),
     recordsMoved / Math.max(1, recordsPlanned),
   );
-  const { phase, cancelled, secondsLeft, waitsFor } = change;
   const replicas = `${count(replicasMoved)} of ${plural(replicasPlanned, 'replica')}`;
   return [
     `${cancelled ? 'going back' : phase} ${bar(share)} ${replicas} (${Math.floor(share * 100)} %)`,
-    `, ${count(recordsMoved)} of ${plural(recordsPlanned, 'record')}, ${size(change.bytesMoved)}`,
+    `, ${records}, ${size(change.bytesMoved)}`,
     `, ${(change.elapsedMs / 1000).toFixed(1)} s`,
     secondsLeft < 0 ? '' : `, ${secondsLeft.toFixed(0)} s left`,
-    waitsFor === '' ? '' : `; waits: ${waitsFor}`,
+    waits,
   ].join('');
 }
 
@@ -99,7 +109,7 @@ export async function follow(
   for (;;) {
     const text = await ask();
     if (text === null) break;
-    progress.update(() => text);
+    progress.update(() => session.advice(text));
     if (surroundings.interrupted.aborted) {
       session.exitCode = Exit.Interrupted;
       break;

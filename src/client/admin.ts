@@ -348,7 +348,8 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
     if (member === undefined) return [];
     const { id, ordinal, address, zone, machine, drained } = member;
     const held = { empty: isDrained(member), buckets, primaries, records: rest.records, bytes };
-    return { id, ordinal, address, zone, machine, state: stateOf(member.state), drained, ...held };
+    const state = rest.isSilent ? 'down' : stateOf(member.state);
+    return { id, ordinal, address, zone, machine, state, drained, ...held };
   });
   const {
     phase = 'idle',
@@ -370,7 +371,10 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
     underReplicated,
     unavailable,
     rebalance: phase === 'idle' ? null : { paused, replicasPlanned, replicasMoved },
-    warnings: brake === '' ? status.warnings : [brake, ...status.warnings],
+    warnings:
+      brake === '' || status.warnings.includes(brake)
+        ? status.warnings
+        : [brake, ...status.warnings],
   };
 }
 

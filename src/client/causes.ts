@@ -1,4 +1,5 @@
 import type { Result } from '../core/common/operation.js';
+import { shellLine } from '../core/common/advice.js';
 import { Code } from '../core/common/codes.js';
 import { isUp, type View } from '../core/view/view.js';
 
@@ -44,8 +45,9 @@ const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
     (address) => `connection refused at ${address}`,
-    'start the process there (for development: `kvs-server --dev`), or correct the address, ' +
-      'which may name view leaders and servers',
+    'start the process there, with the --data-dir that it had (a view leader: ' +
+      '`kvs-viewleader --listen ADDRESS`), or correct the address, which may name view leaders ' +
+      'and servers',
   ],
   [
     /ENOTFOUND|EAI_AGAIN/,
@@ -82,7 +84,11 @@ export function causeOf(details: string, address: string): Cause {
   // A server may report a failure to reach the view leader, which has another address.
   const refused = /ECONNREFUSED (\S+:\d+)/.exec(details)?.[1];
   const isRelayed = details.startsWith('view leader: ');
-  return { what: what(refused ?? (isRelayed ? 'the view leader' : address)), hint };
+  const listen = refused ?? (isRelayed ? 'HOST:PORT' : address);
+  return {
+    what: what(refused ?? (isRelayed ? 'the view leader' : address)),
+    hint: hint.replace('ADDRESS', () => shellLine([listen])),
+  };
 }
 
 /** Returns why a server refused an operation, with details from the view. */

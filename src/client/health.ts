@@ -4,6 +4,7 @@ import { poolsOf } from '../core/view/key-location.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import { isDrained, isUp, type Member, MemberState, type View } from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
+import { memberToWire } from '../wire/convert-view.js';
 import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { Trial } from './trial.js';
 
@@ -61,7 +62,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     backupMs: parameters.backupMs ?? 0,
     members: Array.from(view.members.values(), (member) => ({
       ...unknown,
-      member,
+      member: memberToWire(member),
       buckets: rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length,
       primaries: rows.filter(({ replicas }) => replicas[0] === member.ordinal).length,
       isUnreachable: false,
@@ -88,7 +89,9 @@ export function warningsOf(findings: HealthFindings): string[] {
   const { answer, trial, leaderProblem } = findings;
   const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
   // The problem of a store ends with its own advice.
-  const advice = answer.store?.problem ? '' : '; start the view leader again';
+  const advice = answer.store?.problem
+    ? ''
+    : '; start the view leader again, with the options and the data directory that it had';
   const leader = `${leaderProblem}; ${effect}no server can join, or take over from another one`;
   return [
     ...(leaderProblem === '' ? [] : [leader + advice]),
@@ -99,7 +102,7 @@ export function warningsOf(findings: HealthFindings): string[] {
   ];
 }
 
-export function isWell(findings: HealthFindings): boolean {
+export function isOk(findings: HealthFindings): boolean {
   return hasAll(findings) && warningsOf(findings).length === 0;
 }
 
@@ -143,7 +146,7 @@ export function healthOf(findings: HealthFindings): {
   if (closed > 0) return { level, text: `${plural(closed, 'bucket')} unavailable` };
   const readOnly = withoutWrites(findings);
   if (readOnly > 0) return { level, text: `${plural(readOnly, 'bucket')} without writes` };
-  if (isWell(findings)) return { level: 'good', text: 'well' };
+  if (isOk(findings)) return { level: 'good', text: 'ok' };
   const lack = hasAll(findings) ? 'warnings' : 'fewer servers or copies than wanted';
   return { level: 'warning', text: `serving, with ${lack}` };
 }

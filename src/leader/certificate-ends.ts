@@ -19,7 +19,7 @@ export function certificateWarnings(
     const day = new Date(endsMs).toISOString().slice(0, 10);
     warnings.push(`${what} ${endsMs > now ? 'ends' : 'ended'} on ${day}: ${remedy}`);
   };
-  const renew = 'create it again with `kvs-client cert create-node --force`';
+  const renew = 'create it again with `kvs-client cert create-node --force --certs-dir DIR`';
   for (const { file, endsMs } of own) {
     if (file === 'ca.crt') add('the CA of the cluster', endsMs, 'see `kvs-client cert --help`');
     else add("the view leader's certificate", endsMs, renew);

@@ -180,7 +180,7 @@ export function addNamespaces(page: MetricsPage, all: LeaderStatus['namespaces']
 
 function addMove(page: MetricsPage, status: LeaderStatus | null): void {
   const move = status?.viewChange ?? null;
-  const isActive = move?.phase === 'counting' || move?.phase === 'moving';
+  const isActive = ['blocked', 'counting', 'moving'].includes(move?.phase ?? '');
   const left = (planned: number, done: number): number =>
     isActive ? Math.max(0, planned - done) : 0;
   page.gauge('kvs_move_active', '1 while replicas are to be copied', move && Number(isActive));

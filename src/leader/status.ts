@@ -1,7 +1,7 @@
 import { seesAll, seesSize } from '../core/view/access.js';
 import { liveNamespaces } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
-import { HIDDEN_REASON } from '../core/view/visibility.js';
+import { HIDDEN_REASON, withoutLaunch } from '../core/view/visibility.js';
 import type { LeaderStatus } from '../core/view-leader/view-leader.js';
 import { memberToWire } from '../wire/convert-view.js';
 import { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
@@ -40,12 +40,12 @@ const SHOWN = {
     'upgrade',
   ],
   server: [
-    'member',
     'buckets',
     'primaries',
     'silentMs',
     'isUnreachable',
     'isSilent',
+    'mayRegister',
     'isRepairing',
     'unheardSecondaries',
   ],
@@ -66,7 +66,10 @@ export function statusFor(status: GetStatusResponse, view: View, user: string): 
     ...pick(status, SHOWN.cluster),
     partial: true,
     reason: HIDDEN_REASON,
-    members: members.map((one) => pick(one, SHOWN.server)),
+    members: members.map((one) => ({
+      ...pick(one, SHOWN.server),
+      member: one.member && withoutLaunch(one.member),
+    })),
     viewChange: viewChange && { ...pick(viewChange, SHOWN.change), secondsLeft: -1 },
     namespaces,
     records: namespaces.reduce((sum, { records }) => sum + records, 0),

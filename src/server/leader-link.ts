@@ -2,6 +2,7 @@ import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ErrorCode } from '../runtime/error-code.js';
+import { commandText } from '../core/common/advice.js';
 import type { ClockReading, ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
@@ -256,8 +257,9 @@ export class LeaderLink {
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
       const effect = this.members > 0 ? '; until it is back, no server can fail over or join' : '';
-      absence.report('info', what);
-      absence.report('warn', what + effect, WARN_MS);
+      const hint = code === UNNAMED && !this.registered ? listenHint(this.addresses) : '';
+      absence.report('info', what + hint);
+      absence.report('warn', what + effect + hint, WARN_MS);
     }
     const isGone = error.status === STATUS.UNAVAILABLE || error.status === STATUS.DEADLINE_EXCEEDED;
     const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
@@ -329,6 +331,12 @@ export class LeaderLink {
       again(why);
     });
   }
+}
+
+/** A view leader that runs, too, is out of reach of other machines unless it has `--listen`. */
+function listenHint([address = '']: readonly string[]): string {
+  const start = commandText('kvs-viewleader --listen', address);
+  return `; correct --leader, or start it with that address (its default is 127.0.0.1): ${start}`;
 }
 
 /** Returns the longest pause between two attempts to register. */

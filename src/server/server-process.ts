@@ -4,6 +4,7 @@ import { BUILD } from '../core/common/build.js';
 import { divideMemory } from '../core/common/cache-budget.js';
 import type { Ordinal } from '../core/common/ids.js';
 import { Shares } from '../core/common/shares.js';
+import type { Launch } from '../core/view/launch.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import { protocolOf, type View } from '../core/view/view.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
@@ -24,7 +25,7 @@ import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/secur
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { Rule } from '../transport/security/rules.js';
-import { viewToWire } from '../wire/convert-view.js';
+import { launchToWire, viewToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
@@ -56,6 +57,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   /** Present if the view leader runs in the same process. */
   readonly console?: HttpPages['console'];
   readonly dataDir: string;
+  readonly launch?: Launch | undefined;
   readonly zone: string;
   readonly machine: string;
   readonly weight: number;
@@ -260,6 +262,7 @@ export class ServerProcess {
         incarnation: identity.incarnation,
         start: this.startNumber,
         build: BUILD,
+        launch: this.options.launch && launchToWire(this.options.launch),
         clusterId: this.storage.identity.clusterId,
         ...this.viewKnown(known),
       }),

@@ -1,25 +1,31 @@
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { Right, type User } from '../core/view/access.js';
+import type { Launch } from '../core/view/launch.js';
 import { Mode } from '../core/view/namespace.js';
 import type { LogRow, Member, View, ViewChange, ViewDelta } from '../core/view/view.js';
 import { ChangePhase, MemberState, tableOf } from '../core/view/view.js';
 import { decoded, fromBinary, required, toBinary, WireError } from './binary.js';
 import * as wire from './gen/kvs/v1/view.js';
 
-export function memberToWire(member: Member): wire.Member {
-  return { ...member };
+export function memberToWire({ launch, ...member }: Member): wire.Member {
+  return { ...member, ...(launch && { launch: launchToWire(launch) }) };
+}
+
+export function launchToWire({ dataDir, options }: Launch): wire.Launch {
+  return { dataDir, options: [...options] };
 }
 
 export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
   if (state === undefined) throw new WireError(`a member has the unknown state ${member.state}`);
-  const { slowness, build, emptied, ...more } = member;
+  const { slowness, build, emptied, launch, ...more } = member;
   return {
     ...more,
     state,
     ...(slowness && { slowness }),
     ...(build && { build }),
     ...(emptied && { emptied }),
+    ...(launch && { launch }),
   };
 }
 

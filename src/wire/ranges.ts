@@ -6,6 +6,7 @@ import { KEPT_TTL, NO_TTL } from '../core/common/operation.js';
 import { MOST_NAMESPACES } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { MOST_USAGES } from '../core/common/shares.js';
+import { LAUNCH_LIMITS } from '../core/view/launch.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import { MOST_SLOW_AFTER_MS, MOST_STRIKES } from '../core/view/slow-members.js';
 import type { ENUMS, FIELDS, REQUESTS } from './gen/fields.js';
@@ -148,6 +149,10 @@ const VIEW = {
     shard: whole(0, LIMITS.servers),
     givenUp: EPOCH,
     certificate: NAME,
+  },
+  Launch: {
+    dataDir: size(0, LAUNCH_LIMITS.bytes),
+    options: many(LAUNCH_LIMITS.options, size(0, LAUNCH_LIMITS.bytes)),
   },
   Emptied: { lastWrite: NUMBER },
   Build: { name: ID, oldestProtocol: PROTOCOL, newestProtocol: PROTOCOL },

@@ -125,7 +125,9 @@ test('errors of the call have the exit codes of other commands', async () => {
   const refused = await call(['KeyValueService/Get', base64('refused')]);
   expect(refused).toMatchObject({ code: 5 });
   // The hint is part of the gRPC error, too, but is shown once.
-  expect(refused.stderr).toMatch(/: one replica; start [^;]+; `kvs-client status` names them\n$/);
+  expect(refused.stderr).toMatch(
+    /: one replica; start [^;]+; `kvs-client status --server \S+` names them\n$/,
+  );
   const forbidden = await call(['KeyValueService/Get', base64('forbidden')]);
   expect(forbidden.code).toBe(7);
   expect(forbidden.stderr).toMatch(/: NOT_ALLOWED: not yours; ask an [^;]+\n$/);

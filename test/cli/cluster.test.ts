@@ -195,7 +195,7 @@ describe('status', () => {
   test('has stable names for programs', async () => {
     const { stdout } = await kvsClient(['status', '-o', 'json'], { status });
     expect(JSON.parse(stdout)).toMatchObject({
-      well: false,
+      ok: false,
       epoch: 5,
       servers: 2,
       servers_up: 1,
@@ -207,7 +207,7 @@ describe('status', () => {
   });
 
   test.each([
-    [{ underReplicated: 0, members: status.members.slice(0, 1), warnings: [] }, 'well'],
+    [{ underReplicated: 0, members: status.members.slice(0, 1), warnings: [] }, 'ok'],
     [{ underReplicated: 0, members: status.members.slice(0, 1) }, 'serving, with warnings'],
     [{ unavailable: 1 }, '1 bucket unavailable'],
     [{ stalled: 1 }, '1 bucket without writes'],
@@ -215,7 +215,7 @@ describe('status', () => {
     [{ members: status.members.slice(1, 2) }, 'no server is up'],
   ])('%j', async (change, health) => {
     const { code, stdout } = await kvsClient(['status'], { status: { ...status, ...change } });
-    expect(code).toBe(/^(well|serving)/.test(health) ? 0 : 5);
+    expect(code).toBe(/^(ok|serving)/.test(health) ? 0 : 5);
     expect(stdout.split('\n')[1]).toBe(`health       ${health}`);
   });
 });

@@ -118,7 +118,7 @@ describe('daemons', () => {
     );
     const held = ['--data-dir', dataOf(first)];
     await new Watched('kvs-server', ...leader, ...ANY, ...held).refuses(
-      /IN_USE.*Nothing was changed/,
+      /IN_USE.*nothing was changed.*--data-dir/,
     );
     const view = ['--data-dir', dataOf(cluster.leader)];
     await new Watched('kvs-viewleader', ...ANY, ...view).refuses(/IN_USE/);

@@ -63,8 +63,8 @@ testIfPossible('the services of compose.yaml survive the loss of a machine', asy
     const env = { ...process.env, KVS_LEADER: `${leader},${hosts[1]}:7411`, KVS_TIMEOUT: '30s' };
     return spawnSync(process.execPath, argv, { env, encoding: 'utf8' }).stdout;
   };
-  const isWell = (): boolean => /"well":true.*"phase":"idle"/.test(client('status', '-o', 'json'));
-  await waitFor('a cluster without warnings', 60_000, isWell);
+  const isOk = (): boolean => /"ok":true.*"phase":"idle"/.test(client('status', '-o', 'json'));
+  await waitFor('a cluster without warnings', 60_000, isOk);
   const members = client('members', '-o', 'wide');
   for (const at of [1, 2, 3])
     expect(members).toMatch(new RegExp(` ${hosts[at - 1]}:7411 .* m${at} `));

@@ -14,7 +14,7 @@ test('certificates that end within 30 days, or have ended, are named with what t
     [1, now - DAY_MS],
     [2, now + 31 * DAY_MS],
   ]);
-  const remedy = 'create it again with `kvs-client cert create-node --force`';
+  const remedy = 'create it again with `kvs-client cert create-node --force --certs-dir DIR`';
   expect(certificateWarnings(own, servers, now)).toEqual([
     `the view leader's certificate ends on 2030-01-20: ${remedy}`,
     `the certificate of server 1 ended on 2030-01-09: ${remedy}`,

@@ -85,7 +85,10 @@ function addCaCommands(cert: Command, session: Session): void {
 function addIssueCommands(cert: Command, session: Session): void {
   issuing(cert.command('create-node'))
     .description('create the certificate of a view leader or server')
-    .argument('<host...>', 'names and IP addresses by which other processes reach the node')
+    .argument(
+      '[host...]',
+      'names and IP addresses by which other processes reach the node; default: those that it has',
+    )
     .addHelpText(
       'after',
       '\nExample:\n  $ kvs-client cert create-node db1.example.com 10.0.0.1 --ca kvs-certs ' +

@@ -45,5 +45,7 @@ async function wait(session: Session, wanted: number): Promise<void> {
 
 /** Counts the servers that are up and may hold data. */
 function serversIn({ members }: GetStatusResponse): number {
-  return members.filter(({ member }) => member?.state === MemberState.Up && !member.drained).length;
+  return members.filter(
+    ({ member, isSilent }) => member?.state === MemberState.Up && !member.drained && !isSilent,
+  ).length;
 }

@@ -13,6 +13,7 @@ import type {
   ViewChangeStatus,
 } from '../../wire/gen/kvs/v1/leader.js';
 import { addWaitCommand } from './rebalance-wait.js';
+import { warningLines } from '../advice.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { gather, parseSize, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
@@ -113,7 +114,9 @@ async function showRebalance(session: Session): Promise<void> {
     throw new CommandError('OLD_LEADER', 'the view leader does not say', '', Exit.Refused);
   }
   const eta = viewChange.secondsLeft < 0 ? null : viewChange.secondsLeft;
-  const rows = answer.members.filter(({ member }) => member?.state === MemberState.Up);
+  const rows = answer.members.filter(
+    ({ member, isSilent }) => member?.state === MemberState.Up && !isSilent,
+  );
   await session.output.result(
     {
       phase: viewChange.phase,
@@ -129,7 +132,7 @@ async function showRebalance(session: Session): Promise<void> {
       rate_bytes: viewChange.rateBytes,
       servers: rows.map(workFields),
     },
-    rebalanceScreen(session.output, answer, viewChange, eta, rows),
+    session.advice(rebalanceScreen(session.output, answer, viewChange, eta, rows)),
   );
 }
 
@@ -155,12 +158,16 @@ function rebalanceScreen(
     change.rateBytes === 0
       ? 'as fast as clients allow'
       : `${size(change.rateBytes)} per second each`;
-  const left = change.phase === 'idle' ? '' : eta === null ? 'unknown' : `${eta.toFixed(0)} s`;
+  const isBlocked = change.phase === 'blocked';
+  const warnings = change.waitsFor === '' ? [] : answer.warnings.flatMap(warningLines);
+  const left =
+    change.phase === 'idle' || isBlocked ? '' : eta === null ? 'unknown' : `${eta.toFixed(0)} s`;
   const lines = [
     `epoch     ${answer.epoch} (${answer.reason})`,
     `change    ${changeLine(change)}`,
     `rate      ${rate}${change.paused ? ', paused' : ''}`,
     ...(left === '' ? [] : [`time left ${left}`]),
+    ...warnings.map(([name = '', text]) => `${name.padEnd(9)} ${text}`),
     '',
   ];
   const head = ['SERVER', 'ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];

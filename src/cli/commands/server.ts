@@ -255,7 +255,14 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
     };
     if (preview !== undefined) {
       const held = `${id} has ${plural(buckets, 'replica')}`;
-      await showPreview(session, preview, fields, [held, ...lossLines(answer, options), '']);
+      const accept = `to accept that: \`kvs-client server remove ${id} --accept-data-loss\``;
+      const next = bucketsLost + older.length > 0 ? [session.advice(accept)] : [];
+      await showPreview(session, preview, fields, [
+        held,
+        ...lossLines(answer, options),
+        ...next,
+        '',
+      ]);
       return;
     }
     const lines = [

@@ -1,7 +1,10 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+
 import {
   type HealthFindings,
   healthOf,
-  isWell,
+  isOk,
+  memberStateOf,
   serversOf,
   servesAll,
   statusFrom,
@@ -12,12 +15,16 @@ import type { Trial } from '../../client/trial.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
+import { warningLines } from '../advice.js';
 import { Exit, failureOf } from '../exit-code.js';
 import { agoText, count, type Output, plural } from '../output.js';
 import type { Session } from '../session.js';
 import { changeFields, changeLine } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
 import { upgradeFields, upgradeLine } from './upgrade.js';
+
+/** Servers that run register with a new view leader within this many pauses of this length. */
+const REGISTRATION = { pauses: 10, ms: 200 } as const;
 
 interface Observed extends HealthFindings {
   /** True if the servers were not observed: `up` and `down` are those of the last known view. */
@@ -31,12 +38,12 @@ export async function showStatus(session: Session): Promise<void> {
   const isServing = servesAll(findings);
   if (!isServing) session.exitCode = Exit.Unavailable;
   const change = answer.viewChange;
-  const warnings = warningsOf(findings);
+  const warnings = warningsOf(findings).map((warning) => session.advice(warning));
   const backupAgeMs = Math.max(0, Date.now() - answer.backupMs);
   await session.output.result(
     {
       cluster_id: answer.clusterId,
-      well: isWell(findings),
+      ok: isOk(findings),
       serving: isServing,
       last_known_view: leaderProblem !== '',
       epoch: answer.epoch,
@@ -61,7 +68,7 @@ export async function showStatus(session: Session): Promise<void> {
       brake: answer.brake,
       warnings,
     },
-    screen(findings, warnings),
+    screen(session, findings, warnings),
     (text) => withColors(session.output, findings, text),
   );
 }
@@ -74,7 +81,7 @@ async function look(session: Session): Promise<Observed> {
   let leaderProblem = '';
   let trial: Trial | null = null;
   try {
-    answer = await surroundings.status(target);
+    answer = await statusOnceRegistered(session);
   } catch (error) {
     leaderProblem = leaderProblemIn(error);
     try {
@@ -86,15 +93,27 @@ async function look(session: Session): Promise<Observed> {
     isHearsay = silent === null;
     answer = statusFrom(trial.view, silent ?? new Set());
   }
-  const { up, down } = serversOf(answer);
-  if (trial === null && up > 0) {
+  if (trial === null && serversOf(answer).up > 0) {
     trial = await surroundings.tryBuckets(target).catch((error: unknown) => {
       const { code, message } = failureOf(error);
       if (code === 'WRONG_CLUSTER') throw error;
       return { ...NOTHING_SERVED, tried: answer.bucketCount, problems: [`${code}: ${message}`] };
     });
+    // The trial may have outlasted a failure or its end, which the first answer lacks.
+    if (trial.problems.length > 0 || answer.unavailable > 0) {
+      answer = await surroundings.status(target).catch(() => answer);
+    }
   }
-  return { answer, trial, leaderProblem, up, down, isHearsay };
+  return { answer, trial, leaderProblem, ...serversOf(answer), isHearsay };
+}
+
+/** Returns the status. Waits briefly for servers that a new view leader still expects. */
+async function statusOnceRegistered({ surroundings, target }: Session): Promise<GetStatusResponse> {
+  for (let left: number = REGISTRATION.pauses; ; left -= 1) {
+    const answer = await surroundings.status(target);
+    if (left === 0 || !answer.members.some(({ mayRegister }) => mayRegister)) return answer;
+    await sleep(REGISTRATION.ms);
+  }
 }
 
 /** Returns why the view leader does not answer. Throws other errors, such as its refusal. */
@@ -130,7 +149,7 @@ function withColors({ colors }: Output, findings: Observed, text: string): strin
   return text.replace(/(?<=^health +)\S.*/m, (health) => color(health));
 }
 
-function screen(findings: Observed, warnings: readonly string[]): string {
+function screen(session: Session, findings: Observed, warnings: readonly string[]): string {
   const { answer, trial, up, down, isHearsay } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const unavailable = withoutReads(findings);
@@ -138,14 +157,14 @@ function screen(findings: Observed, warnings: readonly string[]): string {
   const allBuckets = bucketCount * (1 + poolReplicas.length);
   const health = healthOf(findings);
   const change = answer.viewChange;
-  // The reason why a view change does not continue is a warning, too.
-  const waitsFor = answer.brake === '' ? (change?.waitsFor ?? '') : '';
+  const drained = answer.members.filter((one) => memberStateOf(one) === 'drained').length;
+  const servers = `${up} up${drained > 0 ? ` (${drained} drained)` : ''}, ${down} down`;
   const whose = answer.partial === true ? ' in the namespaces of this user' : '';
   const lines = [
     ['cluster', answer.clusterId],
     ['health', health.text],
     ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
-    ['servers', isHearsay ? `not known; ${up + down} in the view` : `${up} up, ${down} down`],
+    ['servers', isHearsay ? `not known; ${up + down} in the view` : servers],
     ...leaderLines(answer),
     ...(answer.upgrade === undefined ? [] : [['version', upgradeLine(answer.upgrade)]]),
     ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],
@@ -157,8 +176,8 @@ function screen(findings: Observed, warnings: readonly string[]): string {
     ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets, answer.stalled)]]),
     ['records', isLastKnown ? 'not known' : count(answer.records) + whose],
     ['last backup', answer.backupMs > 0 ? agoText(Date.now() - answer.backupMs) : 'none'],
-    ['view change', change === undefined ? 'not known' : changeLine({ ...change, waitsFor })],
-    ...warnings.map((warning) => ['warning', warning]),
+    ['view change', change === undefined ? 'not known' : session.advice(changeLine(change))],
+    ...warnings.flatMap(warningLines),
   ];
   return lines.map(([name = '', text = '']) => `${name.padEnd(12)} ${text}`).join('\n');
 }

@@ -8,10 +8,12 @@
 //   etcd.crt, etcd.key              of a member of that etcd, for its clients and its peers
 //   etcd-client.crt, etcd-client.key  of a view leader as its client
 import { X509Certificate, createPrivateKey } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { mkdir, readFile, readdir, rename, rm, writeFile } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 
+import { commandText } from '../../core/common/advice.js';
 import { MONITOR, ROOT } from '../../core/view/access.js';
 import { CommandError, Exit, badFile } from '../exit-code.js';
 import type { CertifiedKey, HostName } from './certificate.js';
@@ -90,8 +92,12 @@ export async function createNode(
   dir: string,
   options: IssueOptions = {},
 ): Promise<CertificateFile> {
-  const [first, ...rest] = hosts.map(hostName);
-  if (first === undefined) throw CommandError.usage('a HOST is missing', 'name at least one');
+  const [first, ...rest] = (hosts.length > 0 ? hosts : await hostsIn(dir)).map(hostName);
+  if (first === undefined)
+    throw CommandError.usage(
+      'a HOST is missing',
+      'name at least one, or to renew a certificate its directory with --certs-dir',
+    );
   return issue('node', dir, options, async (ca, expires) => {
     const { makeNode } = await import('./certificate.js');
     return makeNode(ca, [first, ...rest], expires);
@@ -222,24 +228,52 @@ async function readCa(dir: string): Promise<Ca> {
   const [bundle, key] = await Promise.all([textIn(path), textIn(keyPath)]);
   if (bundle === undefined || key === undefined) {
     const missing = bundle === undefined ? path : keyPath;
-    const hint = 'create a CA with `kvs-client cert create-ca`, or name its directory with --ca';
+    const hint = await whereCaIs(dir, bundle);
     throw new CommandError('FILE_NOT_FOUND', `there is no file ${missing}`, hint, Exit.Refused);
   }
+  const replaceCa = commandText('kvs-client cert create-ca --force --certs-dir', dir);
   const [newest] = certificatesIn(path, bundle);
   if (!isKeyOf(newest, key)) {
     throw badFile(
       `${keyPath} is not the ECDSA P-256 key of the first certificate in ${path}`,
-      'restore both files, or create a new CA with `kvs-client cert create-ca --force`',
+      `restore both files, or create a new CA with ${replaceCa}`,
     );
   }
   const caExpiresMs = Date.parse(newest.validTo);
   if (caExpiresMs <= Date.now()) {
-    throw badFile(
-      `the CA in ${path} has expired`,
-      'create a new one with `kvs-client cert create-ca --force`',
-    );
+    throw badFile(`the CA in ${path} has expired`, `create a new one with ${replaceCa}`);
   }
   return { bundle, ca: { certificate: newest.toString(), key }, caExpiresMs };
+}
+
+/**
+ * Returns the hint for a directory without the key of a CA. A cluster refuses the certificates of
+ * a second CA, so it looks for the first one nearby. `trusted`: `ca.crt` of the directory.
+ */
+async function whereCaIs(dir: string, trusted: string | undefined): Promise<string> {
+  const here = (await readdir('.').catch(() => [])).filter((name) => name !== ETCD_CA);
+  const ofClusters = [dir, join(dir, '..'), ...here].map((folder) => join(folder, 'ca'));
+  for (const folder of [...ofClusters, '.', ...here]) {
+    if (!existsSync(join(folder, 'ca.key'))) continue;
+    const bundle = await textIn(join(folder, 'ca.crt')).catch(() => undefined);
+    if (bundle?.includes(trusted ?? '') !== true) continue;
+    return `to use the CA in ${folder}, add ${commandText('--ca', folder)}`;
+  }
+  const name = "name the directory of the cluster's CA with --ca";
+  const create = commandText('kvs-client cert create-ca --certs-dir', dir);
+  return trusted === undefined ? `${name}; only if it has none yet: ${create}` : name;
+}
+
+/** Returns the names and addresses in the certificate of a node; none if there is none. */
+async function hostsIn(dir: string): Promise<string[]> {
+  const path = join(dir, 'node.crt');
+  const text = await textIn(path);
+  if (text === undefined) return [];
+  const [certificate] = certificatesIn(path, text);
+  const names = certificate.subjectAltName?.split(', ') ?? [];
+  const hosts = names.map((name) => name.slice(name.indexOf(':') + 1));
+  // The id of a server is bound to the common name, so that stays first.
+  return Array.from(new Set([described(path, certificate).name, ...hosts]));
 }
 
 function isKeyOf(certificate: X509Certificate, pem: string): boolean {

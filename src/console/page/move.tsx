@@ -9,6 +9,7 @@ import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './p
 
 const PHASES: Readonly<Record<string, string>> = {
   waiting: 'Planning',
+  blocked: 'Waiting',
   counting: 'Counting',
   moving: 'Moving',
   dropping: 'Deleting old copies',
@@ -41,11 +42,12 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   const { paused, phase, cancelled, waitsFor, number } = move;
   const runs = isMoving(cluster);
   const toggle = () => action.run(() => call('pause', { paused: !paused }).then(reload));
-  const waits = phase === 'moving' && waitsFor !== '';
+  const waits = phase === 'blocked' || (phase === 'moving' && waitsFor !== '');
   const moving = runs && cancelled ? 'Moving back' : (PHASES[phase] ?? 'Idle');
   const state = paused ? 'Paused' : waits ? 'Waiting' : moving;
   // While joins are gathered, the counts are still those of the former change.
   const hasCounts = number > 0 && phase !== 'waiting';
+  const hasWork = phase !== 'blocked' && move.replicasPlanned + move.recordsPlanned > 0;
   return (
     <Card
       title={
@@ -66,10 +68,12 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
       <Refused refusal={action.refusal} />
       {!runs && <Note>All data is where the placement policy wants it.</Note>}
       {hasCounts && <Why cluster={cluster} causes={causesOf(number, epochs)} />}
-      {hasCounts && (runs ? <Progress move={move} /> : <Result move={move} />)}
+      {hasCounts && runs && hasWork && <Progress move={move} />}
+      {hasCounts && !runs && <Result move={move} />}
       {runs && waitsFor !== '' && (
         <p class="waits">
-          <strong>The move waits.</strong> {capitalized(withNumbers(waitsFor, cluster.servers))}
+          <strong>The move waits.</strong>{' '}
+          {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll('`', '')}
         </p>
       )}
       {!isBrief && <Receivers cluster={cluster} />}

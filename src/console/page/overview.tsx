@@ -101,7 +101,7 @@ function Warning({ text }: { text: string }) {
   return (
     <li>
       <strong>{capitalized(problem)}</strong>
-      <Advice text={rest.replaceAll(/(?<!`)kvs-client [^;`]+/g, '`$&`')} />
+      <Advice text={rest} />
     </li>
   );
 }

@@ -182,7 +182,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     1,
     false,
     true,
-    'free space in the namespace, or raise its quota: `kvs-client namespace set NAME --max-size`',
+    'free space in it, or raise its quota: `kvs-client namespace set NAME --max-size SIZE`',
   ),
   [Code.Compacted]: row(
     'COMPACTED',

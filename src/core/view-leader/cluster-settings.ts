@@ -132,7 +132,8 @@ function floorOf(row: View['rows'][number], minInSync: number): number {
 function objectionTo(changed: ViewParameters, before: ViewParameters): OperatorRefusal | null {
   const { replicaCount, minInSync, policy } = changed;
   if (policy === 'shards' && replicaCount !== before.replicaCount) {
-    const hint = 'add servers to its shards, or change their number with kvs-client shards';
+    const hint =
+      'add servers to its shards, or change their number with `kvs-client shards reshard COUNT`';
     return cannot('NOT_WITH_SHARDS', `every server of a shard holds its data: ${hint}`);
   }
   if (replicaCount < 1 || replicaCount > LIMITS.replicas || minInSync < 1) {
@@ -141,7 +142,10 @@ function objectionTo(changed: ViewParameters, before: ViewParameters): OperatorR
   }
   if (minInSync <= replicaCount) return null;
   const what = `min-in-sync=${minInSync} is more than replicas=${replicaCount}`;
-  return cannot('INVALID', `${what}: no write could succeed; nothing was changed`);
+  const count = replicaCount === before.replicaCount ? minInSync : replicaCount;
+  const both = `\`kvs-client settings set replicas=${count} min-in-sync=${count}\``;
+  const hint = policy === 'shards' || count > LIMITS.replicas ? '' : `; to change both: ${both}`;
+  return cannot('INVALID', `${what}: no write could succeed; nothing was changed${hint}`);
 }
 
 /** The settings that differ, as the command line names them. */

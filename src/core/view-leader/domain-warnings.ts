@@ -105,13 +105,15 @@ function riskOf(view: View, row: LogRow, copies: number, most: number): Risk | n
 function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding): string {
   const hasShards = parameters.policy === 'shards';
   if (finding.isAvoidable && !hasShards) {
-    return 'a move that spreads them is not done: see kvs-client rebalance status';
+    return 'a move that spreads them is not done: see `kvs-client rebalance status`';
   }
   const where = kind === 'zone' ? 'in another zone' : 'on another machine';
-  const orMove = finding.isAvoidable ? ', or move one: kvs-client shards add-member' : '';
+  const orMove = finding.isAvoidable
+    ? ', or move one: `kvs-client shards add-member SHARD SERVER`'
+    : '';
   const andCopy = !hasShards && finding.copies < 3 ? ' and keep 3 replicas' : '';
   const orLower =
-    risk === 'stopped' ? ', or write with one copy: kvs-client settings set min-in-sync=1' : '';
+    risk === 'stopped' ? ', or write with one copy: `kvs-client settings set min-in-sync=1`' : '';
   return `have a server ${where}${andCopy}${orMove}${orLower}`;
 }
 

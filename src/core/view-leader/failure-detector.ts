@@ -223,8 +223,7 @@ export class FailureDetector {
     }
     const brake =
       `${vanished} of ${present} servers vanished at once, and no other server misses them: the ` +
-      'view leader may be cut off; nothing is changed until they are back or are missed; for one ' +
-      'that is gone for good: kvs-client server remove ID';
+      'view leader may be cut off; nothing is changed until they are back or are missed';
     // Servers without data can leave, because no bucket changes.
     const mayLeave = (server: Ordinal): boolean => leaving.has(server) || !hasData(server);
     return { down: away.filter(mayLeave), replaced: [], brake };

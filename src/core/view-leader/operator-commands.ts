@@ -89,7 +89,8 @@ export class OperatorCommands {
     const floors = this.draft.rows().map(({ floor }) => floor);
     const needed = floors.reduce((most, floor) => Math.max(most, floor), 0);
     if (servers >= needed) return null;
-    const have = `${when} there are ${servers}: add a server first`;
+    const lower = `\`kvs-client settings set min-in-sync=${servers}\``;
+    const have = `${when} there are ${servers}: add a server first, or accept fewer: ${lower}`;
     return cannot('TOO_FEW_SERVERS', `writes need ${needed} in-sync replicas; ${have}`);
   }
 
@@ -167,7 +168,7 @@ export class OperatorCommands {
     if (said.length > 0) this.draft.setParameters(changed, said.join('; '));
     if (cancel) this.cancel();
     // Plans again what was cancelled before.
-    if (resumes) this.leader.plan();
+    if (resumes || (paused === false && !cancel && this.draft.change.cancelled)) this.leader.plan();
     return { ok: true };
   }
 

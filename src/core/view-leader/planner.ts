@@ -176,7 +176,7 @@ function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string 
   if (!isPlanned && !table.some((set) => set.length === 2)) return '';
   return minInSync > 1
     ? 'with two copies, writes wait for a second one while a server is away; to keep writing at ' +
-        'once, with one copy: --min-in-sync 1, or kvs-client settings set min-in-sync=1'
+        'once, with one copy: kvs-client settings set min-in-sync=1'
     : 'with two copies, writes continue on one while a server is away, and are lost with its ' +
         'disk; to wait for a second copy: kvs-client settings set min-in-sync=2';
 }

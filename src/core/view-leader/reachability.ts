@@ -326,7 +326,7 @@ export class Reachability {
 }
 
 const RENEW =
-  'create its certificate again (`kvs-client cert create-node --force`), and copy it there';
+  'renew its certificate (`kvs-client cert create-node --force --certs-dir DIR`) and copy it there';
 const REMEDY = 'check its --advertise and --listen, and firewalls';
 
 function pauseOf({ isReached, failingMs, silenceMs, endedMs }: Contact): number {

@@ -42,6 +42,9 @@ export class RebalanceProgress {
   private readonly unpublished = new Set<Admission>();
   private hasAdvanced = true;
   private advancedMs = 0;
+  private tickedMs = Infinity;
+  /** Time for which the running change was paused or had no learner that was up. */
+  waitedMs = 0;
 
   constructor(private readonly draft: NextView) {}
 
@@ -66,6 +69,8 @@ export class RebalanceProgress {
   tick(now: number): void {
     const isDue = this.runs && this.draft.rows().some((row) => this.shouldAdvance(row));
     if (this.hasAdvanced || !isDue) this.advancedMs = now;
+    if (!isDue) this.waitedMs = this.runs ? this.waitedMs + Math.max(0, now - this.tickedMs) : 0;
+    this.tickedMs = now;
     if (!this.runs) this.pages.clear();
     this.hasAdvanced = false;
   }

@@ -2,6 +2,7 @@ import type { RefusalCode } from '../common/refusal-codes.js';
 import { BUILD, type Build, buildText, FIRST_PROTOCOL, protocolProblem } from '../common/build.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
+import type { Launch } from '../view/launch.js';
 import { LIMITS } from '../common/limits.js';
 import { candidates, type Member, type View } from '../view/view.js';
 
@@ -29,6 +30,7 @@ export interface Registrant extends FailureDomains {
   readonly viewAtMs?: number | undefined;
   /** Absent: the server speaks only the first protocol version. */
   readonly build?: Build | undefined;
+  readonly launch?: Launch | undefined;
 }
 
 export type RegisterAnswer =

@@ -92,7 +92,7 @@ export function drainObstacle(view: View, member: Member, report: Heartbeat | un
     if (mayHaveCausalWrites(view, member)) {
       return (
         `${who} is down, and may have causal writes that no other server has: start it; if it ` +
-        `is gone for good: kvs-client server remove ${ordinal} --accept-data-loss`
+        `is gone for good: \`kvs-client server remove ${ordinal} --accept-data-loss\``
       );
     }
     if (member.givenUp === 0 && report !== undefined && report.unproven.length > 0) {
@@ -135,14 +135,14 @@ export class ServerRemoval {
     if (member === undefined) return unknownServer(id);
     const { ordinal } = member;
     if (!dryRun && leader.isLive(ordinal)) {
-      const hint = 'stop it first, it hands its buckets over; or drain it';
+      const hint = `stop it first, or move its data away: \`kvs-client server drain ${ordinal}\``;
       return cannot('SERVER_IS_UP', `server ${id} is up; ${hint}`);
     }
     const live = draft
       .members()
       .filter((other) => other !== member && leader.isLive(other.ordinal));
     if (live.length === 0) {
-      return cannot('NO_SERVERS', 'no server is up that could take its place');
+      return cannot('NO_SERVERS', 'no server is up that could take its place; start one first');
     }
     const held = draft.rows().filter(({ replicas }) => replicas.includes(ordinal));
     const stranded = bucketsIn(held.filter((row) => this.isStranded(ordinal, row.replicas)));

@@ -1,4 +1,6 @@
 import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
+import { Account, type Observations } from './account/account.js';
+import { copiesWaitFor, NAMED, problemsOf } from './account/problems.js';
 import { domainWarnings } from './domain-warnings.js';
 import { drainObstacle } from './server-removal.js';
 import type { FailureDomains } from '../view/failure-domains.js';
@@ -6,12 +8,11 @@ import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
 import { type CommitStall, describeStall } from '../protocol/commit-stall.js';
-import type { BucketCount, DiskUse, Heartbeat, TransferCount } from '../protocol/messages.js';
+import type { BucketCount, DiskUse, TransferCount } from '../protocol/messages.js';
 import { sizeText } from '../common/size-text.js';
 import type { NamespaceSize } from '../protocol/namespace-sizes.js';
 import { namespaceNamed } from '../view/namespace.js';
-import { poolsOf, replicasWanted } from '../view/key-location.js';
-import { logOf, rowOf } from '../view/log-layout.js';
+import { poolsOf } from '../view/key-location.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
 import { tidied } from '../view/replica-set-changes.js';
 import {
@@ -24,11 +25,8 @@ import {
 } from '../view/slow-members.js';
 import {
   bucketsIn,
-  candidates,
   ChangePhase,
-  isDrained,
   isDraining,
-  isGivenUp,
   learnersOf,
   type Member,
   MemberState,
@@ -36,15 +34,10 @@ import {
   type View,
 } from '../view/view.js';
 
-/** Most servers that a warning names. */
-const NAMED = 5;
 /** Part of its quota from which a namespace has a warning. */
 const NEARLY_FULL = 0.8;
 /** A move without progress for this time has a warning, ms. */
 const STALLED_MS = 60_000;
-const UNFOUNDED =
-  'no server has registered, so there is no place for data: start servers, each with ' +
-  '--leader and the address of this view leader';
 
 export interface MemberStatus {
   readonly member: Member;
@@ -58,8 +51,10 @@ export interface MemberStatus {
   readonly silentMs: number;
   /** It sends heartbeats and cannot be reached. */
   readonly isUnreachable: boolean;
-  /** The view has it as up, but it sent no heartbeat for `--down-after`. */
+  /** The view has it as up, but it sent no heartbeat for `--down-after`, or none yet. */
   readonly isSilent: boolean;
+  /** It is silent, but the view leader has just started, and it still has time to register. */
+  readonly mayRegister: boolean;
   /** The other secondaries and learners of its logs from which it has received nothing lately. */
   readonly unheardSecondaries: Ordinal[];
   /** It is fetching damaged records from other replicas. */
@@ -75,7 +70,7 @@ export interface MemberStatus {
 }
 
 export interface ViewChangeStatus {
-  readonly phase: 'idle' | 'waiting' | 'counting' | 'moving' | 'dropping';
+  readonly phase: 'idle' | 'waiting' | 'blocked' | 'counting' | 'moving' | 'dropping';
   readonly number: Epoch;
   readonly cancelled: boolean;
   readonly replicasPlanned: number;
@@ -121,14 +116,13 @@ export interface LeaderStatus {
   readonly warnings: readonly string[];
 }
 
-export interface StatusInputs {
+export interface StatusInputs extends Observations {
   readonly now: number;
   readonly brake: string;
   /** Reason why nothing can be placed; '' when there is none. */
   readonly lacks: string;
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
-  readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
   /** True if servers will lose copies once their logs are split. */
   readonly defersDrops: boolean;
   /** Size of each bucket, as its primary has last reported it. */
@@ -138,53 +132,29 @@ export interface StatusInputs {
   readonly copiesChangedAt: ReadonlyMap<Ordinal, Epoch>;
   readonly change: RebalanceProgress;
   readonly wallMs: number;
-  readonly silentMs: (ordinal: Ordinal) => number;
-  readonly isUnreachable: (ordinal: Ordinal) => boolean;
   /** Warnings about unreachable servers and cut links, one sentence each. */
   readonly unreachable: readonly string[];
   /** Nearly full shares of the view leader's own resources. */
   readonly usages: readonly Usage[];
   /** Where the live view leaders run. */
   readonly viewLeaders: readonly FailureDomains[];
-  /** True when the server is up in the view, and sends heartbeats. */
-  readonly isLive: (ordinal: Ordinal) => boolean;
 }
 
 export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
   const { parameters } = view;
   const { replicaCount, bucketCount } = parameters;
-  const members = memberStatuses(view, inputs);
+  const account = new Account(view, inputs);
+  const members = memberStatuses(account, inputs);
   const records = members.reduce((sum, { primaryRecords }) => sum + primaryRecords, 0);
-  const wanted = replicasWanted(view);
-  const short = view.rows.filter(({ replicas, target }, bucket) => {
-    // A shard wants a replica per server. Other buckets lack replicas if servers are too few.
-    const most = parameters.policy === 'shards' ? target.length : Infinity;
-    return replicas.length < wanted(bucket, most);
-  });
-  const { isLive, isUnreachable, reports } = inputs;
-  const dead = view.rows.filter(({ replicas }) => {
-    return !replicas.some((server) => isLive(server) || isUnreachable(server));
-  });
-  // A server that has not compared its log since it started serves nothing yet.
-  const closed = view.rows.filter(({ replicas }, bucket) => {
-    const log = logOf(bucket, view);
-    return !replicas.some((one) => isLive(one) && !reports.get(one)?.unverified.includes(log));
-  });
   const { brake } = inputs;
   const stalls = commitStalls(view, inputs);
   const warnings = [
+    ...problemsOf(account, inputs.lacks),
     brake,
-    inputs.lacks,
-    view.members.size === 0 ? UNFOUNDED : '',
-    dead.length > 0 ? withoutReplica(dead, view) : '',
-    ...comparisons(view, inputs),
-    ...floorWarnings(view),
     ...stalls.map(([server, stall]) => describeStall(server, stall)),
-    silentServers(view, inputs),
-    short.length > 0 ? tooFewServers(short.length, view) : '',
     ...inputs.unreachable,
     ...slowServers(view),
-    stalledMove(view, inputs),
+    stalledMove(account, inputs),
     ...fullDisks(view, inputs),
     ...fullNamespaces(view, inputs),
     ...fullShares(view, inputs),
@@ -205,41 +175,13 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     records,
     namespaces: inputs.namespaces,
     backupMs: parameters.backupMs ?? 0,
-    underReplicated: short.length,
-    unavailable: closed.length,
+    underReplicated: bucketsIn(account.short),
+    unavailable: bucketsIn(account.logsThatAre('dead', 'closed')),
     stalled: stalls.reduce((sum, [, { buckets }]) => sum + buckets.length, 0),
-    viewChange: viewChange(view, inputs),
+    viewChange: viewChange(account, inputs),
     brake,
     warnings,
   };
-}
-
-/** Warns of buckets that take no writes, or take them with too few copies (D2). */
-function floorWarnings({ rows, parameters, members }: View): string[] {
-  const { minInSync } = parameters;
-  const missing = (some: View['rows']): string => {
-    const learners = Array.from(new Set(some.flatMap((row) => learnersOf(row))));
-    const away = learners.filter((server) => members.get(server)?.state !== MemberState.Up);
-    if (away.length < learners.length) return 'a copy is being made';
-    if (away.length === 0) return 'add a server';
-    const named = away.map((server) => `${server} (${members.get(server)?.id})`);
-    return `bring back server ${named.join(', ')}, or add another`;
-  };
-  const closed = rows.filter(({ replicas, floor }) => replicas.length < floor);
-  const lowered = rows.filter(({ replicas, floor }) => {
-    return floor < minInSync && replicas.length < minInSync;
-  });
-  const least = Math.min(...lowered.map(({ replicas }) => replicas.length));
-  return [
-    closed.length === 0
-      ? ''
-      : `${closed.length} buckets take no writes: too few in-sync replicas; ${missing(closed)}; ` +
-        'after --degrade-after without it, or when it is removed, the others continue alone',
-    lowered.length === 0
-      ? ''
-      : `${lowered.length} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +
-        `${least} instead of ${minInSync}; losing a server may lose writes; ${missing(lowered)}`,
-  ];
 }
 
 /** Returns the stalls that live servers report, for the buckets that they still lead (U4). */
@@ -249,33 +191,6 @@ function commitStalls({ rows }: View, { reports, isLive }: StatusInputs): [Ordin
     const buckets = stall.buckets.filter((bucket) => rows[bucket]?.replicas[0] === server);
     return buckets.length === 0 ? [] : [[server, { ...stall, buckets }]];
   });
-}
-
-/** Names the absent servers that buckets wait for, and what to do. */
-function withoutReplica(rows: View['rows'], view: View): string {
-  const servers = new Set(rows.flatMap(({ replicas }) => replicas));
-  return `${rows.length} buckets have no live replica: ${startOrRemove(servers, view)}`;
-}
-
-/** Names servers that hold data, or should, and send no heartbeats: since when, and what to do. */
-function silentServers(view: View, { isLive, isUnreachable, silentMs }: StatusInputs): string {
-  const holders = new Set(
-    Array.from(view.logs.values()).flatMap(({ replicas, target }) => [...replicas, ...target]),
-  );
-  const silent = Array.from(view.members.values()).filter((member) => {
-    const { ordinal, state } = member;
-    if (state === MemberState.Replaced || isLive(ordinal) || isUnreachable(ordinal)) return false;
-    return holders.has(ordinal) || !isDrained(member);
-  });
-  if (silent.length === 0) return '';
-  const named = silent.slice(0, NAMED).map(({ ordinal }) => {
-    const seconds = Math.round(silentMs(ordinal) / 1000);
-    // A view leader that has just started does not know since when.
-    return `server ${ordinal}${seconds > 0 ? ` for ${seconds} s` : ''}`;
-  });
-  const more = silent.length > NAMED ? ` and ${silent.length - NAMED} more` : '';
-  const ordinals = new Set(silent.map(({ ordinal }) => ordinal));
-  return `no heartbeat from ${named.join(', ')}${more}: ${startOrRemove(ordinals, view)}`;
 }
 
 /** Names slow servers, the evidence, and the effect (H2). */
@@ -291,64 +206,23 @@ function slowServers({ members, rows }: View): string[] {
     const end = `it counts as healthy when it has kept up for ${probationMs(slowness) / 1000} s`;
     const hint =
       'check its disk, CPU and network; if it is only far away, and writes should wait for it: ' +
-      'kvs-client settings set slow-after=off';
+      '`kvs-client settings set slow-after=off`';
     return [`${describeSlow(member, slowness)}; ${effect}; ${end}; ${hint}`];
   });
 }
 
 /** Warns of a move that makes no progress, whatever the cause (M1). */
-function stalledMove(view: View, inputs: StatusInputs): string {
+function stalledMove(account: Account, inputs: StatusInputs): string {
   const stalledMs = inputs.change.stalledMs(inputs.now);
   if (stalledMs < STALLED_MS) return '';
-  const rows = Array.from(view.logs.values());
+  const { view, learning: rows } = account;
   const learners = Array.from(new Set(rows.flatMap((row) => awaitedLearners(view, row))));
   // Servers that are down have a warning of their own.
-  const named = learners.filter(inputs.isLive).slice(0, NAMED).join(', ');
+  const named = learners.filter(account.isUp).slice(0, NAMED).join(', ');
   if (named === '') return '';
   const seconds = Math.round(stalledMs / 1000);
   const what = `the copy to server ${named} has made no progress for ${seconds} s`;
-  return `${what}: ${obstacle(view, inputs) || 'check its log, disk and network'}`;
-}
-
-/** Warns of fewer servers than wanted replicas, because waiting does not help. */
-function tooFewServers(buckets: number, view: View): string {
-  const { policy, replicaCount } = view.parameters;
-  const servers = candidates(Array.from(view.members.values())).length;
-  const wanted = Math.max(...poolsOf(view).map((pool) => pool.replicaCount));
-  if (policy === 'shards' || servers >= wanted) return '';
-  const lower = `kvs-client settings set replicas=${servers}`;
-  const orLower =
-    wanted === replicaCount && servers > 0 ? `, or want fewer replicas: ${lower}` : '';
-  const what = `${buckets} buckets have fewer replicas than the ${wanted} wanted`;
-  const why = `the cluster has ${servers} server${servers === 1 ? '' : 's'}`;
-  return `${what}, because ${why}; start ${wanted - servers} more${orLower}`;
-}
-
-/** Names restarted servers that wait for absent ones to compare their logs with. */
-function comparisons(view: View, { reports, isLive }: StatusInputs): string[] {
-  return Array.from(reports).flatMap(([server, { unverified }]) => {
-    const mates = unverified.flatMap((log) => {
-      const row = rowOf(view, log);
-      if (row === undefined) return [];
-      // A server that is the only replica compares its log with the learners.
-      return row.replicas.length > 1 ? row.replicas : learnersOf(row);
-    });
-    const isAway = (mate: Ordinal): boolean =>
-      mate !== server && !isLive(mate) && !isGivenUp(view, mate);
-    const away = new Set(mates.filter(isAway));
-    if (away.size === 0 || !isLive(server)) return [];
-    const id = view.members.get(server)?.id ?? '';
-    const what = `server ${id} started again, and waits to compare its log with others`;
-    return [`${what}: ${startOrRemove(away, view)}`];
-  });
-}
-
-function startOrRemove(servers: ReadonlySet<Ordinal>, { members }: View): string {
-  const ordered = Array.from(servers).toSorted((left, right) => left - right);
-  const all = ordered.map((server) => members.get(server)?.id ?? String(server));
-  const more = all.length > NAMED ? ` and ${all.length - NAMED} more` : '';
-  const start = `start server ${all.slice(0, NAMED).join(', ')}${more}`;
-  return `${start}; for one that is gone for good: kvs-client server remove ID --dry-run`;
+  return `${what}: ${obstacle(account, inputs) || 'check its log, disk and network'}`;
 }
 
 /** Names servers that have no room for more data, and the effect on their buckets. */
@@ -374,7 +248,8 @@ function fullNamespaces(view: View, { namespaces }: StatusInputs): string[] {
         : `is full (${use}): it accepts only deletes`;
     const isOrdered = namespaceNamed(view, name)?.history !== undefined;
     const free = isOrdered ? 'delete keys and then compact its history' : 'delete keys';
-    const raise = `kvs-client namespace set ${name} --max-size SIZE`;
+    const twice = Math.ceil((2 * Math.max(bytes, maxBytes)) / 2 ** 20);
+    const raise = `\`kvs-client namespace set ${name} --max-size ${twice}MiB\``;
     return [`namespace ${name} ${what}; ${free}, or raise the quota: ${raise}`];
   });
 }
@@ -424,7 +299,7 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
   ]);
 }
 
-function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
+function memberStatuses({ view, isUp }: Account, inputs: StatusInputs): MemberStatus[] {
   const logs = Array.from(view.logs.values());
   const { reports, silentMs, isUnreachable, isLive, change } = inputs;
   const vectors = change.vectors(reports);
@@ -441,7 +316,8 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       primaryRecords: recordsLedBy(ordinal, view, inputs) ?? report?.primaryRecords ?? 0,
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
-      isSilent: state === MemberState.Up && !isLive(ordinal),
+      isSilent: state === MemberState.Up && !isUp(ordinal),
+      mayRegister: isLive(ordinal) && !isUp(ordinal),
       unheardSecondaries: otherSecondaries(view, ordinal).filter(
         (other) => !report?.heard.includes(other),
       ),
@@ -527,22 +403,23 @@ function work(
 }
 
 /** Reason why nothing moves; '' when there is none. */
-function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs): string {
-  const learning = view.rows.filter((row) => awaitedLearners(view, row).length > 0);
-  if (brake !== '') return brake;
-  if (learning.length === 0) return waiting ? 'joins are gathered' : '';
+function obstacle(account: Account, { waiting, change, reports }: StatusInputs): string {
+  const { view, learning } = account;
+  const joins = account.missing.length === 0 ? 'joins are gathered' : 'servers are missing';
+  if (learning.length === 0) return waiting ? joins : '';
+  const down = copiesWaitFor(account);
+  if (!learning.some(account.canCopy)) return down;
   const moves = learning.filter(onlyMoves);
   if (view.parameters.rebalancePaused && moves.length > 0) {
-    return `rebalancing is paused: ${moves.length} buckets stay where they are`;
+    const what = `rebalancing is paused: ${bucketsIn(moves)} buckets stay where they are`;
+    return `${what}; to continue: \`kvs-client rebalance resume\``;
   }
   if (view.change.phase === ChangePhase.Prime) {
     const who = Array.from(change.uncounted(reports));
     if (who.length > 0)
       return `it waits until servers have counted what to send: ${who.join(', ')}`;
   }
-  const isDown = (server: Ordinal): boolean => view.members.get(server)?.state !== MemberState.Up;
-  const down = new Set(learning.flatMap((row) => learnersOf(row).filter(isDown)));
-  if (down.size > 0) return `servers are down: ${Array.from(down).join(', ')}`;
+  if (down !== '') return down;
   const slow = learning.flatMap((row) =>
     learnersOf(row).filter((one) => isHeldBack(view, row, one)),
   );
@@ -553,11 +430,12 @@ function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs)
   return '';
 }
 
-function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
+function viewChange(account: Account, inputs: StatusInputs): ViewChangeStatus {
+  const { view, learning } = account;
   const { reports, waiting, wallMs } = inputs;
   const { change, parameters } = view;
   const { counts } = inputs.change;
-  const missing = view.rows.some((row) => awaitedLearners(view, row).length > 0);
+  const missing = learning.length > 0;
   const vectors = Array.from(inputs.change.vectors(reports).values()).flat();
   const sum = (of: (count: TransferCount) => number): number =>
     missing ? vectors.reduce((all, count) => all + of(count), 0) : 0;
@@ -575,14 +453,15 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
     replicasLeast: change.replicasLeast,
     elapsedMs: change.number === 0 ? 0 : Math.round(elapsedMs),
     stalledMs: inputs.change.stalledMs(inputs.now),
-    waitsFor: obstacle(view, inputs) || drainsWaitFor(view, inputs, missing),
+    waitsFor: obstacle(account, inputs) || drainsWaitFor(view, inputs, missing),
     paused: parameters.rebalancePaused,
     rateBytes: parameters.rebalanceRateBytes,
   };
-  const counting = change.phase === ChangePhase.Prime;
+  const active = change.phase === ChangePhase.Prime ? 'counting' : 'moving';
   const rest = waiting ? 'waiting' : isDropping(view, inputs) ? 'dropping' : 'idle';
-  const phase = missing ? (counting ? 'counting' : 'moving') : rest;
-  return { ...status, phase, secondsLeft: missing ? secondsLeft(status) : 0 };
+  const phase = missing ? (learning.some(account.canCopy) ? active : 'blocked') : rest;
+  const worked = { ...status, elapsedMs: Math.max(0, status.elapsedMs - inputs.change.waitedMs) };
+  return { ...status, phase, secondsLeft: missing ? secondsLeft(worked) : 0 };
 }
 
 /** `isMoving`: copies are being made, which is progress and not a wait. */

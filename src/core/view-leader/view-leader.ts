@@ -229,6 +229,7 @@ export class ViewLeader {
       weight,
       incarnation,
       ...(build && { build }),
+      ...(request.launch && { launch: request.launch }),
     };
     const bound = certificate ?? known?.certificate ?? '';
     let slowness = known?.slowness;
@@ -419,6 +420,10 @@ export class ViewLeader {
       silentMs: (ordinal) =>
         Math.min(this.detector.silentMs(ordinal, now), this.reachability.silentMs(ordinal, now)),
       isLive: this.isLive,
+      isHeard: (ordinal) => this.starts.has(ordinal) || this.reports.has(ordinal),
+      replacedInMs: (ordinal) => this.replacedInMs(ordinal, now),
+      degradedInMs: (log) => this.floors.degradedInMs(log, now),
+      tryRemoval: (id) => this.operator.remove(id, false, true),
       isUnreachable: (ordinal) => this.reachability.lost.has(ordinal),
       unreachable: this.reachability.warnings(now),
       usages: this.outerUsages(),
@@ -633,16 +638,32 @@ export class ViewLeader {
     });
   }
 
+  /** Returns a test of whether a server that is up could take copies in the place of another. */
+  private replaceability(): (server: Ordinal) => boolean {
+    const { draft } = this;
+    const [all, rows] = [draft.candidates(), draft.rows()];
+    return (server) => {
+      const others = draft.parameters.policy === 'shards' ? this.shards.substitutesOf(server) : all;
+      const up = others.map(({ ordinal }) => ordinal).filter(draft.isUp);
+      return isReplaceable(rows, server, new Set(up));
+    };
+  }
+
+  /** Time until `detect` replaces the server; Infinity if it would not as things are. */
+  private replacedInMs(server: Ordinal, now: number): number {
+    const isDown = this.draft.member(server)?.state === MemberState.Down;
+    if (!isDown || this.brake !== '' || !this.replaceability()(server)) return Infinity;
+    const downMs = this.detector.downForMs(server, now);
+    const { settings, floors } = this;
+    return Math.min(settings.replaceAfterMs - downMs, floors.overdueInMs(server, downMs, now));
+  }
+
   private replace(servers: ReadonlySet<Ordinal>, now: number): void {
     if (servers.size === 0) return;
     const { draft } = this;
-    const all = draft.candidates();
-    const hasShards = draft.parameters.policy === 'shards';
-    const rows = draft.rows();
+    const canReplace = this.replaceability();
     for (const server of servers) {
-      const others = hasShards ? this.shards.substitutesOf(server) : all;
-      const up = others.map(({ ordinal }) => ordinal).filter(draft.isUp);
-      if (!isReplaceable(rows, server, new Set(up))) continue;
+      if (!canReplace(server)) continue;
       if (draft.holders().has(server)) draft.markFault();
       this.setState(server, MemberState.Replaced, `server ${server} is replaced`);
       this.planner.planAt(now);

@@ -56,6 +56,22 @@ export class WriteFloors {
       .filter((one) => draft.member(one)?.state === MemberState.Down && downForMs(one) >= waitMs);
   }
 
+  /** Time until `overdue` returns a server that has been down for `downMs`, or Infinity. */
+  overdueInMs(server: Ordinal, downMs: number, now: number): number {
+    const waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
+    let firstMs = Infinity;
+    for (const [log, sinceMs] of this.waitingMs) {
+      const row = this.draft.row(log);
+      if (row && learnersOf(row).includes(server)) firstMs = Math.min(firstMs, sinceMs);
+    }
+    return Math.max(firstMs + waitMs / 3 - now, waitMs - downMs);
+  }
+
+  /** Time until the floor of the log falls, or Infinity. */
+  degradedInMs(log: LogId, now: number): number {
+    return (this.shortMs.get(log) ?? Infinity) + this.degradeAfterMs - now;
+  }
+
   /** Starts the waiting again, because it is not clear now if servers are gone. */
   restart(): void {
     this.shortMs.clear();

@@ -8,8 +8,13 @@ const ITEM = String.raw`${NAME}(?: \([^()]*\))?`;
 /** Words that show that a number after a comma is a count. */
 const COUNTED = '(?! (?:more|of|buckets?|replicas?|records?|s|ms)\\b)';
 const LIST = `${ITEM}(?:(?:, | and )(?=${NAME}${COUNTED})${ITEM})*`;
+/** Commands stay as they are. */
+const COMMAND = /`[^`]*`/g;
 /** `server 3`, `servers 1 and 2`, and at the end of a text `servers are down: 1, 2`. */
-const MENTIONS = new RegExp(String.raw`\bservers? (?:${LIST}|[a-z ]+: ${LIST}$)`, 'g');
+const MENTIONS = new RegExp(
+  String.raw`${COMMAND.source}|\bservers? (?:${LIST}|[a-z ]+: ${LIST}$)`,
+  'g',
+);
 const ITEMS = new RegExp(String.raw`(${NAME})(?: \(([^()]*)\))?`, 'g');
 
 /**
@@ -17,7 +22,12 @@ const ITEMS = new RegExp(String.raw`(${NAME})(?: \(([^()]*)\))?`, 'g');
  * `server 3 (10.0.0.3:7401) is down`. An address that the text already has is not added again.
  */
 export function withAddresses(text: string, members: View['members']): string {
-  const words = new Set(text.split(/[\s(),;]+/).map((word) => word.replace(/:$/, '')));
+  const words = new Set(
+    text
+      .replace(COMMAND, '')
+      .split(/[\s(),;]+/)
+      .map((word) => word.replace(/:$/, '')),
+  );
   const named = new Set<Member>();
   const withAddress = (item: string, name: string, note: string | undefined): string => {
     const member =
@@ -27,5 +37,7 @@ export function withAddresses(text: string, members: View['members']): string {
     if (named.size > MOST || words.has(member.address)) return item;
     return `${name} (${note === undefined ? '' : `${note}, `}${member.address})`;
   };
-  return text.replace(MENTIONS, (mention) => mention.replace(ITEMS, withAddress));
+  return text.replace(MENTIONS, (mention) =>
+    mention.startsWith('`') ? mention : mention.replace(ITEMS, withAddress),
+  );
 }

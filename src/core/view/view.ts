@@ -2,6 +2,7 @@ import { type Build, FIRST_PROTOCOL } from '../common/build.js';
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { Users } from './access.js';
 import type { FailureDomains } from './failure-domains.js';
+import type { Launch } from './launch.js';
 import type { Namespace } from './namespace.js';
 
 /** The numbers are those of `MemberState` on the wire. */
@@ -35,6 +36,8 @@ export interface Member extends FailureDomains {
   readonly slowness?: Slowness | undefined;
   /** The build with which the server registered last. */
   readonly build?: Build | undefined;
+  /** How the server was started last. Tenants do not see it. */
+  readonly launch?: Launch | undefined;
 }
 
 /** The last time that a server was found slow (H2): see `view/slow-members.ts`. */

@@ -14,6 +14,7 @@ export function viewFor(view: View, user: string): View {
   return {
     ...view,
     parameters: asPartial(view.parameters),
+    members: new Map(Array.from(view.members, ([server, one]) => [server, withoutLaunch(one)])),
     change: withoutSizes(view.change),
     namespaces: new Map(Array.from(view.namespaces, ([number, space]) => [number, shown(space)])),
     users: new Map(),
@@ -26,7 +27,8 @@ export function deltaFor(delta: ViewDelta, isTenant: boolean): ViewDelta {
   if (!isTenant) return { ...delta, users: null };
   const parameters = delta.parameters && asPartial(delta.parameters);
   const change = delta.change && withoutSizes(delta.change);
-  return { ...delta, parameters, change, namespaces: null, users: null, reason: HIDDEN_REASON };
+  const shown = { parameters, change, members: delta.members.map(withoutLaunch) };
+  return { ...delta, ...shown, namespaces: null, users: null, reason: HIDDEN_REASON };
 }
 
 /** True if the client needs all of `view`, because `deltaFor` omits a change that it may see. */
@@ -46,6 +48,12 @@ export function needsView(before: View, view: View, user: string): boolean {
 /** Keeps what a handle needs after a revocation: where to send requests, and whether to end. */
 function hidden({ number, mode, replicas, pool, deleted }: Namespace): Namespace {
   return { number, name: '', mode, ttlMs: 0, replicas, pool, deleted };
+}
+
+/** Removes the paths and options of a server. */
+export function withoutLaunch<T extends { launch?: unknown }>(member: T): Omit<T, 'launch'> {
+  const { launch: _, ...shown } = member;
+  return shown;
 }
 
 function asPartial(parameters: ViewParameters): ViewParameters {

@@ -167,11 +167,7 @@ export class LeaderProcess implements ElectionOutbox {
   /** True if the view leader receives the server's heartbeats. */
   hears(server: Ordinal): boolean {
     const machine = this.election.tenure?.leader;
-    if (machine === undefined) return false;
-    const { members } = machine.status(this.processClock.monotonicMs());
-    return members.some(({ member, isSilent }) => {
-      return member.ordinal === server && isUp(machine.view, server) && !isSilent;
-    });
+    return machine !== undefined && isUp(machine.view, server) && machine.isLive(server);
   }
 
   /** An operator changes settings, if the change is valid. */

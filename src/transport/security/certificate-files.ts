@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
 
+import { commandText } from '../../core/common/advice.js';
 import { clock } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { type Chain, endOf, pathToRoot } from './chain.js';
@@ -187,7 +188,9 @@ export class CertificateFiles {
   /** Returns the path to the root. Throws if every other process would refuse the certificates. */
   private ownPath(chain: Chain, trusted: Chain): Chain {
     const file = `${this.own}.crt`;
-    const renew = `create it again with \`kvs-client cert create-${this.kind} --force\``;
+    const whose = this.kind === 'node' ? [] : [this.own.slice('client.'.length)];
+    const words = [`create-${this.kind}`, ...whose, '--force', '--certs-dir', this.directory];
+    const renew = `create it again with ${commandText('kvs-client cert', ...words)}`;
     const own = chain[0]!;
     const path = pathToRoot(chain, trusted);
     const expired = (path ?? [own]).find((one) => endOf([one]) <= clock.wallMs());

@@ -55,7 +55,7 @@ function check(pem: Partial<Pem>): void {
   if (cert === undefined) return;
   const own = firstIn('cert', cert);
   if (endOf([own]) <= clock.wallMs()) {
-    const hint = 'create it again with `kvs-client cert create-client --force`';
+    const hint = 'create it again with `kvs-client cert create-client NAME --force`';
     throw unusable(`tls.cert expired on ${own.validTo}`, hint);
   }
   try {

@@ -247,6 +247,11 @@ export const FIELDS = {
     pinned: [13, 'bool'],
     build: [14, 'Build'],
     emptied: [15, 'Emptied'],
+    launch: [30, 'Launch'],
+  },
+  Launch: {
+    dataDir: [1, 'string'],
+    options: [2, 'string', 'repeated'],
   },
   Emptied: {
     lastWrite: [1, 'uint64'],
@@ -733,6 +738,7 @@ export const FIELDS = {
     start: [9, 'uint64'],
     machine: [10, 'string'],
     build: [11, 'Build'],
+    launch: [30, 'Launch'],
   },
   RegisterResponse: {
     ordinal: [1, 'uint32'],
@@ -1162,6 +1168,7 @@ export const FIELDS = {
     recordsGot: [12, 'uint64'],
     isUnreachable: [25, 'bool'],
     isSilent: [40, 'bool'],
+    mayRegister: [50, 'bool'],
     disk: [41, 'DiskUse'],
     unheardSecondaries: [42, 'uint32', 'repeated'],
     isRepairing: [43, 'bool'],

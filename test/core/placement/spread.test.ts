@@ -260,7 +260,7 @@ describe('status', () => {
     ['a1 a2 a3', {}, [/^the loss of zone "a" loses all copies/]],
     ['a1 a2 b1', {}, [/^the loss of zone "a" stops the writes of 32 buckets.*another zone/]],
     ['a1 a2 b1', { minInSync: 1 }, [/^the loss of zone "a" takes several copies/]],
-    ['1 2', { replicaCount: 2 }, [/machine "1" or "2" stops the writes.*min-in-sync=1$/]],
+    ['1 2', { replicaCount: 2 }, [/machine "1" or "2" stops the writes.*min-in-sync=1`$/]],
     ['1 2', { replicaCount: 2, minInSync: 1 }, []],
   ])('of servers at %s with %j', (text, more, expected) => {
     const patterns = expected.map((pattern) => expect.stringMatching(pattern));

@@ -209,7 +209,7 @@ describe('a server that started again and was not compared with others', () => {
   test('is named by status, with the servers that it waits for', () => {
     const { warnings } = back().leader.status(0);
     expect(warnings.join('\n')).toMatch(
-      /server id 1 started again, and waits to compare .*: start server id 2, id 3; .*remove ID/,
+      /server remove 2[^]*server 1 started again, and waits to compare .*: start servers 2, 3/,
     );
   });
 });
@@ -285,8 +285,8 @@ describe('servers that vanish together', () => {
     const harness = founded(3);
     for (const server of [2, 3]) harness.alive.delete(server);
     harness.pass(10_000);
-    const { brake } = harness.leader.status(harness.now);
-    expect(brake).toMatch(/kvs-client server remove ID/);
+    const { warnings } = harness.leader.status(harness.now);
+    expect(warnings.join()).toMatch(/`kvs-client server remove 2`.*vanished at once/);
     expect(harness.state(2)).toBe(MemberState.Up);
     expect(harness.operator.remove('id 2', false)).toMatchObject({ ok: true, lost: 0 });
     harness.pass(100);

@@ -22,7 +22,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
   'no server has registered': [
     () => new LeaderHarness(),
     /no server has registered/,
-    /start servers, each with --leader/,
+    /start servers, each with its own directory: `kvs-server --leader/,
   ],
   'too few servers for the shards': [
     () => founded(2, { policy: 'shards', shardCount: 3 }),
@@ -32,7 +32,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
   'one copy where three are wanted': [
     () => founded(1),
     /32 buckets have fewer replicas than the 3 wanted, because the cluster has 1 server/,
-    /start 2 more, or want fewer replicas: kvs-client settings set replicas=1/,
+    /start 2 more.*`kvs-client settings set replicas=1 min-in-sync=1`/,
   ],
   'a server is silent': [
     () => {
@@ -41,7 +41,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /no heartbeat from server 3 for 5 s/,
-    /start server id 3; for one that is gone for good: kvs-client server remove ID/,
+    /start it again.*gone for good.*`kvs-client server remove 3`/,
   ],
   'too few copies for writes': [
     () => {
@@ -53,7 +53,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /32 buckets take no writes: too few in-sync replicas/,
-    /bring back server .*, or add another/,
+    /they wait for servers 2, 3; in \d+ s they take writes with one copy/,
   ],
   'most servers vanish, and nothing misses them': [
     () => {
@@ -62,7 +62,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /2 of 3 servers vanished at once, and no other server misses them/,
-    /for one that is gone for good: kvs-client server remove ID/,
+    /nothing is changed until they are back/,
   ],
   'no server is left': [
     () => {
@@ -71,7 +71,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /32 buckets have no live replica/,
-    /start server id 1, id 2, id 3/,
+    /their newest data is on servers 1, 2, 3/,
   ],
   'a server is deaf': [
     () => {
@@ -114,8 +114,8 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /server id 1 started again, and waits to compare its log with others/,
-    /start server id 2, id 3/,
+    /server 1 started again, and waits to compare its log with others/,
+    /start servers 2, 3/,
   ],
   'the only copy is damaged': [
     () => {

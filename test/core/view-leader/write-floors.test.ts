@@ -44,9 +44,7 @@ describe.each([
     harness.alive.delete(2);
     harness.pass(29_000);
     expect(writable(harness)).toBe(others);
-    expect(warningsOf(harness)).toMatch(
-      /take no writes: too few in-sync.*bring back server 2 \(id 2\)/,
-    );
+    expect(warningsOf(harness)).toMatch(/take no writes: too few in-sync.*they wait for server 2/);
     harness.pass(3000);
     expect(writable(harness)).toBe(32);
     expect(harness.published.at(-1)?.reason).toMatch(/take writes with 1 in-sync replica\b/);

@@ -283,7 +283,7 @@ describeWith('chromium')('in a browser', () => {
     const address = server!.listen;
     await server!.kill();
     await shows(card(page, 'Health'), 'with fewer servers or copies than wanted');
-    await shows(card(page, 'Health'), new RegExp(`No heartbeat from.*${address}.*Start server`));
+    await shows(card(page, 'Health'), new RegExp(`No heartbeat from.*${address}.*start it again`));
     await page.getByRole('link', { name: 'Servers and data' }).click();
     await shows(card(page, 'Servers').getByRole('row'), `${address}down`);
     await page.locator('.ring .missing').waitFor();

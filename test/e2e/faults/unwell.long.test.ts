@@ -176,7 +176,7 @@ test('a cluster that loses most servers, then all', async () => {
   expect(await status('--leader', target.addresses)).toMatch(
     new RegExp(
       `${count(DEFAULT_BUCKETS)} buckets without writes[^]*${count(DEFAULT_BUCKETS)} of ` +
-        `${count(DEFAULT_BUCKETS)} buckets can be read, 0 take[^]*bring back server`,
+        `${count(DEFAULT_BUCKETS)} buckets can be read, 0 take[^]*they wait for servers`,
     ),
   );
 

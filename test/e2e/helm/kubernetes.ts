@@ -85,7 +85,7 @@ ${script}`);
   }
 
   untilHealthy(): Promise<void> {
-    return this.untilSuccess(`kvs-admin status -o json | grep '"well":true.*"warnings":\\[]'`);
+    return this.untilSuccess(`kvs-admin status -o json | grep '"ok":true.*"warnings":\\[]'`);
   }
 
   async get<Result>(object: string): Promise<Result> {

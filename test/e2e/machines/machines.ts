@@ -78,7 +78,7 @@ export class Machines {
   async untilWell(): Promise<void> {
     await this.untilSuccess('curl -fs http://db{1,2,3}.example.com:2381/health --fail-early');
     await this.untilSuccess('curl -fsk https://db{1,2,3}.example.com:748{0,1}/readyz --fail-early');
-    await this.untilSuccess(`kvs-client status -o json | grep '"well":true.*"warnings":\\[]'`);
+    await this.untilSuccess(`kvs-client status -o json | grep '"ok":true.*"warnings":\\[]'`);
   }
 
   /** Waits until a query of Prometheus has a result. */

@@ -26,6 +26,7 @@ import {
   Build,
   ConsistencyMode,
   HistoryLimits,
+  Launch,
   LogSize,
   Member,
   MemberState,
@@ -62,6 +63,7 @@ export interface RegisterRequest {
   machine: string;
   /** Absent: the server speaks only protocol version 1. */
   build?: Build | undefined;
+  launch?: Launch | undefined;
 }
 
 export interface RegisterResponse {
@@ -787,8 +789,12 @@ export interface MemberStatus {
   recordsGot: number;
   /** The server sends heartbeats, but neither the view leader nor other servers can connect to it. */
   isUnreachable: boolean;
-  /** The server is up in the view, but has sent no heartbeat for --down-after. */
+  /** The server is up in the view, but has sent no heartbeat for --down-after, or none yet. */
   isSilent: boolean;
+  /** It is silent, but the view leader has just started, and it still has time to register. */
+  mayRegister?:
+    | boolean
+    | undefined;
   /** Absent until the server has reported it. */
   disk:
     | DiskUse
@@ -803,8 +809,8 @@ export interface MemberStatus {
 
 export interface ViewChangeStatus {
   /**
-   * "idle", "waiting" (joins are gathered), "counting", "moving" or "dropping" (servers delete
-   * their former copies).
+   * "idle", "waiting" (joins are gathered), "blocked" (every copy needs a server that is down),
+   * "counting", "moving" or "dropping" (servers delete their former copies).
    */
   phase: string;
   /** Replicas to place, and how many are placed, since the change began. */
@@ -913,6 +919,7 @@ function createBaseRegisterRequest(): RegisterRequest {
     start: 0,
     machine: "",
     build: undefined,
+    launch: undefined,
   };
 }
 
@@ -950,6 +957,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     }
     if (message.build !== undefined) {
       Build.encode(message.build, writer.uint32(90).fork()).join();
+    }
+    if (message.launch !== undefined) {
+      Launch.encode(message.launch, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -1055,6 +1065,14 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
             message.build = Build.decode(reader, reader.uint32());
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.launch = Launch.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1083,6 +1101,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     message.start = object.start ?? 0;
     message.machine = object.machine ?? "";
     message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
+    message.launch = (object.launch !== undefined && object.launch !== null)
+      ? Launch.fromPartial(object.launch)
+      : undefined;
     return message;
   },
 };
@@ -7817,6 +7838,7 @@ function createBaseMemberStatus(): MemberStatus {
     recordsGot: 0,
     isUnreachable: false,
     isSilent: false,
+    mayRegister: undefined,
     disk: undefined,
     unheardSecondaries: [],
     isRepairing: false,
@@ -7867,6 +7889,9 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     }
     if (message.isSilent !== false) {
       writer.uint32(320).bool(message.isSilent);
+    }
+    if (message.mayRegister !== undefined) {
+      writer.uint32(400).bool(message.mayRegister);
     }
     if (message.disk !== undefined) {
       DiskUse.encode(message.disk, writer.uint32(330).fork()).join();
@@ -8012,6 +8037,14 @@ export const MemberStatus: MessageFns<MemberStatus> = {
             message.isSilent = reader.bool();
             continue;
           }
+          case 50: {
+            if (tag !== 400) {
+              break;
+            }
+
+            message.mayRegister = reader.bool();
+            continue;
+          }
           case 41: {
             if (tag !== 330) {
               break;
@@ -8087,6 +8120,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.recordsGot = object.recordsGot ?? 0;
     message.isUnreachable = object.isUnreachable ?? false;
     message.isSilent = object.isSilent ?? false;
+    message.mayRegister = object.mayRegister ?? undefined;
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.unheardSecondaries = object.unheardSecondaries?.map((e) => e) || [];
     message.isRepairing = object.isRepairing ?? false;

@@ -80,7 +80,19 @@ export interface Member {
     | Build
     | undefined;
   /** Set when a drain has ended, until the server runs and is to hold a bucket again. */
-  emptied?: Emptied | undefined;
+  emptied?:
+    | Emptied
+    | undefined;
+  /** How it was started last. Absent for users that see only their own namespaces. */
+  launch?: Launch | undefined;
+}
+
+/** How a server was started, so that the status can say how to start it again. */
+export interface Launch {
+  /** Absolute path on its machine. */
+  dataDir: string;
+  /** Its other options, as "--name" or "--name=value". None if a service manager starts it. */
+  options: string[];
 }
 
 /** The end of a drain: other servers have all data of the server, so it may be stopped for good. */
@@ -374,6 +386,7 @@ function createBaseMember(): Member {
     pinned: false,
     build: undefined,
     emptied: undefined,
+    launch: undefined,
   };
 }
 
@@ -426,6 +439,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.emptied !== undefined) {
       Emptied.encode(message.emptied, writer.uint32(122).fork()).join();
+    }
+    if (message.launch !== undefined) {
+      Launch.encode(message.launch, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -571,6 +587,14 @@ export const Member: MessageFns<Member> = {
             message.emptied = Emptied.decode(reader, reader.uint32());
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.launch = Launch.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -608,6 +632,76 @@ export const Member: MessageFns<Member> = {
     message.emptied = (object.emptied !== undefined && object.emptied !== null)
       ? Emptied.fromPartial(object.emptied)
       : undefined;
+    message.launch = (object.launch !== undefined && object.launch !== null)
+      ? Launch.fromPartial(object.launch)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseLaunch(): Launch {
+  return { dataDir: "", options: [] };
+}
+
+export const Launch: MessageFns<Launch> = {
+  encode(message: Launch, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.dataDir !== "") {
+      writer.uint32(10).string(message.dataDir);
+    }
+    for (const v of message.options) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Launch {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLaunch();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.dataDir = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.options.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Launch>): Launch {
+    return Launch.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Launch>): Launch {
+    const message = createBaseLaunch();
+    message.dataDir = object.dataDir ?? "";
+    message.options = object.options?.map((e) => e) || [];
     return message;
   },
 };

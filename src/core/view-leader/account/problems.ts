@@ -1,0 +1,213 @@
+// Warnings about missing servers and copies. Each says what is wrong, what happens next, and what
+// to do now. A command is advised only if the view leader would accept it.
+import { commandText, shellLine } from '../../common/advice.js';
+import type { Ordinal } from '../../common/ids.js';
+import { poolsOf } from '../../view/key-location.js';
+import { joinCommand, startCommand } from '../../view/launch.js';
+import { rowOf } from '../../view/log-layout.js';
+import {
+  bucketsIn,
+  candidates,
+  isGivenUp,
+  learnersOf,
+  type Member,
+  MemberState,
+  type View,
+} from '../../view/view.js';
+import type { Account } from './account.js';
+
+/** Most servers that a warning names, or that get a warning of their own. */
+export const NAMED = 5;
+
+/** Returns causes before their effects. `lacks`: why nothing can be placed, or ''. */
+export function problemsOf(account: Account, lacks: string): string[] {
+  const { view, missing } = account;
+  const unnamed = missing.length - NAMED;
+  const nowhere =
+    view.members.size === 0 ? 'no server has registered, so there is no place for data' : lacks;
+  return [
+    ...missing.slice(0, NAMED).map((member) => missingServer(account, member)),
+    unnamed > 0 ? `${unnamed} more servers send no heartbeats: see \`kvs-client members\`` : '',
+    nowhere && `${nowhere}; start servers, each with its own directory: ${newServer(view)}`,
+    tooFewServers(account),
+    deadBuckets(account),
+    ...comparisons(account),
+    readOnlyBuckets(account),
+    degradedBuckets(account),
+  ];
+}
+
+/** Names the servers without which copies cannot be made, and the end of that wait; else ''. */
+export function copiesWaitFor(account: Account): string {
+  const servers = account.awaitedBy(account.learning);
+  if (servers.length === 0) return '';
+  const what = `${listed(servers)} ${servers.length > 1 ? 'are' : 'is'} down`;
+  return sentence(what, outlook(account, servers));
+}
+
+function missingServer(account: Account, member: Member): string {
+  const { isHeard, silentMs } = account.observed;
+  const { ordinal } = member;
+  const since = isHeard(ordinal)
+    ? `for ${Math.round(silentMs(ordinal) / 1000)} s`
+    : 'since the view leader started';
+  return sentence(
+    `no heartbeat from server ${ordinal} ${since}`,
+    outlook(account, [ordinal]),
+    howToStart(member),
+    howToRemove(account, member),
+  );
+}
+
+/** Says what happens if these servers stay away. */
+function outlook(account: Account, servers: readonly Ordinal[]): string {
+  const [them, their] = servers.length > 1 ? ['them', 'their'] : ['it', 'its'];
+  const isNeeded = account
+    .logsThatAre('dead', 'closed')
+    .some(({ replicas }) => replicas.some((one) => servers.includes(one)));
+  const ms = isNeeded
+    ? Infinity
+    : soonest(servers.slice(0, NAMED).map(account.observed.replacedInMs));
+  if (ms < Infinity) return `${inSeconds(ms)} ${their} copies are rebuilt on other servers`;
+  const waits = `the cluster waits for ${them}`;
+  // No timer runs while the view has a server as up.
+  if (servers.some((one) => account.view.members.get(one)?.state === MemberState.Up)) return waits;
+  return `${waits}, because no other server can take ${their} place now`;
+}
+
+function howToStart({ launch }: Member): string {
+  if (launch === undefined) return 'start it again, with the data directory that it had';
+  if (launch.options.length > 0) return `start it again on its machine: ${startCommand(launch)}`;
+  return `start its service or container again, with the data in ${shellLine([launch.dataDir])}`;
+}
+
+function howToRemove({ observed }: Account, { id, ordinal }: Member): string {
+  // It still has time to register.
+  if (observed.isLive(ordinal)) return '';
+  const removal = observed.tryRemoval(id);
+  if (!removal.ok) {
+    return removal.code === 'DATA_LOSS' ? 'to remove it instead needs --accept-data-loss' : '';
+  }
+  const remove = `kvs-client server remove ${ordinal}`;
+  return removal.lost === 0 && removal.older.length === 0
+    ? `or, if it is gone for good, stop waiting now: ${commandText(remove)}`
+    : `or, if it is gone for good, see what would be lost: ${commandText(remove, '--dry-run')}`;
+}
+
+/** Warns of fewer servers than wanted replicas, because waiting does not help. */
+function tooFewServers({ view, short, isUp }: Account): string {
+  const { parameters } = view;
+  const members = Array.from(view.members.values());
+  const servers = candidates(members).length;
+  const wanted = mostReplicas(view);
+  if (short.length === 0 || parameters.policy === 'shards' || servers >= wanted) return '';
+  const drained = members.flatMap((one) => (one.drained && isUp(one.ordinal) ? one.ordinal : []));
+  const returning = drained.slice(0, wanted - servers);
+  const more = wanted - servers - returning.length;
+  // Namespaces with a number of replicas of their own keep it.
+  const lowered = { ...view, parameters: { ...parameters, replicaCount: servers } };
+  const floor = parameters.minInSync > servers ? [`min-in-sync=${servers}`] : [];
+  const lower = commandText('kvs-client settings set', `replicas=${servers}`, ...floor);
+  return sentence(
+    `${bucketsIn(short)} buckets have fewer replicas than the ${wanted} wanted, because the ` +
+      `cluster has ${servers} server${servers === 1 ? '' : 's'}` +
+      (drained.length > 0 ? ` besides ${drained.length} drained` : ''),
+    ...returning.map((one) => `use server ${one} again: \`kvs-client server drain ${one} --undo\``),
+    more > 0 ? `start ${more} more, each with its own directory: ${newServer(view)}` : '',
+    servers > 0 && mostReplicas(lowered) <= servers ? `or accept fewer copies: ${lower}` : '',
+  );
+}
+
+function mostReplicas(view: View): number {
+  return Math.max(...poolsOf(view).map((pool) => pool.replicaCount));
+}
+
+/** Returns the command for a further server, with a directory that no member has. */
+function newServer({ members }: View): string {
+  const launches = Array.from(members.values()).flatMap(({ launch }) => launch ?? []);
+  const taken = new Set(launches.map(({ dataDir }) => dataDir.split('/').at(-1)));
+  let number = members.size + 1;
+  while (taken.has(`kvs-server-${number}`)) number += 1;
+  return joinCommand(launches.at(-1)?.options ?? [], `kvs-server-${number}`);
+}
+
+function deadBuckets(account: Account): string {
+  const rows = account.logsThatAre('dead');
+  if (rows.length === 0) return '';
+  const servers = listed(rows.flatMap(({ replicas }) => replicas));
+  return `${bucketsIn(rows)} buckets have no live replica: their newest data is on ${servers}`;
+}
+
+/** Names restarted servers that wait for absent ones to compare their logs with. */
+function comparisons({ view, observed, isUp }: Account): string[] {
+  return Array.from(observed.reports).flatMap(([server, { unverified }]) => {
+    const mates = unverified.flatMap((log) => {
+      const row = rowOf(view, log);
+      if (row === undefined) return [];
+      // A server that is the only replica compares its log with the learners.
+      return row.replicas.length > 1 ? row.replicas : learnersOf(row);
+    });
+    const away = mates.filter((mate) => !isUp(mate) && !isGivenUp(view, mate));
+    if (away.length === 0 || !isUp(server)) return [];
+    const what = `server ${server} started again, and waits to compare its log with others`;
+    return `${what}: start ${listed(away)}`;
+  });
+}
+
+/** Warns of buckets with fewer in-sync replicas than writes need (D2). */
+function readOnlyBuckets(account: Account): string {
+  const rows = account.logsThatAre('readOnly');
+  if (rows.length === 0) return '';
+  const what = `${bucketsIn(rows)} buckets take no writes: too few in-sync replicas`;
+  const { replacedInMs, degradedInMs } = account.observed;
+  const degradedMs = soonest(rows.map(({ log }) => degradedInMs(log)));
+  if (degradedMs === Infinity && rows.every(account.canCopy))
+    return `${what}; a copy is being made`;
+  const away = account.awaitedBy(rows);
+  const replacedMs = soonest(away.slice(0, NAMED).map(replacedInMs));
+  const least = Math.min(...rows.map(({ replicas }) => replicas.length));
+  const copies = least === 1 ? 'one copy' : `${least} copies`;
+  const degrades = degradedMs < Infinity && replacedMs === Infinity;
+  return sentence(
+    what,
+    away.length > 0 ? `they wait for ${listed(away)}` : '',
+    replacedMs < Infinity ? `${inSeconds(replacedMs)} another server begins a copy` : '',
+    degrades ? `${inSeconds(degradedMs)} they take writes with ${copies}` : '',
+    `to accept writes with ${copies} from now on: \`kvs-client settings set min-in-sync=${least}\``,
+  );
+}
+
+/** Warns of buckets that take writes with too few copies (D2). */
+function degradedBuckets(account: Account): string {
+  const rows = account.logsThatAre('degraded');
+  if (rows.length === 0) return '';
+  const { view } = account;
+  const least = Math.min(...rows.map(({ replicas }) => replicas.length));
+  // Otherwise another warning has the cause and its remedy.
+  const isUnexplained = account.awaitedBy(rows).length === 0 && tooFewServers(account) === '';
+  const remedy = isUnexplained ? `add a server: ${newServer(view)}` : '';
+  return sentence(
+    `${bucketsIn(rows)} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +
+      `${least} instead of ${view.parameters.minInSync}`,
+    'losing a server may lose writes',
+    rows.some(account.canCopy) ? 'a copy is being made' : remedy,
+  );
+}
+
+function sentence(...clauses: readonly string[]): string {
+  return clauses.filter((clause) => clause !== '').join('; ');
+}
+
+function listed(servers: readonly Ordinal[]): string {
+  const all = Array.from(new Set(servers)).toSorted((left, right) => left - right);
+  const more = all.length > NAMED ? ` and ${all.length - NAMED} more` : '';
+  return `server${all.length > 1 ? 's' : ''} ${all.slice(0, NAMED).join(', ')}${more}`;
+}
+
+function soonest(times: readonly number[]): number {
+  return times.reduce((least, ms) => Math.min(least, ms), Infinity);
+}
+
+function inSeconds(ms: number): string {
+  return `in ${Math.max(1, Math.ceil(ms / 1000))} s`;
+}
