@@ -1,3 +1,4 @@
+import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { Session } from './session.js';
 
 /**
@@ -5,7 +6,11 @@ import type { Session } from './session.js';
  * Unknown names are returned unchanged, so that the view leader refuses them.
  */
 export async function serverIds(session: Session, names: readonly string[]): Promise<string[]> {
-  const { members } = await session.surroundings.status(session.target);
+  return idsIn(await session.surroundings.status(session.target), names);
+}
+
+/** Like `serverIds`, for a status that is at hand. */
+export function idsIn({ members }: GetStatusResponse, names: readonly string[]): string[] {
   const servers = members.flatMap(({ member }) => member ?? []);
   return names.map((name) => {
     const known = servers.filter(

@@ -2,7 +2,14 @@
 import type { Ordinal } from '../core/common/ids.js';
 import { poolsOf } from '../core/view/key-location.js';
 import { withAddresses } from '../core/view/server-addresses.js';
-import { isDrained, isUp, type Member, MemberState, type View } from '../core/view/view.js';
+import {
+  isDrained,
+  isUp,
+  type Member,
+  MemberState,
+  stageOf,
+  type View,
+} from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
 import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { Trial } from './trial.js';
@@ -21,9 +28,8 @@ export interface HealthFindings {
 /** Counts the servers that are up, and those that are down against the operator's will. */
 export function serversOf(answer: GetStatusResponse): Pick<HealthFindings, 'up' | 'down'> {
   const states = answer.members.map(({ member, isUnreachable, isSilent }) => {
-    const state = isUnreachable || isSilent ? 'down' : stateName(member?.state);
-    // The server was removed as planned, so it is not reported as down.
-    return state === 'down' && isDrained(member) ? 'drained' : state;
+    if (isUnreachable || isSilent) return isDrained(member) ? 'drained' : 'down';
+    return member?.state === MemberState.Up ? 'up' : stageOf(member);
   });
   const up = states.filter((state) => state === 'up').length;
   const down = states.filter((state) => state === 'down').length;
@@ -154,17 +160,8 @@ export function memberStateOf({ member, isSilent, isUnreachable }: MemberStatus)
   return isSilent || member === undefined ? 'silent' : stateInView(member);
 }
 
-/** Returns `stateName`, or that the server is drained or draining. */
-export function stateInView(
-  member: { readonly state: number } & Pick<Member, 'drained' | 'emptied' | 'slowness'>,
-): string {
-  const { state, drained, slowness } = member;
-  if (!drained && state === MemberState.Up && slowness?.endedAtMs === 0) return 'slow';
-  if (!drained || state !== MemberState.Up) return stateName(state);
-  return isDrained(member) ? 'drained' : 'draining';
-}
-
-function stateName(state: number | undefined): string {
-  const names = { [MemberState.Up]: 'up', [MemberState.Down]: 'down' } as const;
-  return names[state as keyof typeof names] ?? 'replaced';
+/** Returns the stage of the server, or that it is slow. */
+export function stateInView(member: Member | NonNullable<MemberStatus['member']>): string {
+  const stage = stageOf(member);
+  return stage === 'up' && member.slowness?.endedAtMs === 0 ? 'slow' : stage;
 }

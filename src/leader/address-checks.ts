@@ -1,14 +1,11 @@
 import type { Ordinal } from '../core/common/ids.js';
-import type { Registrant } from '../core/view-leader/registration.js';
+import { ADDRESS_REFUSED, DUPLICATE, type Registrant } from '../core/view-leader/registration.js';
 import type { Member, View } from '../core/view/view.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
-import { CallError } from '../transport/grpc/call-error.js';
-import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
+import { duplicateOf, identify, IDENTIFY_MS } from '../transport/identify.js';
 import type { Credentials } from '../transport/security/credentials.js';
-import { type IdentifyResponse, PeerServiceService } from '../wire/gen/kvs/v1/peer.js';
+import type { IdentifyResponse } from '../wire/gen/kvs/v1/peer.js';
 
-/** Time for the server to answer, ms. */
-const ANSWER_MS = 1000;
 /** Share of the caller's timeout that is used, so that the caller still receives the reason. */
 const SHARE = 0.8;
 
@@ -22,12 +19,45 @@ interface Members {
   isLive(server: Ordinal): boolean;
 }
 
+interface Processes extends Members {
+  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  heardStart(server: Ordinal): number | undefined;
+}
+
 /** Checks the addresses of servers before they are registered. */
 export class AddressChecks {
   /** What is being tried, by address: a server asks again before it has its answer. */
   private readonly running = new Map<string, ReturnType<typeof identify>>();
 
-  constructor(private readonly credentials: Credentials) {}
+  /** `isStandalone`: the view is copied with its only server, so a copy is another store. */
+  constructor(
+    private readonly credentials: Credentials,
+    private readonly isStandalone = false,
+  ) {}
+
+  /**
+   * Refuses a wrong address, and a second process of one server (V7). After `DUPLICATE` the server
+   * exits, otherwise it tries again.
+   */
+  async refusal(
+    request: Pick<Registrant, 'id' | 'address' | 'start'>,
+    leader: Processes,
+    deadline: Date | number,
+  ): Promise<{ readonly code: string; readonly message: string } | null> {
+    const { id, address, start } = request;
+    const known = Array.from(leader.view.members.values()).find((member) => member.id === id);
+    const hearsOther = (): boolean =>
+      ((known && leader.heardStart(known.ordinal)) ?? start) !== start;
+    if (known && !this.isStandalone && (known.address !== address || hearsOther())) {
+      const found = await this.identified(known.address, IDENTIFY_MS);
+      const message = duplicateOf(request, found, known.address);
+      if (message !== null) return { code: DUPLICATE, message };
+    }
+    let message = await this.problem(request, leader, deadline);
+    // That process may have died a moment ago, or the view leader cannot connect to it.
+    if (hearsOther()) message ??= `another process still sends the heartbeats of server ${id}`;
+    return message === null ? null : { code: ADDRESS_REFUSED, message };
+  }
 
   /**
    * Why a server cannot be registered with its address, or null. Connects to the address, and asks
@@ -53,7 +83,7 @@ export class AddressChecks {
       address,
     );
     if (mixed !== null) return mixed;
-    const timeoutMs = Math.min(ANSWER_MS, (Number(deadline) - Date.now()) * SHARE);
+    const timeoutMs = Math.min(IDENTIFY_MS, (Number(deadline) - Date.now()) * SHARE);
     const found = await this.identified(address, timeoutMs);
     if (typeof found !== 'string') {
       if (found.start === start) return null;
@@ -99,18 +129,4 @@ function mixedWith(others: readonly Member[], address: string): string | null {
 
 function isLocalAddress(address: string): boolean {
   return isLoopback(parseAddress(address, 0)[0]);
-}
-
-/** Requests the identity of the server at an address, or returns why that failed. */
-async function identify(
-  address: string,
-  timeoutMs: number,
-  credentials: Credentials,
-): Promise<IdentifyResponse | string> {
-  const channel = new GrpcJsChannel(address, { credentials });
-  const found = await new Promise<IdentifyResponse | CallError>((resolve) => {
-    channel.unary(PeerServiceService.identify, {}, { timeoutMs }, resolve);
-  });
-  channel.close();
-  return found instanceof CallError ? found.details : found;
 }

@@ -49,10 +49,7 @@ export interface TenureHost {
 
 /** Connects the `ViewLeader` of one tenure to its servers, clients and operators. */
 export class LeaderDriver {
-  /**
-   * Heartbeat streams and the server of each. A server may have several, because an old one may not
-   * have ended yet, or one may be forged. So no stream replaces another.
-   */
+  /** The newest heartbeat stream of each server. */
   private readonly streams = new Map<(reply: LeaderReply) => void, Ordinal>();
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
   /** Functions that end the open streams. */
@@ -138,6 +135,11 @@ export class LeaderDriver {
     return this.machine.isLive(server);
   }
 
+  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  heardStart(server: Ordinal): number | undefined {
+    return this.machine.heardStart(server, performance.now());
+  }
+
   /** Time since the last heartbeat of the server with this id, ms. */
   silentMs(id: string): number {
     return this.machine.silentMs(id, performance.now());
@@ -219,6 +221,13 @@ export class LeaderDriver {
 
   /** Sends every later view to the server through `reply`, until `disconnect`. */
   connect(server: Ordinal, reply: (reply: LeaderReply) => void): void {
+    // An earlier stream may belong to a paused process that a copy of its disk has displaced (V7).
+    const message = 'another heartbeat stream was opened for this server';
+    for (const [former, owner] of this.streams) {
+      if (owner !== server) continue;
+      this.streams.delete(former);
+      former({ type: 'refusal', code: 'REGISTER_AGAIN', message });
+    }
     this.streams.set(reply, server);
   }
 
@@ -232,7 +241,7 @@ export class LeaderDriver {
 
   /** Handles a message of a server. Answers go to `reply`. */
   receive(from: Ordinal, message: LeaderMessage, reply: (reply: LeaderReply) => void): void {
-    if (this.isOver) return;
+    if (this.isOver || !this.streams.has(reply)) return;
     this.host.election.step(from, message, performance.now(), reply);
     this.host.flushSoon();
   }

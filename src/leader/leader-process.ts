@@ -117,7 +117,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   );
   const { credentials } = guard;
   const recovery = options.recover ? new ViewRecovery(new Set(options.recoverWithout)) : null;
-  const gate = new RecoveryGate(recovery, log, new AddressChecks(credentials));
+  const checks = new AddressChecks(credentials, options.standalone !== undefined);
+  const gate = new RecoveryGate(recovery, log, checks);
   useAddresses(log, () => gate.view);
   const statusLog = new StatusLog(() => gate.driver, log);
   const lostView = new LoggedProblem(log);

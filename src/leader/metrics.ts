@@ -1,7 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { Shares } from '../core/common/shares.js';
 import { isSlow } from '../core/view/slow-members.js';
-import { isDrained, isUp, MemberState, type View } from '../core/view/view.js';
+import { isDrained, isExpected, isUp, type View } from '../core/view/view.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
 import type { DiskWatch } from '../runtime/disk-watch.js';
 import {
@@ -115,7 +115,7 @@ export class LeaderMetrics {
 function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View): void {
   // A server that is drained may be stopped.
   const members = (status?.members ?? []).filter(({ member }) => {
-    return member.state !== MemberState.Replaced && !isDrained(member);
+    return isExpected(member) && !isDrained(member);
   });
   const byServer = (valueOf: (one: MemberStatus) => number | boolean): Series =>
     members.map((one) => [{ server: one.member.address, id: one.member.id }, Number(valueOf(one))]);

@@ -35,7 +35,7 @@ import { Code } from '../core/common/codes.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
 import { unchanged } from '../core/view-leader/operator-refusal.js';
 import { Shares } from '../core/common/shares.js';
-import { ADDRESS_REFUSED } from '../core/view-leader/registration.js';
+import { DUPLICATE } from '../core/view-leader/registration.js';
 import {
   LeaderServiceService,
   type ChangeSettingsRequest,
@@ -392,10 +392,11 @@ async function register(
   const isStranger = !['', driver.view.clusterId].includes(request.clusterId);
   const problem = isStranger
     ? null
-    : await gate.addresses.problem(request, driver, call.getDeadline());
+    : await gate.addresses.refusal(request, driver, call.getDeadline());
   if (problem !== null) {
-    driver.noteRefusal(request, problem);
-    done(unavailableError(ADDRESS_REFUSED, problem));
+    const { code, message } = problem;
+    driver.noteRefusal(request, message);
+    done((code === DUPLICATE ? preconditionError : unavailableError)(code, message));
     return;
   }
   const { role, name, isOver } = senderOf(call);

@@ -106,8 +106,6 @@ export type AdminErrorCode =
   | 'NO_SHARDS'
   /** The cluster has given up the server and its data. */
   | 'SERVER_IS_GIVEN_UP'
-  /** The server stayed down, and its data is copied elsewhere. */
-  | 'SERVER_IS_REPLACED'
   /** The server is up: drain it and stop it first. */
   | 'SERVER_IS_UP'
   /** A new server has registered before the view leader admits any. It tries again. */

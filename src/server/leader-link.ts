@@ -3,7 +3,7 @@ import type { Logger } from 'pino';
 
 import type { ClockReading, ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
-import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
+import { ADDRESS_REFUSED, ENDING_REFUSALS, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
 import { backoffMs } from '../runtime/backoff.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
@@ -234,7 +234,7 @@ export class LeaderLink {
 
   private onFailure(error: CallError, failures: number): void {
     const code = error.refusal || UNNAMED;
-    if (isFinal(error) && (!this.registered || code === GIVEN_UP)) {
+    if (isFinal(error) && (!this.registered || ENDING_REFUSALS.includes(code))) {
       this.endAttempts();
       this.onRefused(new RegistrationRefused(code, error.details));
       return;

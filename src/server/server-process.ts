@@ -19,6 +19,8 @@ import { servePeer } from '../transport/streams/peer-link.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { KEY_VALUE_METHODS, PEER_METHODS, type PeerHandlers } from '../transport/methods.js';
+import { DUPLICATE } from '../core/view-leader/registration.js';
+import { duplicateOf, identify, IDENTIFY_MS } from '../transport/identify.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
@@ -38,7 +40,7 @@ import { jsonGateway } from './etcd/json/gateway.js';
 import { ETCD_DEFAULTS, type EtcdSettings } from './etcd/settings.js';
 import { Gateway } from './gateway/gateway.js';
 import { leaderRelay, RELAYED } from './leader-relay.js';
-import { LeaderLink, type Registration, type RegistrationRefused } from './leader-link.js';
+import { LeaderLink, type Registration, RegistrationRefused } from './leader-link.js';
 import { activityOf, serverMetrics, type ServerState } from './metrics/server-metrics.js';
 import { PeerNetwork } from './peer-network.js';
 import { OwnAddress } from './own-address.js';
@@ -236,10 +238,12 @@ export class ServerProcess {
 
   /**
    * A known member serves with its last view at once. A new one waits for the view leader, and so
-   * does one that has gone back to an older build, because the upgrade may have been finalized.
+   * does one that has gone back to an older build, because the upgrade may have been finalized. So
+   * does one at a new address, because it may be a clone of a server that runs (V7).
    */
   private async join(address: string): Promise<void> {
     const { identity, view } = this.storage;
+    await this.refuseClone(address);
     const recovered = await this.recover();
     const known = recovered.view ?? view;
     const { promise: joined, resolve: settle } = deferred<RegistrationRefused | null>();
@@ -281,7 +285,7 @@ export class ServerProcess {
         this.fail(refused);
       },
     );
-    if (identity.ordinal !== 0 && known !== null && !this.storage.hasGoneBack) {
+    if (known?.members.get(identity.ordinal)?.address === address && !this.storage.hasGoneBack) {
       run(identity.ordinal, identity.clusterId, DEFAULT_SERVER_SETTINGS.heartbeatIntervalMs);
       settle(null);
     }
@@ -289,6 +293,15 @@ export class ServerProcess {
     const refused = await joined;
     await joining;
     if (refused !== null) throw refused;
+  }
+
+  /** Throws if `--advertise` was cloned with the data directory, and leads to the original. */
+  private async refuseClone(address: string): Promise<void> {
+    const { id, ordinal } = this.storage.identity;
+    if (ordinal === 0 || this.options.advertise === undefined) return;
+    const found = await identify(address, IDENTIFY_MS, this.guard.credentials);
+    const why = duplicateOf({ id, start: this.startNumber }, found, address);
+    if (why !== null) throw new RegistrationRefused(DUPLICATE, why);
   }
 
   /** Returns the newest durable view, for the registration. */

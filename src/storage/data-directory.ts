@@ -133,7 +133,7 @@ export class DataDirectory {
     if (incarnation > MAX_INCARNATION) {
       const message =
         `${this.path} was opened ${MAX_INCARNATION} times, the most there can be. Its data is ` +
-        'kept. Start the server with an empty directory: it copies from its replicas.';
+        'kept. If other servers have its data, start a new server with another directory.';
       throw new StorageError('EXHAUSTED', message);
     }
     const versions = this.hasGoneBack ? this.versions : ownVersions(this.versions.protocol);

@@ -334,10 +334,18 @@ describe('a server without buckets whose drain has not ended (D5)', () => {
   const statusWith = (more: object): GetStatusResponse => {
     const first = status.members[0]!;
     const own = { member: { ...draining, ...more }, buckets: 0, drainWaitsFor: 'a holder' };
-    return { ...status, members: [first, { ...first, ...own }] };
+    const viewChange = { ...status.viewChange!, phase: 'idle' };
+    return { ...status, viewChange, members: [first, { ...first, ...own }] };
   };
   const left = viewOf(5, rowOf(1, [1, 3]), [1, 2, 3]);
-  const answer = { epoch: 6, buckets: 0, bucketsLost: 0, older: [], mayHaveCausalWrites: true };
+  const answer = {
+    epoch: 5,
+    replicas: 0,
+    buckets: 0,
+    bucketsLost: 0,
+    older: [],
+    mayHaveCausalWrites: true,
+  };
   const command = (): Promise<unknown> => Promise.resolve(answer);
   const client = {
     view: () => Promise.resolve({ ...left, members: new Map(left.members).set(2, draining) }),
@@ -354,51 +362,34 @@ describe('a server without buckets whose drain has not ended (D5)', () => {
     expect(stdout).toMatch(text);
   });
 
-  test.each(['drain 2', 'keep 1'])('is awaited by server %s, also if replaced', async (line) => {
-    const answers = [1, 2, 3, 4].map(() => statusWith({ state: MemberState.Replaced }));
-    const fakes = { status: () => answers.pop() ?? statusWith(DRAINED), client };
-    const { stdout } = await kvsClient(['server', ...line.split(' ')], fakes);
-    expect([answers, stdout]).toEqual([[], expect.stringContaining('can be stopped')]);
-  });
+  test.each(['server drain 2', 'view change --servers 1'])(
+    'is awaited by %s, also if replaced',
+    async (line) => {
+      const answers = [1, 2, 3, 4].map(() => statusWith({ state: MemberState.Replaced }));
+      const fakes = { status: () => answers.pop() ?? statusWith(DRAINED), client };
+      const { code } = await kvsClient(line.split(' '), fakes);
+      expect([answers, code]).toEqual([[], 0]);
+    },
+  );
 });
 
-describe('server keep', () => {
-  /** Runs it on servers 1 to 4, which are changed by `states`. Returns the commands it has sent. */
-  async function keep(names: string, states: Record<number, object>): Promise<unknown[]> {
-    const sent: unknown[] = [];
-    let chosen: string[] | null = null;
-    const members = (): GetStatusResponse['members'] =>
-      [1, 2, 3, 4].map((ordinal) => {
-        const one = { ...member(ordinal, MemberState.Up), ...states[ordinal] };
-        if (chosen?.includes(one.id) === false) Object.assign(one, DRAINED);
-        return { ...status.members[0]!, member: one, buckets: one.drained ? 0 : 2 };
-      });
-    const servers = {
-      choose: (ids: string[]) => sent.push((chosen = ids)),
-      drain: (id: string, options: object) => sent.push([id, options]),
-    };
-    const { code } = await kvsClient(['server', 'keep', ...names.split(' ')], {
-      status: () => ({ ...status, members: members() }),
-      client: { admin: { servers } },
-    });
-    return [code, ...sent];
-  }
-
-  test('drains the others in one command, also if a named server is gone', async () => {
-    expect(await keep('1 2', {})).toEqual([0, ['id-1', 'id-2']]);
-    const gone = { 2: { state: MemberState.Replaced } };
-    expect(await keep('1 2 3', gone)).toEqual([0, ['id-1', 'id-3']]);
-  });
-
-  test('cancels the drain of a stopped server, and accepts one that has not joined', async () => {
-    const stopped = { 4: { state: MemberState.Replaced, ...DRAINED } };
-    expect(await keep('1 2 3 4 db5:7411', stopped)).toEqual([0, ['id-4', { undo: true }]]);
-  });
-
-  test('changes nothing if no server leaves, or if it knows none of the names', async () => {
-    expect(await keep('1 2 3', { 2: { state: MemberState.Down }, 4: DRAINED })).toEqual([0]);
-    expect(await keep('db1:7411', {})).toEqual([1]);
-  });
+test('view change does not wait for servers that are stopped, or yet to join', async () => {
+  const removed = { ...member(3, MemberState.Replaced), givenUp: 4 };
+  const members = [...view.members.values(), removed].map((one) => ({
+    ...status.members[0]!,
+    member: one,
+  }));
+  const sent: string[] = [];
+  const choose = (ids: string[]): object => ({ epoch: 5, replicas: sent.push(...ids) });
+  const { code, stdout } = await kvsClient(
+    ['view', 'change', '--servers=1,2,127.0.0.1:3,db4:7411'],
+    {
+      status: { ...status, members, viewChange: { ...status.viewChange!, phase: 'moving' } },
+      client: { admin: { servers: { choose } } },
+    },
+  );
+  expect([code, sent]).toEqual([0, ['id-1', 'id-2']]);
+  expect(stdout).toContain('no server has joined at db4:7411 yet');
 });
 
 test('a server is named by its number, its id or its address', async () => {

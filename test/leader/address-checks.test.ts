@@ -93,3 +93,17 @@ test('a fault in a call is the answer to that call, and no more (R1)', async () 
   faulty.cut();
   expect(found).toMatch(/the request cannot be carried out: a fault/);
 });
+
+test('a second process waits while the first sends heartbeats, but cannot be reached (V7)', async () => {
+  const view = viewWith({ id: 'self', address: '127.0.0.1:1' });
+  const refusal = (heard: number | undefined): Promise<unknown> => {
+    const leader = { view, isLive: () => true, heardStart: () => heard };
+    return new AddressChecks(PLAIN).refusal(
+      { id: 'self', address, start: START },
+      leader,
+      Infinity,
+    );
+  };
+  expect(await refusal(START + 1)).toMatchObject({ code: 'ADDRESS_REFUSED' });
+  expect([await refusal(START), await refusal(undefined)]).toEqual([null, null]);
+});

@@ -5,7 +5,7 @@ import { type Command, Option } from 'commander';
 import type { KvsClient, Removed } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { isOkToStop, neededLink, runningIn } from '../../core/view/ok-to-stop.js';
-import { isDrained, isDraining, MemberState, type View } from '../../core/view/view.js';
+import { isDrained, isDraining, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
@@ -50,20 +50,11 @@ export function addServerCommands(program: Command, session: Session): void {
     .addHelpText('after', '\nExample:\n  $ kvs-client server drain 3')
     .action((id: string, options: DrainOptions) => drain(session, id, options));
   server
-    .command('keep')
-    .description('drain all servers but the named ones, and cancel the drains of those')
-    .argument('<servers...>', 'numbers, ids or addresses; they may be stopped, or yet to join')
-    .addHelpText('after', '\nExample:\n  $ kvs-client server keep db1:7411 db2:7411 db3:7411')
-    .action((names: string[]) => keep(session, names));
-  server
     .command('remove')
     .description('remove a server that is gone for good; its copies are rebuilt on other servers')
     .argument('<server>', 'number, id or address, as `members -o wide` shows them')
     .addOption(
-      new Option(
-        '--accept-data-loss',
-        'also if data is lost that only this server has; it cannot join again',
-      ),
+      new Option('--accept-data-loss', 'also if it has the only in-sync copy of some buckets'),
     )
     .addOption(
       new Option('--dry-run', 'only show what would be lost, and what would move').conflicts(
@@ -201,43 +192,6 @@ async function progressOf(
   return { held, isEmpty, waitsFor };
 }
 
-/**
- * Prepares a change of the number of servers. Unlike `view change`, it accepts servers that have
- * not started yet, and waits only for those that leave: if none does, a fault does not delay it.
- */
-async function keep(session: Session, names: readonly string[]): Promise<void> {
-  const named = new Set(await serverIds(session, names));
-  const { members } = await session.surroundings.status(session.target);
-  const all = members.flatMap(({ member, buckets }) => (member ? { ...member, buckets } : []));
-  const kept = all.filter(({ id }) => named.has(id));
-  const leaving = all.filter((one) => {
-    const hasLeft = one.drained ? isDrained(one) : one.state === MemberState.Replaced;
-    return !named.has(one.id) && !hasLeft;
-  });
-  const staying = kept.filter(({ state }) => state !== MemberState.Replaced);
-  if (leaving.length > 0 && staying.length === 0) {
-    const what = 'none of these servers belongs to the cluster; nothing was changed';
-    throw new CommandError('NO_SERVERS', what, '`kvs-client members` lists them', Exit.Refused);
-  }
-  const returning = kept.filter(({ drained }) => drained);
-  await session.withClient(async ({ admin }) => {
-    // One command, so that either all of them are drained or none.
-    if (leaving.length > 0) await admin.servers.choose(staying.map(({ id }) => id));
-    for (const { id } of returning) await admin.servers.drain(id, { undo: true });
-  });
-  for (const { id, buckets } of leaving) {
-    if (!(await progressOf(session, id, buckets, true)).isEmpty) return;
-  }
-  const lines = [
-    ...leaving.map(({ address }) => `${address} is drained: it holds nothing and can be stopped`),
-    ...returning.map(({ address }) => `${address} gets its share again`),
-  ];
-  await session.output.result(
-    { drained: leaving.map(({ id }) => id), undrained: returning.map(({ id }) => id) },
-    lines.join('\n') || 'no server leaves or returns',
-  );
-}
-
 async function remove(session: Session, name: string, options: RemoveOptions): Promise<void> {
   const [id = name] = await serverIds(session, [name]);
   const { acceptDataLoss = false, dryRun = false } = options;
@@ -259,8 +213,7 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
       return;
     }
     const lines = [
-      `removed ${id} at epoch ${epoch}: it had ${plural(buckets, 'replica')}` +
-        (acceptDataLoss ? '; it is not let in again' : ''),
+      `removed ${id} at epoch ${epoch}: it had ${plural(buckets, 'replica')}; it is not let in again`,
       ...lossLines(answer, options),
     ];
     await session.output.result(fields, lines.join('\n'));
@@ -268,14 +221,11 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
 }
 
 /** Describes the data that is lost, or would be lost, with the server. */
-function lossLines(removed: Removed, { dryRun, acceptDataLoss }: RemoveOptions): string[] {
+function lossLines(removed: Removed, { dryRun }: RemoveOptions): string[] {
   const { bucketsLost, older, mayHaveCausalWrites } = removed;
   if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];
-  const causal = acceptDataLoss
-    ? 'causal writes that no other server has received from it are lost'
-    : 'it may have causal writes that no other server has: sessions that have used it may wait ' +
-      'until it returns, or is removed with --accept-data-loss';
   const [goes, is] = dryRun ? ['would go', 'would be'] : ['go', 'are'];
+  const causal = `it may have causal writes that no other server has received; these ${is} lost`;
   return [
     ...older.map(({ server, buckets, records, unfinished }) => {
       const most = plural(records, 'record');

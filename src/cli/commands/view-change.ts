@@ -1,10 +1,11 @@
 import { type Command, Option } from 'commander';
 
+import { hasLeft, isDraining, MemberState, stageOf } from '../../core/view/view.js';
 import type { ViewChangeStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { showPreview } from './rebalance.js';
 import { CommandError } from '../exit-code.js';
 import { count, plural } from '../output.js';
-import { serverIds } from '../server-ids.js';
+import { idsIn } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { changeLine, follow, takenBack } from '../view-change.js';
 
@@ -21,7 +22,7 @@ export function addChangeCommand(view: Command, session: Session): void {
     .description('choose the servers that hold the data, and move it in one view change')
     .requiredOption(
       '--servers <list>',
-      'numbers, ids or addresses of the servers, separated by commas',
+      'numbers, ids or addresses, separated by commas; servers may be stopped, or yet to join',
     )
     .addOption(new Option('--dry-run', 'only show what would move'))
     .addOption(new Option('--no-wait', 'return without waiting until the data has moved'))
@@ -36,31 +37,54 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
   const names = options.servers.split(',').map((name) => name.trim());
   const named = names.filter((name) => name !== '');
   if (named.length === 0) throw CommandError.usage('no server is named', 'name them by --servers');
-  const ids = await serverIds(session, named);
+  const status = await session.surroundings.status(session.target);
+  const known = status.members.filter(({ member }) => stageOf(member) !== 'removed');
+  const all = idsIn({ ...status, members: known }, named);
+  // Only an address can name a server that is yet to join.
+  const absent = all.filter((name) => /:\d+$/.test(name));
+  const ids = all.filter((name) => !absent.includes(name));
+  const notes = absent.map((address) => `no server has joined at ${address} yet`);
   await session.withClient(async (client) => {
     const dryRun = options.dryRun === true;
     const { epoch, replicas, preview } = await client.admin.servers.choose(ids, { dryRun });
     if (preview !== undefined) {
-      await showPreview(session, preview);
+      await showPreview(session, preview, {}, notes);
       return;
     }
-    const done = options.wait ? await untilDone(session, epoch) : null;
+    const done = options.wait ? await untilDone(session, epoch, ids) : null;
     if (replicas > 0 && done?.cancelled === true) throw takenBack('the view change');
     const fields = replicas > 0 && done !== null && resultFields(done);
     await session.output.result(
-      { epoch, servers: ids, planned: replicas, ...fields },
-      replicas === 0 ? 'nothing to move' : resultLine(replicas, done),
+      { epoch, servers: ids, yet_to_join: absent, planned: replicas, ...fields },
+      [...notes, replicas === 0 ? 'nothing to move' : resultLine(replicas, done)].join('\n'),
     );
   });
 }
 
-/** Returns the final state of the change; null if the user did not wait for it. */
-async function untilDone(session: Session, epoch: number): Promise<ViewChangeStatus | null> {
+/**
+ * Waits until all other servers than `ids` can be stopped, and for the rest of the move unless it is
+ * paused or a named server is down. Returns the final state of the change; null if it has not ended.
+ */
+async function untilDone(
+  session: Session,
+  epoch: number,
+  ids: readonly string[],
+): Promise<ViewChangeStatus | null> {
   let done: ViewChangeStatus | null = null;
+  let leaving: readonly string[] | undefined;
   await follow(session, 'view change:', (answer) => {
     const { viewChange } = answer;
     if (viewChange === undefined) return null;
-    if (answer.epoch < epoch || viewChange.phase !== 'idle') return changeLine(viewChange);
+    const line =
+      viewChange.phase === 'idle' ? `waits: ${viewChange.waitsFor}` : changeLine(viewChange);
+    if (answer.epoch < epoch) return line;
+    const members = answer.members.flatMap(({ member }) => member ?? []);
+    leaving ??= members.filter(isDraining).map(({ id }) => id);
+    const stays = members.some((one) => leaving!.includes(one.id) && !one.drained && !hasLeft(one));
+    if (stays) throw takenBack('the view change');
+    if (members.some(isDraining)) return line;
+    const isAway = members.some(({ id, state }) => ids.includes(id) && state !== MemberState.Up);
+    if (viewChange.phase !== 'idle') return isAway || viewChange.paused ? null : line;
     done = viewChange;
     return null;
   });

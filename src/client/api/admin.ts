@@ -115,7 +115,7 @@ export interface ServerAdmin {
   drain(id: string, options?: DrainOptions): Promise<Drained>;
   /**
    * Removes a server that is down (`SERVER_IS_UP`). Fails with `DATA_LOSS` while the server has the
-   * only in-sync copy of a bucket, unless the loss is accepted.
+   * only in-sync copy of a bucket, unless the loss is accepted. It cannot come back.
    */
   remove(id: string, options?: RemoveOptions): Promise<Removed>;
   /** Moves all data to exactly these servers, in one change. */
@@ -146,10 +146,7 @@ export interface Removed extends Planned {
   readonly buckets: number;
   /** Number of buckets that become empty. */
   readonly bucketsLost: number;
-  /**
-   * True if it may have causal writes that no other server has. Sessions that have used it may then
-   * wait until it returns, or until the loss is accepted.
-   */
+  /** True if it may have causal writes that no other server has. They are lost with it. */
   readonly mayHaveCausalWrites: boolean;
   /** The servers, by id, whose copies take over although they may be older. */
   readonly older: readonly {

@@ -6,6 +6,7 @@ import { call, useAction } from './api.js';
 import { causesOf } from './epochs.js';
 import { capitalized, clockTime, colorOf, duration, withNumbers } from './format.js';
 import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
+import { isOut } from './ring.js';
 
 const PHASES: Readonly<Record<string, string>> = {
   waiting: 'Planning',
@@ -168,7 +169,7 @@ function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
 
 /** The copies of buckets in each zone, as one bar with a part for each server. */
 function Balance({ cluster: { servers } }: { cluster: ClusterReport }) {
-  const holders = servers.filter(({ state, buckets }) => buckets > 0 || state !== 'replaced');
+  const holders = servers.filter(({ state, buckets }) => buckets > 0 || !isOut(state));
   const zones = Array.from(new Set(holders.map(({ zone }) => zone)), (zone) => {
     const own = holders.filter((server) => server.zone === zone);
     return { zone, own, copies: own.reduce((sum, { buckets }) => sum + buckets, 0) };

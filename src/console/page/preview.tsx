@@ -17,6 +17,7 @@ import {
   ServerName,
   Table,
 } from './parts.js';
+import { isOut } from './ring.js';
 
 const MOST_ADDED = 100;
 
@@ -29,7 +30,7 @@ export function PreviewDialog({ cluster, onClose }: DialogProps) {
   const [added, setAdded] = useState(1);
   const [without, setWithout] = useState<readonly string[]>([]);
   const preview = useCall('preview', { added, without });
-  const holders = cluster.servers.filter(({ state, drained }) => state !== 'replaced' && !drained);
+  const holders = cluster.servers.filter(({ state, drained }) => !isOut(state) && !drained);
   const toggle = (id: string): void => {
     setWithout(without.includes(id) ? without.filter((one) => one !== id) : [...without, id]);
   };

@@ -124,3 +124,8 @@ function pointAt(part: number, radius: number): string {
   const angle = 2 * Math.PI * part;
   return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`;
 }
+
+/** True if the server has no share of the data, and is not expected back. */
+export function isOut(state: string): boolean {
+  return ['replaced', 'retired', 'removed'].includes(state);
+}

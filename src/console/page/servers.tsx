@@ -9,7 +9,7 @@ import { colorOf, compact } from './format.js';
 import { MoveCard } from './move.js';
 import { Badge, Card, Empty, type Level, Meter, Note, Refused, Swatch, Table } from './parts.js';
 import { DrainDialog, PreviewDialog } from './preview.js';
-import { isAnswering, Ring } from './ring.js';
+import { isAnswering, Ring, isOut } from './ring.js';
 import type { PageProps } from './route.js';
 
 const COLUMNS = 'Server,Address,State,Buckets,Primary of#,Records#,Size#,Disk free#,Ops/s#,Action#';
@@ -20,6 +20,8 @@ const LEVELS: Readonly<Record<string, Level>> = {
   draining: 'info',
   drained: 'plain',
   replaced: 'plain',
+  retired: 'plain',
+  removed: 'plain',
 };
 
 interface Choice {
@@ -132,7 +134,7 @@ function zonesOf(servers: readonly ServerRow[]): (readonly [string | null, Serve
 }
 
 function rankOf({ state }: ServerRow): number {
-  if (state === 'replaced') return 2;
+  if (isOut(state)) return 2;
   return isAnswering(state) && state !== 'slow' ? 1 : 0;
 }
 
@@ -178,7 +180,7 @@ function Row({ server, most, rate, chosen, onChoose, onAct }: RowProps) {
       <td class="number">{freeBytes === null ? '–' : size(freeBytes)}</td>
       <td class="number">{rate === undefined ? '–' : compact(rate)}</td>
       <td class="number">
-        {state !== 'replaced' && (
+        {!isOut(state) && (
           <button type="button" class="small" onClick={onAct}>
             {action}
             <span class="hidden"> server {ordinal}</span>

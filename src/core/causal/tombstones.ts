@@ -11,6 +11,7 @@ import {
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { namespaceOf, RESERVED } from '../view/namespace.js';
+import { stageOf } from '../view/view.js';
 import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
 import { SharedWalks } from './shared-walks.js';
@@ -83,7 +84,7 @@ export class Tombstones {
   private readonly walks: SharedWalks;
   /** Records of the last sweep that the pause has not made up for. */
   private owed = 0;
-  /** True if a disk was full at the last tick. */
+  /** True if tombstones may stay long, because a disk is full or a replaced server may return. */
   private isShort = false;
 
   constructor(
@@ -137,9 +138,11 @@ export class Tombstones {
 
   /** Call about once a second. */
   tick(): void {
-    const { isAnyFull } = this.host.room;
-    if (isAnyFull && !this.isShort) for (const id of this.buckets.keys()) this.search(id);
-    this.isShort = isAnyFull;
+    const { room, view } = this.host;
+    const isShort =
+      room.isAnyFull || Array.from(view.members.values(), stageOf).includes('replaced');
+    if (isShort && !this.isShort) for (const id of this.buckets.keys()) this.search(id);
+    this.isShort = isShort;
     this.owed -= RECORDS_PER_TICK;
     if (this.owed <= 0 && this.walks.isIdle) this.sweepDue();
     for (const bucket of this.buckets.values()) this.dropTombs(bucket);

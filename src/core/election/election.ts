@@ -3,7 +3,7 @@ import { assert } from '../common/assert.js';
 import type { Ordinal } from '../common/ids.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import type { LeaderMessage } from '../protocol/messages.js';
-import type { View } from '../view/view.js';
+import { isExpected, type View } from '../view/view.js';
 import type { RegisterAnswer, Registrant } from '../view-leader/registration.js';
 import type { LeaderOutbox, ViewLeader } from '../view-leader/view-leader.js';
 import { Callers } from './callers.js';
@@ -283,7 +283,8 @@ export class Election {
   }
 
   private get hasMostServers(): boolean {
-    return 2 * this.callers.count(this.ranMs) > (soundView(this.record)?.members.size ?? Infinity);
+    const servers = Array.from(soundView(this.record)?.members.values() ?? []).filter(isExpected);
+    return servers.length > 0 && 2 * this.callers.count(this.ranMs) > servers.length;
   }
 
   /** Returns false if the machine has stopped. */

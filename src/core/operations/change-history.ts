@@ -18,7 +18,7 @@ import type { HistorySearch, ReplicationContext } from '../replication/replicati
 import type { ReplicaState } from '../replication/replica-state.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { storedRange } from '../view/namespace.js';
-import { isUp, MemberState } from '../view/view.js';
+import { isUp, stageOf } from '../view/view.js';
 import { intentFor, shown, versionsIn } from './entry-changes.js';
 import { followed } from './log-feed.js';
 
@@ -133,8 +133,8 @@ export class ChangeHistory implements HistorySearch {
   private awaitedServer(): Ordinal | undefined {
     const { view, now } = this.host;
     let awaited: Ordinal | undefined;
-    for (const { ordinal, state, givenUp, incarnation } of view.members.values()) {
-      if (state !== MemberState.Down || givenUp > 0) {
+    for (const { ordinal, incarnation } of view.members.values()) {
+      if (stageOf(view.members.get(ordinal)) !== 'down') {
         this.missed.delete(ordinal);
         continue;
       }

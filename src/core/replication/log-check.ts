@@ -13,7 +13,7 @@ import {
 import { type Tail, type TailRequest, reconfigure } from '../protocol/messages.js';
 import { logRun } from './secondary.js';
 import { ABSENT_MS } from '../view/replica-set-changes.js';
-import { type LogRow, learnersOf, MemberState } from '../view/view.js';
+import { isExpected, isUp, learnersOf, type LogRow } from '../view/view.js';
 
 /** Bytes of log entries in one answer. */
 const ANSWER_BYTES = 512 * 1024;
@@ -156,8 +156,7 @@ export class LogCheck {
       // One that is removed or replaced may stay in the target until the next plan.
       const awaitsAll = this.hasBeenAway && !this.hasWitness;
       return learnersOf(row).filter((learner) => {
-        const state = host.view.members.get(learner)?.state;
-        return state === MemberState.Up || (awaitsAll && state === MemberState.Down);
+        return awaitsAll ? isExpected(host.view.members.get(learner)) : isUp(host.view, learner);
       });
     }
     return row.replicas.filter((replica) => replica !== host.self);

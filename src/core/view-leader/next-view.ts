@@ -5,15 +5,16 @@ import { FIRST_LOG, groupOf } from '../view/log-layout.js';
 import type { Users } from '../view/access.js';
 import type { Namespace } from '../view/namespace.js';
 import {
-  learnersOf,
   applyDelta,
   bucketsIn,
-  type LogRow,
   candidates,
   ChangePhase,
+  learnersOf,
+  type LogRow,
   type Member,
   MemberState,
   protocolOf,
+  stageOf,
   type View,
   type ViewChange,
   type ViewDelta,
@@ -233,12 +234,19 @@ export class NextView {
     const before = this.member(member.ordinal);
     if (before !== undefined) {
       assert(member.id === before.id, 'an ordinal is never reused');
-      assert(member.givenUp >= before.givenUp, 'a server that was given up never returns');
+      const isSame = member.givenUp === before.givenUp && member.state === before.state;
+      assert(isSame || stageOf(before) !== 'removed', 'a removed server never returns');
     }
     if (before?.state !== member.state) this.stateEpochs.set(member.ordinal, this.nextEpoch);
     this.changedMembers.set(member.ordinal, member);
     this.because(reason);
     this.dueMs = -Infinity;
+  }
+
+  /** Makes the stage of the server `removed`. */
+  removeMember(member: Member, reason: string): void {
+    const givenUp = member.givenUp || this.nextEpoch;
+    this.setMember({ ...member, state: MemberState.Replaced, drained: false, givenUp }, reason);
   }
 
   setParameters(parameters: ViewParameters, reason: string): void {

@@ -5,7 +5,15 @@ import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.
 import { replicasWanted } from '../view/key-location.js';
 import { type Removal, type RemovalContext, ServerRemoval } from './server-removal.js';
 import { serversForWrites, shardMembers } from './shard-commands.js';
-import { bucketsIn, isDrained, learnersOf, type Member, MemberState } from '../view/view.js';
+import {
+  bucketsIn,
+  isDrained,
+  isExpected,
+  learnersOf,
+  type Member,
+  MemberState,
+  stageOf,
+} from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
 
 /** Number of replicas that a server has to hand over. */
@@ -57,6 +65,7 @@ export class OperatorCommands {
     const { draft } = this;
     const member = draft.memberById(id);
     if (member === undefined) return unknownServer(id);
+    if (stageOf(member) === 'removed') return wasRemoved(member);
     const { ordinal, drained } = member;
     const others = draft.candidates().filter((other) => other.ordinal !== ordinal);
     if (!undo && !others.some((other) => this.leader.isLive(other.ordinal))) {
@@ -115,32 +124,32 @@ export class OperatorCommands {
     }
   }
 
-  /** Moves all data to these servers, in one view change (V4). */
+  /** Moves all data to these servers, in one view change (V4). They need not all run yet. */
   change(ids: readonly string[]): Changing {
     const { draft } = this;
     const listed = ids.map((id) => draft.memberById(id));
     const unlisted = listed.indexOf(undefined);
     if (unlisted >= 0) return unknownServer(ids[unlisted] ?? '');
     const wanted = listed.filter((member) => member !== undefined);
-    const gone = wanted.find(({ state }) => state === MemberState.Replaced);
-    if (gone !== undefined) {
-      const hint = gone.givenUp > 0 ? 'it cannot come back' : 'start it first';
-      return cannot('SERVER_IS_REPLACED', `server ${gone.id} was given up: ${hint}`);
-    }
-    if (!wanted.some(({ ordinal }) => draft.isUp(ordinal))) {
-      return cannot('NO_SERVERS', 'none of these servers is up');
-    }
-    const which = 'with these servers';
+    const removed = wanted.find((member) => stageOf(member) === 'removed');
+    if (removed !== undefined) return wasRemoved(removed);
     // A server may be named twice.
     const chosen = new Set(wanted.map(({ ordinal }) => ordinal));
-    const refusal = this.tooFewFor(chosen.size, which) ?? this.tooFewToWrite(chosen.size, which);
-    if (refusal !== null) return refusal;
-    for (const member of draft.members()) {
-      const { ordinal, drained } = member;
-      const isWanted = chosen.has(ordinal);
-      if (member.state === MemberState.Replaced || drained !== isWanted) continue;
-      draft.setMember({ ...member, drained: !isWanted }, '');
-      if (isWanted) this.keep(ordinal);
+    const placed = draft.members().filter(({ state }) => state !== MemberState.Replaced);
+    const leaving = placed.filter(({ ordinal, drained }) => !chosen.has(ordinal) && !drained);
+    if (leaving.length > 0) {
+      if (!wanted.some(({ ordinal }) => draft.isUp(ordinal))) {
+        return cannot('NO_SERVERS', 'none of these servers is up');
+      }
+      const left = placed.filter(({ ordinal }) => chosen.has(ordinal)).length;
+      const which = 'with these servers';
+      const refusal = this.tooFewFor(left, which) ?? this.tooFewToWrite(left, which);
+      if (refusal !== null) return refusal;
+    }
+    for (const member of leaving) draft.setMember({ ...member, drained: true }, '');
+    for (const member of wanted.filter(({ drained }) => drained)) {
+      draft.setMember({ ...member, drained: false }, '');
+      this.keep(member.ordinal);
     }
     draft.because(`servers ${Array.from(chosen).join(', ')} are to hold the data`);
     this.leader.plan();
@@ -190,8 +199,7 @@ export class OperatorCommands {
       // Additional replicas are needed for safety, so they stay planned.
       if (row.before.length === 0 || row.before.length < row.target.length) continue;
       const former = row.before.map((ordinal) => draft.member(ordinal));
-      if (former.some((one) => !one || one.state === MemberState.Replaced || isDrained(one)))
-        continue;
+      if (former.some((one) => !isExpected(one) || isDrained(one))) continue;
       for (const member of former) {
         if (member?.drained === true) draft.setMember({ ...member, drained: false }, '');
       }
@@ -204,4 +212,8 @@ export class OperatorCommands {
       draft.setChange({ ...draft.change, cancelled: true });
     }
   }
+}
+
+function wasRemoved({ id }: Member): OperatorRefusal {
+  return cannot('SERVER_IS_GIVEN_UP', `server ${id} was removed for good; nothing was changed`);
 }

@@ -2,7 +2,7 @@ import { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Strain } from './strain.js';
-import { bucketsIn, type Member, MemberState } from '../view/view.js';
+import { bucketsIn, type Member, MemberState, stageOf } from '../view/view.js';
 
 /** Least pause between two attempts to connect to a server, ms. */
 const PAUSE_MS = {
@@ -126,7 +126,11 @@ export class Reachability {
   due(now: number): Member[] {
     return this.draft.members().filter((member) => {
       const contact = this.contacts.get(member.ordinal);
-      if (contact === undefined || member.givenUp > 0 || !this.isAlive(member.ordinal, now)) {
+      if (
+        contact === undefined ||
+        stageOf(member) === 'removed' ||
+        !this.isAlive(member.ordinal, now)
+      ) {
         return false;
       }
       if (now - contact.triedMs < pauseOf(contact)) return false;

@@ -2,7 +2,7 @@ import { BUILD, type Build, buildText, FIRST_PROTOCOL, protocolProblem } from '.
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import { LIMITS } from '../common/limits.js';
-import { candidates, type Member, type View } from '../view/view.js';
+import { candidates, type Member, stageOf, type View } from '../view/view.js';
 
 /** Weights that a server may have. The share of a server is its weight by the sum of all. */
 export const WEIGHTS = { least: 0.001, most: 1_000_000 } as const;
@@ -39,8 +39,11 @@ export type RegisterAnswer =
     }
   | { readonly ok: false; readonly code: string; readonly message: string };
 
-/** Code of the refusal after which a server ends. */
 export const GIVEN_UP = 'SERVER_IS_GIVEN_UP';
+export const DUPLICATE = 'DUPLICATE_SERVER';
+const STALE = 'STALE_INCARNATION';
+/** Refusals after which even a running server exits, because the id is not its own any more. */
+export const ENDING_REFUSALS: readonly string[] = [GIVEN_UP, DUPLICATE, STALE];
 
 /** Code of the refusal of a server that the view leader does not find at its address. */
 export const ADDRESS_REFUSED = 'ADDRESS_REFUSED';
@@ -73,7 +76,7 @@ export function refusalOf(
       'FOREIGN_CLUSTER',
       `this server belongs to cluster ${request.clusterId}, the view leader to ${clusterId}; ` +
         'its data is kept; name the view leader of its own cluster; if this one has lost its ' +
-        'disk and founded a second cluster, start it with --recover and an empty data directory',
+        'disk and founded a second cluster, start it with --recover and another data directory',
     );
   }
   if (request.epoch > epoch) {
@@ -90,18 +93,20 @@ export function refusalOf(
         'remove those that are gone, then start this one again',
     );
   }
-  if (known !== undefined && known.givenUp > 0) {
+  if (stageOf(known) === 'removed') {
     return refuse(
       GIVEN_UP,
-      `server ${request.id} was given up with all that only it has; its data is kept; to join ` +
+      `server ${request.id} was removed and cannot come back; its data is kept; to join ` +
         'again, as a new server, it takes another data directory',
     );
   }
   if (known !== undefined && known.incarnation > request.incarnation) {
     return refuse(
-      'STALE_INCARNATION',
+      STALE,
       `server ${request.id} already started ${known.incarnation} times, this is start ` +
-        `${request.incarnation}: its data directory is an old copy; empty it to rejoin`,
+        `${request.incarnation}: another copy of its data directory was started; keep both, ` +
+        'because either may have writes that no other server has, and run only the newer one; ' +
+        `if that is this one, start it again until start ${known.incarnation} is accepted`,
     );
   }
   return null;

@@ -6,6 +6,7 @@ import { groupOf } from '../view/log-layout.js';
 import { hasCausal } from '../view/namespace.js';
 import {
   bucketsIn,
+  hasLeft,
   isDraining,
   learnersOf,
   type LogRow,
@@ -92,10 +93,10 @@ export function drainObstacle(view: View, member: Member, report: Heartbeat | un
     if (mayHaveCausalWrites(view, member)) {
       return (
         `${who} is down, and may have causal writes that no other server has: start it; if it ` +
-        `is gone for good: kvs-client server remove ${ordinal} --accept-data-loss`
+        `is gone for good: kvs-client server remove ${ordinal}`
       );
     }
-    if (member.givenUp === 0 && report !== undefined && report.unproven.length > 0) {
+    if (report !== undefined && report.unproven.length > 0) {
       return `${who} is down, and may have the last intact copy of a record: start or remove it`;
     }
     const isWhole = rows.every((row) => learnersOf(row).length === 0);
@@ -111,8 +112,8 @@ export function drainObstacle(view: View, member: Member, report: Heartbeat | un
 }
 
 /** True if sessions may wait for writes that only this server has. */
-export function mayHaveCausalWrites(view: View, { emptied, givenUp }: Member): boolean {
-  return hasCausal(view) && emptied === undefined && givenUp === 0;
+export function mayHaveCausalWrites(view: View, member: Member): boolean {
+  return hasCausal(view) && member.emptied === undefined && !hasLeft(member);
 }
 
 /** Gives up a server that is gone. */
@@ -125,9 +126,8 @@ export class ServerRemoval {
   /**
    * Takes the server out of the view. Where it has the only reliable copy, that loss must be
    * accepted: the bucket continues from the most complete copy that a live server has, and begins
-   * empty only if there is none (D6). With the loss accepted, the server cannot come back, and
-   * causal namespaces no longer wait for writes that only it has; otherwise these arrive if it
-   * does. `dryRun`: only returns what would be lost.
+   * empty only if there is none (D6). The server cannot come back, so causal namespaces no longer
+   * wait for writes that only it has. `dryRun`: only returns what would be lost.
    */
   remove(id: string, acceptLoss: boolean, dryRun: boolean): Removal {
     const { draft, leader } = this;
@@ -155,12 +155,14 @@ export class ServerRemoval {
       );
     }
     const only = held.filter((row) => this.isOnlyReliable(ordinal, row));
-    const objection = only.length === 0 ? null : this.objection(member, live, only, dryRun);
+    const mayHaveWrites = mayHaveCausalWrites(draft.view, member);
+    const mustBeDead = only.length > 0 || (mayHaveWrites && !acceptLoss);
+    const objection = mustBeDead ? this.objection(member, live, only, dryRun) : null;
     if (objection !== null) return objection;
     const orphans = this.orphans(only, live);
     const removed: Removed = {
       ...this.outcome(bucketsIn(held), orphans),
-      ...(mayHaveCausalWrites(draft.view, member) && { mayHaveCausalWrites: true }),
+      ...(mayHaveWrites && { mayHaveCausalWrites: true }),
     };
     if (dryRun) return removed;
     if (orphans.length > 0 && !acceptLoss) {
@@ -172,7 +174,7 @@ export class ServerRemoval {
           lossesOf(removed),
       );
     }
-    this.carryOut(member, acceptLoss, held, orphans);
+    this.carryOut(member, held, orphans);
     return removed;
   }
 
@@ -276,19 +278,10 @@ export class ServerRemoval {
     return { ok: true, buckets, lost, older: Array.from(older.values()) };
   }
 
-  private carryOut(
-    member: Member,
-    acceptLoss: boolean,
-    held: readonly LogRow[],
-    orphans: readonly Orphan[],
-  ): void {
+  private carryOut(member: Member, held: readonly LogRow[], orphans: readonly Orphan[]): void {
     const { draft, leader } = this;
     const { ordinal } = member;
-    const givenUp = acceptLoss ? member.givenUp || draft.nextEpoch : member.givenUp;
-    draft.setMember(
-      { ...member, state: MemberState.Replaced, drained: false, givenUp },
-      `server ${ordinal} is removed`,
-    );
+    draft.removeMember(member, `server ${ordinal} is removed`);
     for (const row of held) {
       const replicas = row.replicas.filter((other) => other !== ordinal);
       draft.setRow(row, { ...row, replicas, sets: true }, '');

@@ -1,5 +1,5 @@
 import { type Build, buildText } from '../common/build.js';
-import { MemberState, protocolOf } from '../view/view.js';
+import { isExpected, MemberState, protocolOf } from '../view/view.js';
 import type { NextView } from './next-view.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
 
@@ -32,10 +32,7 @@ export type Finalized = { readonly ok: true; readonly former: number } | Operato
 export function upgradeOf(draft: NextView, leaders: readonly LeaderBuild[]): UpgradeStatus {
   const holders = draft.holders();
   // A server that has left, also by a drain, is checked when it registers again.
-  const servers = draft.members().filter(({ ordinal, state, drained }) => {
-    const hasLeft = state === MemberState.Replaced || (drained && state !== MemberState.Up);
-    return !hasLeft || holders.has(ordinal);
-  });
+  const servers = draft.members().filter((one) => isExpected(one) || holders.has(one.ordinal));
   const all = [
     ...servers.map(({ ordinal, address, state, build }) => {
       const down = state === MemberState.Up ? '' : ', which is down,';

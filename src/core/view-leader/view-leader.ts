@@ -21,6 +21,7 @@ import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
 import type { ConnectFailure, LeaderOutbox } from './outbox.js';
 import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
+import { removePredecessors } from './predecessors.js';
 import { Reachability } from './reachability.js';
 import {
   buildRefusal,
@@ -35,13 +36,14 @@ import { ShardCommands } from './shard-commands.js';
 import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
-  learnersOf,
   isSuccessor,
+  learnersOf,
   type LogRow,
   type Member,
   MemberState,
   NO_VIEW,
   protocolOf,
+  stageOf,
   type View,
   type ViewDelta,
   type ViewParameters,
@@ -111,6 +113,8 @@ export class ViewLeader {
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
   private readonly sizes = new ReportedSizes();
+  /** Servers whose heartbeat stream has ended since they registered. */
+  private readonly hungUp = new Set<Ordinal>();
   private readonly leaving = new Set<Ordinal>();
   /** Servers that a broken link leaves as the only replica of a log at their next heartbeat. */
   private readonly remaining = new Set<Ordinal>();
@@ -238,6 +242,7 @@ export class ViewLeader {
     const hasCrashed =
       this.starts.has(ordinal) && known?.incarnation !== incarnation && !this.leaving.has(ordinal);
     this.leaving.delete(ordinal);
+    this.hungUp.delete(ordinal);
     this.deaths.heard(ordinal, now);
     if (!isLost) this.detector.heard(ordinal, now);
     // Reports from before its restart do not count any more.
@@ -281,6 +286,7 @@ export class ViewLeader {
 
   /** A heartbeat stream of the server ended. Call `flush` soon, which checks its port. */
   onStreamEnded(server: Ordinal, now: number): void {
+    this.hungUp.add(server);
     // A port that refused connections while heartbeats arrived proves nothing.
     if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true);
   }
@@ -301,6 +307,12 @@ export class ViewLeader {
     this.reachability.tried(to, why, now, failure === 'certificate');
     const held = this.slow.takeHeld(to);
     if (held && why === '') this.onPaceReport({ ...held, reached: [...held.reached, to] }, now);
+  }
+
+  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  heardStart(server: Ordinal, now: number): number | undefined {
+    const isHeard = !this.hungUp.has(server) && this.reachability.isAlive(server, now);
+    return isHeard ? this.starts.get(server) : undefined;
   }
 
   /** Time since the last heartbeat of the server with this id, ms. */
@@ -416,8 +428,7 @@ export class ViewLeader {
       copiesChangedAt: this.draft.copiesChangedAt,
       wallMs: now + this.wallOffsetMs,
       change: this.change,
-      silentMs: (ordinal) =>
-        Math.min(this.detector.silentMs(ordinal, now), this.reachability.silentMs(ordinal, now)),
+      silentMs: (ordinal) => this.absentMs(ordinal, now),
       isLive: this.isLive,
       isUnreachable: (ordinal) => this.reachability.lost.has(ordinal),
       unreachable: this.reachability.warnings(now),
@@ -435,8 +446,7 @@ export class ViewLeader {
 
   private onHeartbeat(from: Ordinal, beat: Heartbeat, now: number, outbox: LeaderOutbox): void {
     const member = this.draft.member(from);
-    const isKnown = member?.incarnation === beat.incarnation && member.givenUp === 0;
-    if (member === undefined || !isKnown) {
+    if (member?.incarnation !== beat.incarnation || stageOf(member) === 'removed') {
       const message = 'this view leader does not know this start of the server';
       outbox.send(from, { type: 'refusal', code: 'REGISTER_AGAIN', message });
       return;
@@ -550,12 +560,11 @@ export class ViewLeader {
    * with a learner that has followed the same primary: see `LogCheck`.
    */
   private recoverWithLearner(log: LogId, server: Ordinal, now: number): void {
-    const { draft, reports, detector } = this;
+    const { draft, reports } = this;
     const row = draft.row(log);
     if (row === undefined || row.replicas.length < 2 || !this.isLive(server)) return;
     const isAway = (one: Ordinal): boolean =>
-      !draft.isUp(one) &&
-      Math.min(detector.silentMs(one, now), this.reachability.silentMs(one, now)) >= ABSENT_MS;
+      !draft.isUp(one) && this.absentMs(one, now) >= ABSENT_MS;
     if (row.replicas.filter((one) => !isAway(one)).join() !== String(server)) return;
     const ballotAt = (one: Ordinal): number | undefined =>
       reports.get(one)?.copies.find((copy) => copy.log === log && !isUnfinished(copy))?.ballot;
@@ -606,6 +615,12 @@ export class ViewLeader {
     this.settleLinks(now);
     const overdue = this.floors.overdue(now, (server) => this.detector.downForMs(server, now));
     this.replace(new Set([...replaced, ...overdue]), now);
+    removePredecessors(draft, (one) => this.absentMs(one, now) >= this.settings.replaceAfterMs);
+  }
+
+  /** Time since the last heartbeat of the server, at most since the start of this view leader. */
+  private absentMs(server: Ordinal, now: number): number {
+    return Math.min(this.detector.silentMs(server, now), this.reachability.silentMs(server, now));
   }
 
   /** Says how a server has failed. `isDead`: its port refuses connections. */

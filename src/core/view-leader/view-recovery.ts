@@ -2,7 +2,7 @@ import { BUILD, protocolProblem } from '../common/build.js';
 import { EPOCHS_SKIPPED } from '../view/later-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { FIRST_ORDERED, Mode, MOST_NAMESPACES } from '../view/namespace.js';
-import { MemberState, protocolOf, type View } from '../view/view.js';
+import { isGivenUp, MemberState, protocolOf, type View } from '../view/view.js';
 
 /** Namespace numbers of each kind that a recovery leaves unused. */
 const NUMBERS_SKIPPED = 256;
@@ -57,7 +57,7 @@ export class ViewRecovery {
       for (const server of [...replicas, ...target]) concerned.add(server);
     }
     return Array.from(newest.members.values())
-      .filter(({ ordinal }) => concerned.has(ordinal))
+      .filter(({ ordinal }) => concerned.has(ordinal) && !isGivenUp(newest, ordinal))
       .map(({ id }) => id)
       .filter((id) => !this.heard.has(id) && !this.without.has(id));
   }

@@ -2,7 +2,7 @@ import type { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { LogId, Ordinal } from '../common/ids.js';
 import type { Reachability } from './reachability.js';
-import { type LogRow, learnersOf, MemberState } from '../view/view.js';
+import { isExpected, learnersOf, type LogRow, stageOf } from '../view/view.js';
 
 /** Time for which writes wait for a server that is down, unless an option shortens it. */
 const WRITES_WAIT_MS = 30_000;
@@ -53,7 +53,7 @@ export class WriteFloors {
     return this.short
       .filter((log) => now - this.waitingMs.get(log)! >= waitMs / 3)
       .flatMap((log) => learnersOf(draft.row(log)!))
-      .filter((one) => draft.member(one)?.state === MemberState.Down && downForMs(one) >= waitMs);
+      .filter((one) => stageOf(draft.member(one)) === 'down' && downForMs(one) >= waitMs);
   }
 
   /** Starts the waiting again, because it is not clear now if servers are gone. */
@@ -78,10 +78,8 @@ export class WriteFloors {
       const sinceMs = this.shortMs.get(log) ?? now;
       this.shortMs.set(log, sinceMs);
       const isEnough = row.replicas.length >= draft.parameters.minInSync;
-      const isExpected = learnersOf(row).some((learner) => {
-        return draft.member(learner)?.state !== MemberState.Replaced;
-      });
-      if (!isEnough && isExpected && now - sinceMs < this.degradeAfterMs) continue;
+      const mayGrow = learnersOf(row).some((learner) => isExpected(draft.member(learner)));
+      if (!isEnough && mayGrow && now - sinceMs < this.degradeAfterMs) continue;
       const floor = row.replicas.length;
       const what = `buckets take writes with ${floor} in-sync replica${floor > 1 ? 's' : ''}`;
       draft.setRow(row, { ...row, floor, sets: false }, what);

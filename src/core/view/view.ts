@@ -1,55 +1,10 @@
-import { type Build, FIRST_PROTOCOL } from '../common/build.js';
+import { FIRST_PROTOCOL } from '../common/build.js';
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { Users } from './access.js';
-import type { FailureDomains } from './failure-domains.js';
+import { hasLeft, type Member, MemberState, stageOf } from './member.js';
 import type { Namespace } from './namespace.js';
 
-/** The numbers are those of `MemberState` on the wire. */
-export const MemberState = { Up: 1, Down: 2, Replaced: 3 } as const;
-export type MemberState = (typeof MemberState)[keyof typeof MemberState];
-
-export interface Member extends FailureDomains {
-  readonly ordinal: Ordinal;
-  /** The UUID in the server's data directory (V7). */
-  readonly id: string;
-  readonly address: string;
-  readonly weight: number;
-  readonly state: MemberState;
-  readonly incarnation: number;
-  /** The server is to hold no data. It serves its buckets until other servers hold them. */
-  readonly drained: boolean;
-  /**
-   * Set when a drain has ended, until the server runs and is to hold a bucket again. Other servers
-   * have all its data. None of its causal writes has a higher number than `lastWrite`.
-   */
-  readonly emptied?: { readonly lastWrite: number } | undefined;
-  /** Number of its shard with the policy `shards`, from 1 on; 0: none. */
-  readonly shard: number;
-  /** True if an operator chose its shard, so that it is not moved to spread copies. */
-  readonly pinned: boolean;
-  /** Epoch at which it was given up for good, with all data that only it has; 0: it was not. */
-  readonly givenUp: Epoch;
-  /** Name of the certificate with which the server registered; '' if it had none. */
-  readonly certificate: string;
-  /** Absent if the server was never found slow. */
-  readonly slowness?: Slowness | undefined;
-  /** The build with which the server registered last. */
-  readonly build?: Build | undefined;
-}
-
-/** The last time that a server was found slow (H2): see `view/slow-members.ts`. */
-export interface Slowness {
-  readonly epoch: Epoch;
-  /** The server that measured it. */
-  readonly reporter: Ordinal;
-  /** Time that the reporter waited for the slow server, and for the other replicas. */
-  readonly lagMs: number;
-  readonly othersMs: number;
-  /** Number of recent findings, this one included. The probation doubles with each. */
-  readonly strikes: number;
-  /** End of the probation by the wall clock of the view leader; 0 while it lasts. */
-  readonly endedAtMs: number;
-}
+export * from './member.js';
 
 /**
  * A replicated log: the buckets whose writes it orders, and the servers that hold these, and that
@@ -291,17 +246,7 @@ export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
 
 /** True when the cluster neither waits for the server any more nor accepts its messages. */
 export function isGivenUp(view: View, server: Ordinal): boolean {
-  return (view.members.get(server)?.givenUp ?? 0) > 0;
-}
-
-/**
- * True if the server is given up, or is down after its drain. It stays in the view, so periodic
- * work must skip it: that work would otherwise grow with the age of the cluster.
- */
-export function hasLeft(member: Member | undefined): boolean {
-  if (member === undefined) return false;
-  const { givenUp, emptied, state } = member;
-  return givenUp > 0 || (emptied !== undefined && state !== MemberState.Up);
+  return stageOf(view.members.get(server)) === 'removed';
 }
 
 /** Returns the members that have not left. One that is down may be cut off, and still serve. */
@@ -309,22 +254,8 @@ export function remainingMembers({ members }: View): Member[] {
   return Array.from(members.values()).filter((member) => !hasLeft(member));
 }
 
-/** True if the drain of the server has ended, so that it may be stopped for good (D5). */
-export function isDrained(member: Pick<Member, 'drained' | 'emptied'> | undefined): boolean {
-  return member?.drained === true && member.emptied !== undefined;
-}
-
-export function isDraining(member: Pick<Member, 'drained' | 'emptied'> | undefined): boolean {
-  return member?.drained === true && member.emptied === undefined;
-}
-
 export function isUp(view: View, server: Ordinal): boolean {
   return view.members.get(server)?.state === MemberState.Up;
-}
-
-/** True if `server` has joined later than `former`, and has its address. */
-export function isSuccessor(server: Member, former: Member): boolean {
-  return server.address === former.address && server.ordinal > former.ordinal;
 }
 
 /** True when the log has all its replicas, and is only to be moved. */
@@ -340,11 +271,6 @@ export function movesWait({ parameters, change }: View): boolean {
 /** Learners of a row: targets that are not replicas yet. */
 export function learnersOf(row: LogRow): Ordinal[] {
   return row.target.filter((ordinal) => !row.replicas.includes(ordinal));
-}
-
-/** Servers that may get buckets. */
-export function candidates(members: readonly Member[]): Member[] {
-  return members.filter(({ state, drained }) => state !== MemberState.Replaced && !drained);
 }
 
 /**

@@ -1,4 +1,4 @@
-import { MemberState } from '../../core/view/view.js';
+import { isExpected } from '../../core/view/view.js';
 import type { ClusterService } from '../../wire/gen/etcd/rpc.js';
 import { ownError } from './errors.js';
 import type { EtcdHandlers } from './handlers.js';
@@ -15,7 +15,7 @@ export const CLUSTER: EtcdHandlers<typeof ClusterService> = {
     const { server } = call;
     const scheme = server.host.guard.tls === null ? 'http' : 'https';
     const members = Array.from(server.gateway.view!.members.values())
-      .filter(({ state, givenUp }) => state !== MemberState.Replaced && givenUp === 0)
+      .filter(isExpected)
       .map(({ ordinal, address }) => {
         const urls = [`${scheme}://${address}`];
         const [ID, name] = [server.memberId(ordinal), `server-${ordinal}`];

@@ -9,7 +9,7 @@ import type { Tenure } from '../../core/election/tenure.js';
 import type { PermissionChecker } from '../checkers/permissions.js';
 import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { Alarm } from '../../core/protocol/outbox.js';
-import { isUp, type View } from '../../core/view/view.js';
+import { isUp, stageOf, type View } from '../../core/view/view.js';
 import { Coverage } from '../checkers/coverage.js';
 import { countAnswer } from '../checkers/operation-kinds.js';
 import { Watch } from './watch.js';
@@ -220,7 +220,14 @@ export class Host {
 
   private onRegistered(answer: RegisterAnswer): void {
     if (!answer.ok) {
-      this.world.refusedRegistrations += 1;
+      const { world, disk, node, random } = this;
+      world.refusedRegistrations += 1;
+      const own = Array.from(world.view.members.values()).find(({ id }) => id === disk.id);
+      if (own === undefined || stageOf(own) !== 'removed') return;
+      // The server exits, and the operator starts a new one.
+      world.lost.add(own.ordinal);
+      this.breakDown();
+      this.repair(world.newDisk(node, random.fork(`after ${own.ordinal}`)));
       return;
     }
     this.disk.ordinal = answer.ordinal;

@@ -45,7 +45,7 @@ describe('a drain (D5)', () => {
     const [causal, strong] = [draining(), draining(Mode.Strong)];
     for (const harness of [causal, strong]) harness.kill(4);
     expect(outcome(strong)).toBe('drained');
-    expect(outcome(causal)).toMatch(/is down.*--accept-data-loss/);
+    expect(outcome(causal)).toMatch(/is down.*server remove 4/);
     expect(outcome(successor(causal))).toMatch(/is down/);
     expect(causal.operator.remove('id 4', false)).toHaveProperty('mayHaveCausalWrites');
   });
@@ -80,7 +80,7 @@ describe('a drain (D5)', () => {
     expect(outcome(harness)).toBe('drained');
     harness.operator.drain('id 4', true);
     harness.finish();
-    expect(harness.operator.remove('id 4', false)).not.toHaveProperty('mayHaveCausalWrites');
+    expect(harness.operator.remove('id 4', false, true)).not.toHaveProperty('mayHaveCausalWrites');
     harness.register(4, { incarnation: 3 });
     harness.finish();
     expect(harness.view.members.get(4)).not.toHaveProperty('emptied');

@@ -69,8 +69,9 @@ describe('a server that was given up', () => {
     return harness;
   };
 
-  test('is not let in again, and not heard', () => {
-    const harness = withoutFourth(true);
+  test.each([true, false])('is not let in again, and not heard; loss accepted: %s', (accepts) => {
+    const harness = withoutFourth(accepts);
+    expect(harness.operator.drain('id 4', true)).toMatchObject({ code: GIVEN_UP });
     const { rows } = harness.view;
     expect(harness.view.members.get(4)?.givenUp).toBeGreaterThan(0);
     const answer = harness.register(4, { incarnation: 2 });
@@ -90,13 +91,6 @@ describe('a server that was given up', () => {
     harness.pass(500);
     expect(harness.view.members.get(4)?.givenUp).toBe(givenUp);
     expect(harness.restart().register(4, { incarnation: 3 })).toMatchObject({ code: GIVEN_UP });
-  });
-
-  test('may come back when no loss was accepted', () => {
-    const harness = withoutFourth(false);
-    expect(harness.register(4, { incarnation: 2 })).toMatchObject({ ok: true, ordinal: 4 });
-    harness.pass(1000);
-    expect(harness.state(4)).toBe(MemberState.Up);
   });
 });
 

@@ -299,7 +299,7 @@ describe('setting the membership in one step', () => {
     harness.pass(5000);
     harness.operator.remove('id 3', false);
     const gone = harness.operator.change(['id 1', 'id 2', 'id 3']);
-    expect(gone).toMatchObject({ code: 'SERVER_IS_REPLACED' });
+    expect(gone).toMatchObject({ code: 'SERVER_IS_GIVEN_UP' });
   });
 });
 

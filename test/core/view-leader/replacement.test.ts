@@ -1,7 +1,8 @@
 // What moves when a server is dead, returns (V5), or is succeeded by an empty one (M3).
 import { describe, expect, test } from '@jest/globals';
 
-import { MemberState, type View } from '../../../src/core/view/view.js';
+import { Mode } from '../../../src/core/view/namespace.js';
+import { MemberState, stageOf, type View } from '../../../src/core/view/view.js';
 import { checkSpread } from '../../../src/tools/checkers/spread.js';
 import { LeaderHarness } from '../leader-harness.js';
 
@@ -203,5 +204,38 @@ describe('an empty server at the address of a member', () => {
     succeed(harness, 2);
     harness.pass(5000);
     expect(harness.state(2)).toBe(MemberState.Up);
+  });
+});
+
+describe('with a causal namespace, a dead server', () => {
+  function withoutSecond(replicaCount = 3): LeaderHarness {
+    const harness = found(new LeaderHarness(null, { replicaCount, minInSync: 1 }), 4);
+    harness.leader.namespaces.create('carts', Mode.Causal, 0, 0, null, false);
+    harness.kill(2);
+    return harness;
+  }
+
+  function stageAfter(harness: LeaderHarness, ms: number): string {
+    harness.pass(ms);
+    harness.finish();
+    return stageOf(harness.view.members.get(2));
+  }
+
+  test('is not removed by time alone, because it may only be cut off', () => {
+    const harness = withoutSecond();
+    expect(stageAfter(harness, 70_000)).toBe('replaced');
+  });
+
+  test('is removed after --replace-after if another server has its address', () => {
+    const harness = withoutSecond();
+    succeed(harness, 2);
+    expect([stageAfter(harness, 0), stageAfter(harness, 30_000)]).toEqual(['replaced', 'removed']);
+  });
+
+  test('is not removed with a last copy', () => {
+    const harness = withoutSecond(1);
+    succeed(harness, 2);
+    harness.pass(70_000);
+    expect(stageOf(harness.view.members.get(2))).toBe('replaced');
   });
 });

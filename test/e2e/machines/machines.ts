@@ -91,7 +91,9 @@ export class Machines {
   async serverIds(): Promise<string[]> {
     const lines = (await this.run('kvs-client members -o json')).trim().split('\n');
     const members = lines.map((line) => JSON.parse(line) as { id: string; state: string });
-    return members.filter(({ state }) => state !== 'replaced').map(({ id }) => id);
+    return members
+      .filter(({ state }) => state !== 'replaced' && state !== 'removed')
+      .map(({ id }) => id);
   }
 
   /** Gives the operator the package of version 0.2.0, which has a further protocol version. */

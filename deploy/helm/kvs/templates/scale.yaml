@@ -10,10 +10,11 @@ the drains of an operator. Only there does `lookup` return nothing instead of a 
 {{- $set := printf "%s-server" (include "kvs.name" .) -}}
 {{- $wanted := int .Values.servers.replicas -}}
 {{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $set | dig "spec" "replicas" $wanted | int -}}
-{{- $args := list "--timeout=30s" "server" "keep" -}}
+{{- $servers := list -}}
 {{- range until $wanted -}}
-{{- $args = append $args (printf "%s-%d.%s:7411" $set . (include "kvs.domain" (list $ "server"))) -}}
+{{- $servers = append $servers (printf "%s-%d.%s:7411" $set . (include "kvs.domain" (list $ "server"))) -}}
 {{- end -}}
+{{- $args := list "--timeout=30s" "view" "change" (printf "--servers=%s" (join "," $servers)) -}}
 {{- $with := pick .Values.viewLeaders "resources" -}}
 apiVersion: batch/v1
 kind: Job
