@@ -62,8 +62,8 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
 }
 
 /**
- * Waits until all other servers than `ids` can be stopped, and for the rest of the move unless it is
- * paused or a named server is down. Returns the final state of the change; null if it has not ended.
+ * Waits until all servers but `ids` can be stopped, and for the rest of the move unless it is
+ * paused or a named server is down. Returns the final state; null if the move has not ended.
  */
 async function untilDone(
   session: Session,

@@ -135,14 +135,14 @@ describe('a preview', () => {
   });
 });
 
-test('cancelling does not keep a server from getting back what it lost', () => {
+test('cancelling does not keep a new server from getting the missing copies', () => {
   const harness = founded(3);
   harness.alive.delete(3);
   harness.pass(5000);
   harness.operator.remove('id 3', false);
   harness.pass(1000);
   expect(harness.view.rows.every(({ target }) => target.length === 2)).toBe(true);
-  harness.alive.set(3, 1);
+  harness.register(4);
   harness.pass(100);
   harness.operator.steer({ cancel: true });
   harness.pass(1000);
