@@ -1,4 +1,5 @@
 import type { Ordinal } from '../core/common/ids.js';
+import type { AdminErrorCode } from '../core/common/refusal-codes.js';
 import { ADDRESS_REFUSED, DUPLICATE, type Registrant } from '../core/view-leader/registration.js';
 import type { Member, View } from '../core/view/view.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
@@ -43,7 +44,7 @@ export class AddressChecks {
     request: Pick<Registrant, 'id' | 'address' | 'start'>,
     leader: Processes,
     deadline: Date | number,
-  ): Promise<{ readonly code: string; readonly message: string } | null> {
+  ): Promise<{ readonly code: AdminErrorCode; readonly message: string } | null> {
     const { id, address, start } = request;
     const known = Array.from(leader.view.members.values()).find((member) => member.id === id);
     const hearsOther = (): boolean =>
