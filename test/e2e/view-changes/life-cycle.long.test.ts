@@ -32,7 +32,7 @@ test('a clone of a running server exits before it serves (V7)', async () => {
   const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await kvs.set('order', 'paid');
   // The first start has the incarnation of the original, and the others have higher ones.
-  for (const options of [[], [], ['--advertise', address]]) {
+  for (const options of [[], [], ['--listen', '127.0.0.1:0', '--advertise', address]]) {
     const clone = startClone(...options);
     await exitsAsDuplicate(clone);
     expect(clone.logTail()).not.toContain('serving as');
