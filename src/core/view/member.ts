@@ -1,6 +1,7 @@
 import type { Build } from '../common/build.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
 import type { FailureDomains } from './failure-domains.js';
+import type { Launch } from './launch.js';
 
 /** The numbers are those of `MemberState` on the wire. */
 export const MemberState = { Up: 1, Down: 2, Replaced: 3 } as const;
@@ -33,6 +34,8 @@ export interface Member extends FailureDomains {
   readonly slowness?: Slowness | undefined;
   /** The build with which the server registered last. */
   readonly build?: Build | undefined;
+  /** How the server was started last. Tenants do not see it. */
+  readonly launch?: Launch | undefined;
 }
 
 /** The last time that a server was found slow (H2): see `view/slow-members.ts`. */
