@@ -2,7 +2,7 @@ import type { LogId, Ordinal } from '../../common/ids.js';
 import type { Heartbeat } from '../../protocol/messages.js';
 import { replicasWanted } from '../../view/key-location.js';
 import { awaitedLearners } from '../../view/slow-members.js';
-import { isDrained, type LogRow, type Member, MemberState, type View } from '../../view/view.js';
+import { isDrained, isExpected, type LogRow, type Member, type View } from '../../view/view.js';
 import type { Removal } from '../server-removal.js';
 
 /** What the view leader has observed, and what its own timers and commands would do. */
@@ -48,12 +48,11 @@ export class Account {
   ) {
     const logs = Array.from(view.logs.values());
     const replicas = new Set(logs.flatMap((row) => row.replicas));
-    const targets = new Set(logs.flatMap((row) => row.target));
     this.missing = Array.from(view.members.values()).filter((member) => {
-      const { ordinal, state } = member;
-      if (this.runs(ordinal)) return false;
-      if (replicas.has(ordinal)) return true;
-      return state !== MemberState.Replaced && (targets.has(ordinal) || !isDrained(member));
+      return (
+        !this.runs(member.ordinal) &&
+        (replicas.has(member.ordinal) || (isExpected(member) && !isDrained(member)))
+      );
     });
     const wanted = replicasWanted(view);
     this.short = logs.filter((row) => {

@@ -5,13 +5,16 @@ import type { Ordinal } from '../../common/ids.js';
 import { poolsOf } from '../../view/key-location.js';
 import { joinCommand, startCommand } from '../../view/launch.js';
 import { rowOf } from '../../view/log-layout.js';
+import { hasCausal } from '../../view/namespace.js';
 import {
   bucketsIn,
   candidates,
   isGivenUp,
+  isSuccessor,
   learnersOf,
   type Member,
   MemberState,
+  stageOf,
   type View,
 } from '../../view/view.js';
 import type { Account } from './account.js';
@@ -28,6 +31,7 @@ export function problemsOf(account: Account, lacks: string): string[] {
   return [
     ...missing.slice(0, NAMED).map((member) => missingServer(account, member)),
     unnamed > 0 ? `${unnamed} more servers send no heartbeats: see \`kvs-client members\`` : '',
+    ...replacedWriters(account).slice(0, NAMED),
     nowhere && `${nowhere}; start servers, each with its own directory: ${newServer(view)}`,
     tooFewServers(account),
     deadBuckets(account),
@@ -57,6 +61,20 @@ function missingServer(account: Account, member: Member): string {
     howToStart(member),
     howToRemove(account, member),
   );
+}
+
+/** Names the replaced servers for which causal namespaces wait until an operator acts. */
+function replacedWriters(account: Account): string[] {
+  const { view, missing, observed, isUp } = account;
+  const members = hasCausal(view) ? Array.from(view.members.values()) : [];
+  return members.flatMap((member) => {
+    const { ordinal } = member;
+    if (stageOf(member) !== 'replaced' || missing.includes(member)) return [];
+    const hasSuccessor = members.some((one) => isSuccessor(one, member) && isUp(one.ordinal));
+    if (hasSuccessor || observed.isUnreachable(ordinal)) return [];
+    const what = `causal namespaces keep their tombstones, because server ${ordinal} may return`;
+    return sentence(what, howToStart(member), howToRemove(account, member));
+  });
 }
 
 /** Says what happens if these servers stay away. */
