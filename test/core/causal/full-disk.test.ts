@@ -5,6 +5,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { recordWireBytes, causalHalf } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
+import { MemberState } from '../../../src/core/view/view.js';
 import { Carts, Session, viewOfCarts, withDown } from './carts.js';
 
 const MiB = 1024 * 1024;
@@ -288,4 +289,17 @@ test.each(['is damaged', 'has vanished'])('a full holder repairs a value that %s
   expect(new Session(carts, 'reader').get(3, name)).toBe(VALUE);
   // Another row may have vanished whose key has a later value, which was left out.
   expect(alarms.at(-1)?.kind).toBe(how === 'is damaged' ? 'repaired' : 'damaged');
+});
+
+test('expired values free space while their tombstones wait for a replaced server', () => {
+  const carts = new Carts([1, 2, 3]);
+  const anna = new Session(carts, 'anna');
+  for (const key of OLD) anna.set(1, key, VALUE, 3000);
+  carts.cut(3);
+  const { members: before } = carts.cluster.node(1).machine.view;
+  const members = new Map(before).set(3, { ...before.get(3)!, state: MemberState.Replaced });
+  carts.cluster.adopt({ ...viewOfCarts(2, [1, 2], [1, 2]), members }, [1, 2]);
+  carts.cluster.pass(15_000);
+  expect(storedBytes(carts, 1)).toBeLessThan(VALUE.length);
+  expect(storedKeys(carts, 1)).toHaveLength(OLD.length);
 });
