@@ -375,7 +375,8 @@ describe('a server without buckets whose drain has not ended (D5)', () => {
 
 test('view change does not wait for servers that are stopped, or yet to join', async () => {
   const removed = { ...member(3, MemberState.Replaced), givenUp: 4 };
-  const members = [...view.members.values(), removed].map((one) => ({
+  const known = [member(1, MemberState.Up), member(2, MemberState.Down)];
+  const members = [...known, removed].map((one) => ({
     ...status.members[0]!,
     member: one,
   }));
