@@ -123,13 +123,13 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   snapshotAck: plain('snapshotAck'),
   digestReport: plain('digestReport'),
   releaseRequest: {
-    toWire: ({ since, buckets }) => ({ since, buckets: [...buckets], unproven: [] }),
+    toWire: ({ since, buckets }) => ({ since, buckets: [...buckets], damaged: [] }),
     fromWire: ({ since, buckets }) => ({ type: 'releaseRequest', since, buckets }),
   },
   release: {
     ...plain('release'),
-    toWire: ({ since, buckets, unproven }) => {
-      return { since, buckets: [...buckets], unproven: [...unproven] };
+    toWire: ({ since, buckets, damaged }) => {
+      return { since, buckets: [...buckets], damaged: [...damaged] };
     },
   },
   sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },

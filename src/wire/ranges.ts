@@ -401,7 +401,7 @@ const LEADER = {
     begun: LOGS,
     unverified: LOGS,
     unreleased: LOGS,
-    unproven: LOGS,
+    keptForDamage: LOGS,
     handsOverTo: SERVERS,
     lastCausalWrite: NUMBER,
     copies: EACH_BUCKET,
@@ -637,7 +637,7 @@ const PEERS = {
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS },
-  Release: { since: EPOCH, buckets: HALVES, unproven: HALVES },
+  Release: { since: EPOCH, buckets: HALVES, damaged: HALVES },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {
     ...STAMP,

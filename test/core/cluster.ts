@@ -39,7 +39,6 @@ import { machineId, VIEW_LEADER } from '../../src/core/protocol/server-clocks.js
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import {
   DamagedBucket,
-  endOfPage,
   isDamageMark,
   MOST_DAMAGED,
   type ScanPage,
@@ -287,13 +286,8 @@ export class Node implements Outbox {
     });
   }
 
-  /** A step reads one record. */
-  digest(
-    token: number,
-    buckets: readonly BucketId[],
-    { step, isAwaited }: DigestOptions = {},
-  ): void {
-    const range = { start: step?.start ?? '', end: '', records: step ? 1 : Infinity };
+  digest(token: number, buckets: readonly BucketId[], { isAwaited }: DigestOptions = {}): void {
+    const range = { start: '', end: '', records: Infinity };
     const request = { ...range, bytes: Infinity, passesDamage: true };
     const pages = buckets.map((bucket): ScanPage => {
       const page = this.store.scan({ ...request, buckets: [bucket] });
@@ -302,13 +296,12 @@ export class Node implements Outbox {
         .map(({ key }) => new DamagedBucket(bucket, `${key} is lost`, key));
       return lost.length === 0 ? page : { ...page, damage: [...(page.damage ?? []), ...lost] };
     });
-    const [next] = pages.flatMap((page) => (page.more ? endOfPage(page, range) : [])).toSorted();
     const digests = pages.map(({ records, damage }) => {
       const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
       return damage === undefined ? `${texts.join(';')}.` : '';
     });
     const damage = pages.flatMap((page) => page.damage ?? []).slice(0, MOST_DAMAGED);
-    this.completes(() => ({ type: 'digested', token, digests, damage, ...(next && { next }) }));
+    this.completes(() => ({ type: 'digested', token, digests, damage }));
   }
 
   /** Every input here ends a batch. */

@@ -73,8 +73,8 @@ export class LeaderHarness implements LeaderOutbox {
   readonly busy = new Set<number>();
   /** Returns the logs that each server reports as `Heartbeat.unreleased`. */
   unreleased: (server: number) => number[] = () => [];
-  /** Likewise for `Heartbeat.unproven`. */
-  unproven: (server: number) => number[] = () => [];
+  /** Likewise for `Heartbeat.keptForDamage`. */
+  keptForDamage: (server: number) => number[] = () => [];
   readonly handsOverTo = new Map<number, number[]>();
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
@@ -155,7 +155,7 @@ export class LeaderHarness implements LeaderOutbox {
       unheard,
       damaged: this.damaged.get(server) ?? [],
       unreleased: this.unreleased(server),
-      unproven: this.unproven(server),
+      keptForDamage: this.keptForDamage(server),
       handsOverTo: this.handsOverTo.get(server) ?? [],
       census: this.census.get(server) ?? [],
       begun: this.begunAt(server),

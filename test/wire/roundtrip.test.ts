@@ -78,7 +78,7 @@ describe('to the view leader', () => {
           unreleased: some(small),
           handsOverTo: some(small),
           lastCausalWrite: small,
-          unproven: some(small),
+          keptForDamage: some(small),
           isRepairing: fc.boolean(),
           copies: some(heldCopy),
           heard: some(small),

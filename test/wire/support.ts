@@ -348,7 +348,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     records: causalRecords,
   }),
   releaseRequest: of('releaseRequest', { since: small, buckets: some(small) }),
-  release: of('release', { since: small, buckets: some(small), unproven: some(small) }),
+  release: of('release', { since: small, buckets: some(small), damaged: some(small) }),
   digestReport: of('digestReport', { bucket: small, sequence: whole, digest: text }),
   prepare: fc
     .tuple(small, whole, small, whole, whole, fc.boolean(), some(entry))

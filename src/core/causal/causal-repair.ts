@@ -41,7 +41,7 @@ export class CausalRepair {
     const { host } = this;
     const id = strongHalf(half);
     if (key === undefined) {
-      if (!this.miscounted.has(id)) host.readAgain(half, '');
+      host.readAgain(half);
       this.miscounted.add(id);
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
@@ -54,7 +54,7 @@ export class CausalRepair {
     // The store may have an intact record only in memory.
     if (held === 'damaged') {
       const bucket = this.buckets.get(id) ?? new CausalBucket(id, host.self);
-      host.readAgain(half, key, new Set());
+      host.readAgain(half);
       host.store.put(half, toStored(bucket.lost(key, host.store)));
     } else if (held !== undefined && !wasLost) host.store.put(half, held);
     const isInVain = wasLost && keys.get(key) === true;
@@ -90,10 +90,12 @@ export class CausalRepair {
     });
   }
 
-  /** True if the bucket needs nothing more from this server. Otherwise it is compared with it. */
-  isSettledWith(donor: Ordinal, id: BucketId): boolean {
+  /** Compares a damaged bucket with a server that leaves. True if keys are lost after that. */
+  repairFrom(donor: Ordinal, id: BucketId): boolean {
     const bucket = this.buckets.get(id);
-    if (bucket === undefined || (this.compared.get(id)?.has(donor) ?? true)) return true;
+    const compared = this.compared.get(id);
+    if (bucket === undefined || compared === undefined) return false;
+    if (compared.has(donor)) return this.stillLost(id).length > 0;
     this.sync.start(bucket, donor);
     return false;
   }

@@ -570,7 +570,7 @@ export class CausalServer {
   private takeDamage({ damage }: CausalBucket): void {
     if (damage.length === 0) return;
     for (const error of damage.splice(0)) {
-      this.host.readAgain(error.bucket, error.key ?? '', new Set());
+      this.host.readAgain(error.bucket);
       this.onDamage(error);
     }
   }
@@ -583,7 +583,7 @@ export class CausalServer {
     this.proofs.onChange(whole);
     const { ownLast } = bucket;
     for (const record of whole.records) {
-      if (isLost(record)) host.readAgain(causalHalf(bucket.id), record.key, new Set());
+      if (isLost(record)) host.readAgain(causalHalf(bucket.id));
     }
     this.intake.onChange(bucket, whole);
     bucket.apply(whole, host.store, fresh);

@@ -229,7 +229,6 @@ export interface ReplicaMeta {
   /** See `ReplicaState`. Absent once the replica is in sync. Not sent. */
   readonly backfill?: {
     readonly cursor: Key | null;
-    readonly hasLost: boolean;
     readonly received: { readonly records: number; readonly bytes: number };
   };
   readonly dedup: readonly DedupRow[];
@@ -316,10 +315,7 @@ export interface CopyPage {
   readonly end: Key;
   /** The records in that part that the learner lacks. */
   readonly records: readonly StoredRecord[];
-  /**
-   * For each hash of the request: 1 if the sender has that record in the part, else 0. For each key
-   * of the request: 1 if it has an intact record that it cannot prove to be the current one.
-   */
+  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   readonly matches: Uint8Array;
   /** Number of the sender's intact records in the part (V4). */
   readonly total: number;
@@ -341,8 +337,8 @@ export interface ReleaseRequest {
 /** Answers a `ReleaseRequest` for the buckets of which the sender needs no record. */
 export interface Release extends Omit<ReleaseRequest, 'type'> {
   readonly type: 'release';
-  /** Buckets that stay, because the receiver's record of a lost key may be the current one. */
-  readonly unproven: readonly BucketId[];
+  /** Buckets that stay, because the sender has lost records in them. */
+  readonly damaged: readonly BucketId[];
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */
@@ -569,8 +565,8 @@ export class Heartbeat {
   readonly handsOverTo: readonly Ordinal[] = [];
   /** See `CausalServer.lastWrite`. */
   readonly lastCausalWrite: number = 0;
-  /** See `CopyRelease.unproven`. */
-  readonly unproven: readonly LogId[] = [];
+  /** See `CopyRelease.keptForDamage`. */
+  readonly keptForDamage: readonly LogId[] = [];
   /** Differences in buckets whose primary the server is. */
   readonly differences: readonly Difference[] = [];
   /** Sizes of the same buckets; empty in most heartbeats. */

@@ -18,7 +18,7 @@ import type { View, ViewDelta } from '../view/view.js';
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
  * - regrouped: the ended logs continue in new ones, which have all of their buckets
  * - causal: a change of the bucket's causal half
- * - unread: a read that a release waits for has begun, advanced or ended
+ * - unread: a read that a release waits for has become due, or has ended
  * - view, viewDelta: this view is to be adopted
  */
 export type LogRecord =
@@ -49,12 +49,8 @@ export type LogRecord =
 export interface Unread {
   /** Buckets and causal halves. */
   readonly halves: readonly BucketId[];
-  /** The first such key; null if there is none. '' voids what was logged for single donors. */
-  readonly start: Key | null;
-  /** Set if `start` holds only for this server, which has answered for the lost keys before it. */
-  readonly donor?: Ordinal;
-  /** True if a backfill can do the read. False if the copies become fewer. */
-  readonly isForNewCopy: boolean;
+  /** pass: they must be read · backfill: a backfill may do that instead · none: they are read */
+  readonly due: 'pass' | 'backfill' | 'none';
 }
 
 /** Most damaged records that a digest names: the first ones in the order of keys. */
@@ -68,12 +64,6 @@ export interface DigestOptions {
    * records then count as damaged.
    */
   readonly isAwaited?: boolean;
-  /**
-   * Reads only about `bytes` from the key `start` on. Each row that it passes, of any bucket,
-   * counts as a kilobyte at least. The last step checks the number of records, if there was a
-   * first one. The store carries the count from step to step, also across restarts.
-   */
-  readonly step?: { readonly start: Key; readonly bytes: number };
 }
 
 /** A log that continues from ended ones. */
@@ -229,8 +219,6 @@ export type Completion =
       readonly token: number;
       readonly digests: readonly string[];
       readonly damage?: readonly DamagedBucket[];
-      /** Set if a step has ended before the last record: the start of the next one. */
-      readonly next?: Key;
     }
   /** Instead of any other answer: a record failed its checksum. */
   | {

@@ -143,11 +143,8 @@ export interface ServerContext {
   areLost(damage?: readonly DamagedBucket[]): boolean;
   /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
   isLost(key: Key, isHead?: boolean): boolean;
-  /**
-   * Logs that releases wait for a read from this damaged key on, so that it may be forgotten (M2).
-   * `answered` is set if the key is lost: the servers that have no copy of it.
-   */
-  readAgain(half: BucketId, key: Key, answered?: ReadonlySet<Ordinal>): void;
+  /** Logs that releases wait for a read, so that a restart may forget the damage (M2). */
+  readAgain(half: BucketId): void;
   /** Buckets and causal halves with damage that is not repaired yet. */
   readonly damaged: readonly BucketId[];
   /** True if no other server needs this one's copy of a bucket or causal half (M2). */

@@ -330,11 +330,7 @@ export class Backfill {
   private moveCursor(pass: Pass): void {
     const { reached } = pass;
     if (reached === null) return;
-    reached.damage = reached.damage.filter((one) => {
-      const outlook = this.host.noteDamage(one);
-      if (outlook === 'lost') pass.byBucket.get(one.bucket)!.hasLost = true;
-      return outlook === 'repairing';
-    });
+    reached.damage = reached.damage.filter((one) => this.host.noteDamage(one) === 'repairing');
     if (reached.damage.length > 0) return;
     pass.reached = null;
     for (const { state } of pass.parts) {

@@ -129,7 +129,7 @@ export class CatchUpReceiver {
       keepCommitted(state, state.knownCommitted, host.outbox);
       host.outbox.persist({ type: 'dropped', log, buckets: [] });
     }
-    const backfill = { cursor: '', hasLost: false, received };
+    const backfill = { cursor: '', received };
     const meta = { ...whole, buckets, life: transfer, backfill };
     state.load(meta);
     state.clock.hear(host.now);

@@ -48,22 +48,15 @@ export class Donor {
     const all = Array.from(states).flatMap((state) => state.buckets);
     // After a crash or a backfill, records may have effects of entries that are not applied yet.
     const [{ last: sequence } = { last: 0 }] = states;
-    const answer = (page: ScanPage | null, matches?: Uint8Array): void => {
+    const answer = (page: ScanPage | null): void => {
       const body = page === null ? REFUSAL : this.differenceOf(page, request);
-      host.send(from, { type: 'copyPage', id, sequence, ...body, ...(matches && { matches }) });
+      host.send(from, { type: 'copyPage', id, sequence, ...body });
     };
     const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
     const hasKeys = isRepair && keys.length > 0;
     const isOutside = hasKeys && !host.running.rows[repaired]?.replicas.includes(host.self);
-    if (isOutside && !isHeld) {
-      const page = this.read(repaired, request, true);
-      const withheld = new Set(page.damage?.map(({ key }) => key));
-      const isUnproven = (key: Key) => withheld.has(key) && isIntact(host.store, repaired, key);
-      answer(
-        page,
-        Uint8Array.from(keys, (key) => Number(isUnproven(key))),
-      );
-    } else if (!isHeld || this.reads >= READS_AT_ONCE) answer(null);
+    if (isOutside && !isHeld) answer(this.read(repaired, request, true));
+    else if (!isHeld || this.reads >= READS_AT_ONCE) answer(null);
     else if (hasKeys) answer(this.read(repaired, request, false));
     else {
       this.reads += 1;
@@ -150,10 +143,6 @@ export function hasWritten(
   fingerprint: number,
 ): boolean {
   if (fingerprint === 0 || store.fingerprint(bucket, key) !== fingerprint) return false;
-  return isIntact(store, bucket, key);
-}
-
-function isIntact(store: StateStore, bucket: BucketId, key: Key): boolean {
   try {
     return store.peek(bucket, key) !== undefined;
   } catch (error) {

@@ -123,8 +123,6 @@ export class ReplicaState {
   exact = true;
   /** The records from this key on may be missing or outdated; null if the copy is complete. */
   cursor: Key | null = null;
-  /** True if the backfill has passed a record that no donor had intact. */
-  hasLost = false;
   /** What donors have sent since the replica was last in sync, repeats included. */
   received = { records: 0, bytes: 0 };
   /** True while no entry is applied, because a requested page could overwrite its effects. */
@@ -509,7 +507,7 @@ export class ReplicaState {
       clockMs: this.committedMs,
       life: this.life,
       ...(!this.exact && {
-        backfill: { cursor: this.cursor, hasLost: this.hasLost, received: { ...this.received } },
+        backfill: { cursor: this.cursor, received: { ...this.received } },
       }),
       ...(this.expiresInDefault && { expiresInDefault: true }),
       dedup: this.dedup.rows(),
@@ -536,7 +534,6 @@ export class ReplicaState {
     this.expiresInDefault = meta?.expiresInDefault ?? false;
     this.exact = this.life === 0;
     this.cursor = meta?.backfill?.cursor ?? null;
-    this.hasLost = meta?.backfill?.hasLost ?? false;
     this.received = { records: 0, bytes: 0, ...meta?.backfill?.received };
     this.origins = meta?.origins ?? [];
     this.intents.clear();

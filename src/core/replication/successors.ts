@@ -45,7 +45,6 @@ export function successorOf(
   state.verified = former.every(({ verified }) => verified);
   state.exact = former.every(({ exact }) => exact);
   state.cursor = former.flatMap(({ cursor }) => cursor ?? []).toSorted()[0] ?? null;
-  state.hasLost = former.some(({ hasLost }) => hasLost);
   // After a restart, only a copy with a life counts as not exact.
   if (state.isPartial) state.life = highest(({ life }) => life);
   state.blurredUpTo = state.last;

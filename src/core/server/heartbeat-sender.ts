@@ -127,7 +127,7 @@ export class HeartbeatSender {
         unreleased: this.checks.release.unreleased,
         handsOverTo: this.checks.causal.handsOverTo,
         lastCausalWrite: this.checks.causal.lastWrite,
-        unproven: this.checks.release.unproven,
+        keptForDamage: this.checks.release.keptForDamage,
         differences: this.checks.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],

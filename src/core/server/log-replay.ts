@@ -13,7 +13,6 @@ import type { Entry } from '../protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
-import { applyUnread, type DueRead } from './due-read.js';
 import { applyDelta, type View, type ViewDelta } from '../view/view.js';
 
 /** State that a server recovers when it starts. */
@@ -25,7 +24,7 @@ export interface Recovered {
   readonly gone: readonly LogId[];
   readonly causal: RecoveredCausal;
   /** The read that is due for each bucket and causal half. */
-  readonly unread: ReadonlyMap<BucketId, DueRead>;
+  readonly unread: ReadonlyMap<BucketId, Unread['due']>;
 }
 
 /**
@@ -70,7 +69,7 @@ export class LogReplay {
   private readonly commitPoints = new Map<LogId, Sequence>();
   private readonly logs = new Map<LogId, ReplicaState>();
   private readonly causal = new Map<BucketId, CausalBucket>();
-  private readonly unread = new Map<BucketId, DueRead>();
+  private readonly unread = new Map<BucketId, Unread['due']>();
   /** The store, for records at `position`: what is replaced later stays as it is. */
   private readonly guarded: StateStore;
   private position = 0;
@@ -339,5 +338,13 @@ export class LogReplay {
     const known = Math.max(this.commitPoints.get(state.id) ?? 0, commitPoint);
     this.commitPoints.set(state.id, known);
     while (state.commitPoint < Math.min(known, state.last)) state.commitNext(this.guarded);
+  }
+}
+
+/** Applies a log record. A running server and the replay of its log both use it. */
+export function applyUnread(all: Map<BucketId, Unread['due']>, { halves, due }: Unread): void {
+  for (const half of halves) {
+    if (due === 'none') all.delete(half);
+    else all.set(half, due);
   }
 }

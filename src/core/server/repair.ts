@@ -14,7 +14,6 @@ import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isUp, type LogRow } from '../view/view.js';
-import type { Needs } from './copy-release.js';
 
 /** Keys of one request. The donor reads them on its event loop. */
 const BATCH_KEYS = 64;
@@ -33,11 +32,8 @@ class Work {
   readonly waiting = new Set<Key>();
   /** The keys that are being fetched. True: an in-sync replica has no such key. */
   readonly batch = new Map<Key, boolean>();
-  /** Donors that were asked for the batch in `epoch` of the row, and those that have answered. */
+  /** Donors that were asked for the batch in `epoch` of the row. */
   readonly asked = new Set<Ordinal>();
-  answered = new Set<Ordinal>();
-  /** For keys of the batch: the donors that have a record which they cannot prove to be current. */
-  readonly unproven = new Map<Key, Ordinal[]>();
   epoch: Epoch = 0;
   /** Set while rows may have vanished: the next key to compare with each donor; null at the end. */
   cursors: Map<Ordinal, Key | null> | null = null;
@@ -55,10 +51,6 @@ class Work {
 interface Loss {
   readonly bucket: BucketId;
   readonly epoch: Epoch;
-  /** Servers that have no copy of it. */
-  readonly answered: ReadonlySet<Ordinal>;
-  /** Servers whose record of it may be the current one. */
-  readonly unproven: readonly Ordinal[];
 }
 
 /** A request whose page is not installed yet. */
@@ -83,7 +75,6 @@ interface Fetch {
  *    records are not beyond. The page is installed at a position R >= Q, without the keys that an
  *    entry in (P, R] has written. The other keys have the same record from P to R. A server
  *    that does not follow the log sends a record only if it has the damaged one's fingerprint.
- *    If it has another record, that may be current, too, so its copy is not released.
  * 2. An intact record is never deleted, and never replaced by an older one.
  * 3. A key is *lost* only after every in-sync replica that is up has answered without a copy, in
  *    the present epoch of its row. It then fails, until a write replaces it or a copy appears.
@@ -139,18 +130,15 @@ export class Repair {
     return this.repaired !== null || Array.from(this.works.values()).some(isOpen);
   }
 
-  /** Returns what the buckets still need from this server, which is asked for their lost keys. */
-  needsOf(donor: Ordinal, buckets: readonly BucketId[]): Needs {
-    const [asked, settled, kept] = [new Set(buckets), new Set(buckets), new Set<BucketId>()];
-    for (const [key, { bucket, answered, unproven }] of this.lost) {
-      if (answered.has(donor) || !asked.has(bucket)) continue;
-      settled.delete(bucket);
-      if (unproven.includes(donor) && (kept.has(bucket) || this.isLost(key))) kept.add(bucket);
-      else this.workFor(bucket).waiting.add(key);
-    }
-    for (const work of this.works.values()) if (this.isFetching(work)) settled.delete(work.bucket);
+  /** Makes a server that leaves a donor. Returns the buckets that no donor could repair. */
+  repairFrom(donor: Ordinal): Set<BucketId> {
     this.leavingMs.set(donor, this.host.now);
-    return { settled: Array.from(settled), unproven: Array.from(kept) };
+    const lost = new Set(Array.from(this.lost.values(), ({ bucket }) => bucket));
+    for (const work of this.works.values()) {
+      if (this.isFetching(work)) lost.delete(work.bucket);
+      else if (work.cursors !== null) lost.add(work.bucket);
+    }
+    return lost;
   }
 
   private hasDonors({ bucket }: Work): boolean {
@@ -184,6 +172,7 @@ export class Repair {
   onDamage({ bucket, key, message }: DamagedBucket): Outlook {
     if (!this.alarmed.has(bucket)) this.alarm('damaged', bucket, message);
     this.alarmed.add(bucket);
+    this.host.readAgain(bucket);
     this.repaired?.delete(bucket);
     if (key === undefined) {
       const isAlone = (this.rowOf(bucket)?.replicas.length ?? 0) < 2;
@@ -201,7 +190,6 @@ export class Repair {
     if (waiting.has(key) || batch.has(key) || waiting.size >= MOST_KEYS) return 'repairing';
     waiting.add(key);
     if (this.lost.has(key)) return 'repairing';
-    this.host.readAgain(bucket, key);
     this.callbacks.onFound(bucket);
     return 'repairing';
   }
@@ -283,7 +271,6 @@ export class Repair {
     const sinceMs = this.host.now - (this.comparedMs.get(bucket) ?? -Infinity);
     if (sinceMs >= COMPARISON_PAUSE_MS && !this.mayLackRows([bucket])) {
       this.workFor(bucket).cursors = new Map();
-      this.host.readAgain(bucket, '');
     }
     return this.mayLackRows([bucket]);
   }
@@ -294,8 +281,6 @@ export class Repair {
     const row = this.rowOf(bucket)!;
     if (batch.size === 0 || work.epoch !== row.epoch) {
       asked.clear();
-      work.answered = new Set();
-      work.unproven.clear();
       work.epoch = row.epoch;
       for (const key of waiting) {
         if (batch.size >= BATCH_KEYS) break;
@@ -321,13 +306,12 @@ export class Repair {
   }
 
   private installKeys({ work, donor, keys, written }: Fetch, page: CopyPage): void {
-    const { bucket, batch, waiting, unproven } = work;
+    const { bucket, batch, waiting } = work;
     const isInSync = this.rowOf(bucket)!.replicas.includes(donor);
     const copies = new Map(page.records.map((record) => [record.key, record]));
     const damaged = new Set(page.damaged.map(({ key }) => key));
-    for (const [at, key] of keys.entries()) {
+    for (const key of keys) {
       const copy = copies.get(key);
-      if (page.matches[at] === 1) unproven.set(key, [...(unproven.get(key) ?? []), donor]);
       if (written.has(key) || (page.end !== '' && key >= page.end)) {
         // A block of the history stays damaged when an entry appends to it.
         batch.delete(key);
@@ -336,7 +320,6 @@ export class Repair {
       else if (isInSync && !damaged.has(key)) batch.set(key, true);
     }
     work.asked.add(donor);
-    work.answered.add(donor);
     this.misses.delete(donor);
     this.dropReplaced(work);
   }
@@ -365,21 +348,12 @@ export class Repair {
         work.cursors ??= new Map();
         continue;
       }
-      const unproven = work.unproven.get(key) ?? [];
-      const answered = unproven.length === 0 ? work.answered : without(work.answered, unproven);
-      lost.set(key, { bucket, epoch, answered, unproven });
+      lost.set(key, { bucket, epoch });
       if (isKnown) continue;
-      host.readAgain(bucket, key, answered);
       this.alarm('lost', bucket, lossOf(describeRecord(key, host.view)), key);
-      if (lost.size > MOST_KEYS) this.forgetOldestLoss();
+      if (lost.size > MOST_KEYS) lost.delete(lost.keys().next().value!);
     }
     batch.clear();
-  }
-
-  private forgetOldestLoss(): void {
-    const [key, { bucket, answered }] = this.lost.entries().next().value!;
-    this.lost.delete(key);
-    this.host.readAgain(bucket, key, answered);
   }
 
   /** Requests the next page of the comparison. Returns false if there is none to make. */
@@ -528,10 +502,6 @@ export class Repair {
 /** Returns the sentence for something that is lost. */
 export function lossOf(what: string): string {
   return `${what} is damaged, and no replica that is up has an intact copy`;
-}
-
-function without(all: ReadonlySet<Ordinal>, some: readonly Ordinal[]): Set<Ordinal> {
-  return new Set(Array.from(all).filter((one) => !some.includes(one)));
 }
 
 /** A block of the history that lacks its beginning has the version of the whole one. */

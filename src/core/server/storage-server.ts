@@ -201,14 +201,13 @@ export class StorageServer implements ReplicationContext {
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
-    this.copyCheck = new CopyCheck(this, recovered.unread, (halves, donor) => {
-      const strong = halves.filter((half) => !isCausalHalf(half));
-      const { settled, unproven } = this.repair.needsOf(donor, strong);
-      const { repair } = this.causal;
-      for (const half of halves.filter(isCausalHalf)) {
-        if (repair.isSettledWith(donor, strongHalf(half))) settled.push(half);
-      }
-      return { settled, unproven };
+    this.copyCheck = new CopyCheck(this, recovered.unread, (donor, halves) => {
+      const lost = this.repair.repairFrom(donor);
+      return halves.filter((half) => {
+        return isCausalHalf(half)
+          ? this.causal.repair.repairFrom(donor, strongHalf(half))
+          : lost.has(half);
+      });
     });
     this.views = new ViewExchange(this, recovered.view ?? this.view, this.copyCheck);
     this.scrub = new Scrub(
@@ -550,8 +549,8 @@ export class StorageServer implements ReplicationContext {
     return this.release.isReleased(half);
   }
 
-  readAgain(half: BucketId, key: Key, answered?: ReadonlySet<Ordinal>): void {
-    this.copyCheck.readAgain(half, key, answered);
+  readAgain(half: BucketId): void {
+    this.copyCheck.readAgain(half);
   }
 
   areLost(damage: readonly DamagedBucket[] = []): boolean {

@@ -96,7 +96,7 @@ export function drainObstacle(view: View, member: Member, report: Heartbeat | un
         `is gone for good: kvs-client server remove ${ordinal} --accept-data-loss`
       );
     }
-    if (member.givenUp === 0 && report !== undefined && report.unproven.length > 0) {
+    if (member.givenUp === 0 && report !== undefined && report.keptForDamage.length > 0) {
       return `${who} is down, and may have the last intact copy of a record: start or remove it`;
     }
     const isWhole = rows.every((row) => learnersOf(row).length === 0);

@@ -189,7 +189,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     ...fullNamespaces(view, inputs),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
-    ...unprovenCopies(inputs).map(([, text]) => text),
+    ...keptCopies(inputs).map(([, text]) => text),
     ...domainWarnings(view, inputs.viewLeaders),
   ].filter((text) => text !== '');
   return {
@@ -397,9 +397,9 @@ function shareWarning({ resource, user, percent }: Usage, where: string): string
 }
 
 /** Names the live servers that keep a copy for its lost keys (M2), each with its warning. */
-function unprovenCopies({ reports, isLive }: StatusInputs): [Ordinal, string][] {
+function keptCopies({ reports, isLive }: StatusInputs): [Ordinal, string][] {
   return Array.from(reports)
-    .filter(([server, { unproven }]) => unproven.length > 0 && isLive(server))
+    .filter(([server, { keptForDamage }]) => keptForDamage.length > 0 && isLive(server))
     .map(([server]) => [
       server,
       `server ${server} keeps a former copy, which may have the last intact records of lost ` +
@@ -479,9 +479,9 @@ function isDropping(view: View, inputs: StatusInputs): boolean {
   const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
-  for (const [server, { copies, unreleased, unproven }] of reports) {
+  for (const [server, { copies, unreleased, keptForDamage }] of reports) {
     // A lost key does not keep a move from ending (M1).
-    const kept = new Set(unproven);
+    const kept = new Set(keptForDamage);
     const isUnwanted = copies.some(({ log }) => {
       if (kept.has(log)) return false;
       const { target = [], replicas = [] } = view.logs.get(log) ?? {};
@@ -587,9 +587,10 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
 
 /** `isMoving`: copies are being made, which is progress and not a wait. */
 function drainsWaitFor(view: View, inputs: StatusInputs, isMoving: boolean): string {
-  const unproven = unprovenCopies(inputs).find(([server]) => view.members.get(server)?.drained);
+  const keptForDamage = keptCopies(inputs).find(([server]) => view.members.get(server)?.drained);
   const member = Array.from(view.members.values()).find(isDraining);
-  if (unproven !== undefined || member === undefined || isMoving) return unproven?.[1] ?? '';
+  if (keptForDamage !== undefined || member === undefined || isMoving)
+    return keptForDamage?.[1] ?? '';
   return drainObstacle(view, member, inputs.reports.get(member.ordinal));
 }
 

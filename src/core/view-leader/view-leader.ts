@@ -746,7 +746,9 @@ export class ViewLeader {
     if (draft.isFull(server)) return true;
     const report = this.reports.get(server);
     if (report === undefined || draft.view.logs.get(row.log) !== row) return false;
-    return report.epoch >= draft.epochOf(row.log) && !report.unreleased.includes(row.log);
+    if (report.epoch < draft.epochOf(row.log)) return false;
+    // Lost records keep the copy on its disk, but must not keep the move from ending (M1).
+    return !report.unreleased.includes(row.log) || report.keptForDamage.includes(row.log);
   }
 
   private planSoon(now: number): void {

@@ -109,18 +109,15 @@ function readBuckets(input: ByteReader): BucketId[] {
   return input.list(() => input.u32());
 }
 
-function writeUnread(out: ByteWriter, { halves, start, isForNewCopy, donor }: Unread): void {
-  out.u8(Number(isForNewCopy) | (donor === undefined ? 0 : 2));
+const DUE = ['pass', 'backfill', 'none'] as const;
+
+function writeUnread(out: ByteWriter, { halves, due }: Unread): void {
+  out.u8(DUE.indexOf(due));
   writeBuckets(out, halves);
-  out.list(start === null ? [] : [start], (key) => out.binary(key));
-  if (donor !== undefined) out.u32(donor);
 }
 
 function readUnread(input: ByteReader): Unread {
-  const [flags, halves] = [input.u8(), readBuckets(input)];
-  const start = input.list(() => input.binary())[0] ?? null;
-  const unread = { halves, start, isForNewCopy: (flags & 1) !== 0 };
-  return (flags & 2) === 0 ? unread : { ...unread, donor: input.u32() };
+  return { due: DUE[input.u8()] ?? 'pass', halves: readBuckets(input) };
 }
 
 function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {
@@ -283,10 +280,9 @@ function writeMeta(out: ByteWriter, meta: ReplicaMeta): void {
   if (meta.causal !== null) writeCausalMeta(out, meta.causal);
   out.boolean(meta.backfill !== undefined);
   if (meta.backfill === undefined) return;
-  const { cursor, hasLost, received } = meta.backfill;
+  const { cursor, received } = meta.backfill;
   out.boolean(cursor !== null);
   if (cursor !== null) out.binary(cursor);
-  out.boolean(hasLost);
   out.number(received.records);
   out.number(received.bytes);
 }
@@ -301,7 +297,6 @@ function readMeta(input: ByteReader): ReplicaMeta {
     ...(input.boolean() && {
       backfill: {
         cursor: input.boolean() ? input.binary() : null,
-        hasLost: input.boolean(),
         received: { records: input.number(), bytes: input.number() },
       },
     }),

@@ -409,36 +409,24 @@ export class Engine implements StateStore {
   /** See `Outbox.digest`. */
   async digest(
     buckets: readonly BucketId[],
-    { recounts = false, isAwaited = false, step }: DigestOptions = {},
-  ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[]; next?: Key }> {
+    { recounts = false, isAwaited = false }: DigestOptions = {},
+  ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[] }> {
     const live = buckets.map((bucket) => this.countsOf(bucket));
     const expected = live.map((counts) => counts.copy());
     const damage: DamagedBucket[] = [];
     const snapshot = this.database.snapshot();
     const release = this.values.hold();
     const { editions, copy } = this.stateOf(buckets);
-    const request = { start: step?.start ?? '', end: '' };
+    const request = { start: '', end: '' };
     const pauseAfter = isAwaited ? pauseInWriting : this.housekeeping.pauseAfter;
     const writes = await inKeyOrder([copy.writes], request.start, new Pace(pauseAfter));
     const source = { editions, newer: { writes, isCut: false }, snapshot, isLong: true, release };
     const merge = new Merge(this.database, this.values, source, request);
-    const reading = digestsOf(merge, buckets, damage, pauseAfter, {
-      isAwaited,
-      ...(step && { step }),
-    });
-    const { all, ...rest } = await reading.finally(() => snapshot.close());
-    const isFirst = request.start <= '\0';
-    const isWhole = isFirst && rest.next === undefined;
-    const { steps } = this.stored;
-    const sums = isWhole ? null : await steps.step(buckets, isFirst, rest.next ?? '');
-    const right: BucketId[] = [];
+    const reading = digestsOf(merge, buckets, damage, pauseAfter, isAwaited);
+    const all = await reading.finally(() => snapshot.close());
     const digests = all.map(({ digest, counts }, at) => {
       const bucket = buckets[at]!;
-      const whole = { found: counts.total.records, written: expected[at]!.total.records };
-      const sum = sums === null ? whole : sums.get(bucket);
-      if (sum === undefined) return digest;
-      const { found, written } = sum;
-      if (found === written || recounts) right.push(bucket);
+      const [found, written] = [counts.total.records, expected[at]!.total.records];
       if (found === written) return digest;
       const what = `holds ${found} records where ${written} were written`;
       if (!recounts) damage.push(new DamagedBucket(bucket, `bucket ${bucket} ${what}`));
@@ -450,8 +438,7 @@ export class Engine implements StateStore {
       }
       return '';
     });
-    await steps.end(right);
-    return { digests, damage, ...rest };
+    return { digests, damage };
   }
 
   private merge(request: PageRequest, mostDeletes: number, more: Partial<Source>): Merge {

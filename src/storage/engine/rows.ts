@@ -27,7 +27,6 @@ const FILE = 'f';
 const META = 'm';
 const VOID = 'x';
 const BATCH = 's';
-const TALLY = 't';
 /** The sections of strong and of causal records, which are never read together. */
 const STRONG = 0x64;
 const CAUSAL = 0x65;
@@ -103,11 +102,6 @@ export function countsKey(bucket: BucketId, namespace?: number): Buffer {
 /** Returns the key of a row that is written with the first counts, and shows if they vanish. */
 export function witnessKey(bucket: BucketId): Buffer {
   return Buffer.from([WITNESS.charCodeAt(0), bucket >>> 8, bucket]);
-}
-
-/** Returns the key of the row that exists while a bucket is counted in steps: see `StepCounts`. */
-export function tallyKey(bucket: BucketId): Buffer {
-  return Buffer.from([TALLY.charCodeAt(0), bucket >>> 8, bucket]);
 }
 
 /** Returns the key of a row that exists until the rows of that edition are deleted. */

@@ -7,7 +7,6 @@ import { isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   damageMark,
-  type DigestOptions,
   isDamageMark,
   MOST_DAMAGED,
   type PageRequest,
@@ -236,9 +235,6 @@ async function fill(
   }
 }
 
-/** What a small record counts in a step of a digest, bytes. */
-const LEAST_STEP_BYTES = 1024;
-
 /** What a digest has found in one bucket. */
 export interface Digested {
   /** '' if a record is damaged. */
@@ -248,35 +244,26 @@ export interface Digested {
 
 /**
  * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge. Adds
- * damaged records to `damage`. `next`: see `DigestOptions.step`.
+ * damaged records to `damage`.
  */
 export async function digestsOf(
   merge: Merge,
   buckets: readonly BucketId[],
   damage: DamagedBucket[],
   pauseAfter: PauseAfter,
-  { isAwaited = false, step }: DigestOptions,
-): Promise<{ readonly all: Digested[]; readonly next?: Key }> {
+  isAwaited: boolean,
+): Promise<Digested[]> {
   const sums = new Map(
     buckets.map((bucket) => {
       return [bucket, { hash: createHash('sha256'), counts: new BucketCounts(), isIntact: true }];
     }),
   );
-  const mostBytes = step?.bytes ?? Infinity;
   const head = Buffer.alloc(16);
   const pace = new Pace(pauseAfter);
-  let bytes = 0;
-  let next: Key | undefined;
   try {
     do {
       for (let record = merge.next(); record !== null; record = merge.next()) {
         const { key, value, version } = record;
-        // The key of a damaged record may be wrong.
-        if (bytes >= mostBytes && !isDamageMark(record)) {
-          next = key;
-          break;
-        }
-        bytes += Math.max(value.length, LEAST_STEP_BYTES);
         const sum = sums.get(merge.bucket)!;
         head.writeUInt32BE(key.length);
         head.writeUInt32BE(value.length, 4);
@@ -289,14 +276,12 @@ export async function digestsOf(
         }
         if (pace.isOver) await pace.rest();
       }
-      if (merge.passed !== '' && merge.seen > mostBytes / LEAST_STEP_BYTES) next ??= merge.passed;
       if (pace.isOver) await pace.rest();
-    } while (next === undefined && (await merge.read(ROWS_AT_ONCE)));
+    } while (await merge.read(ROWS_AT_ONCE));
   } finally {
     await merge.close();
   }
-  const all = Array.from(sums.values(), ({ hash, counts, isIntact }) => {
+  return Array.from(sums.values(), ({ hash, counts, isIntact }) => {
     return { digest: isIntact ? hash.digest('hex') : '', counts };
   });
-  return next === undefined ? { all } : { all, next };
 }

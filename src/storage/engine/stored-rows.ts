@@ -13,7 +13,6 @@ import { ClearedBuckets, type ClearingCallbacks } from './cleared-buckets.js';
 import { Pace, pauseInWriting } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
-import { StepCounts } from './step-counts.js';
 
 /** Rows that are encoded before the clock is read again. */
 const ROWS_AT_ONCE = 64;
@@ -30,9 +29,6 @@ export class StoredRows {
   private readonly voided: ClearedBuckets;
   /** True if the next rows belong to a partial copy, which an older log would take as complete. */
   needsLogEnd = false;
-  readonly steps: StepCounts;
-  /** End of the last drain, or of other work that must not overlap one. */
-  private last: Promise<unknown> = Promise.resolve();
 
   constructor(
     private readonly database: Database,
@@ -42,7 +38,6 @@ export class StoredRows {
     callbacks: ClearingCallbacks,
   ) {
     this.counts = new Map(counts);
-    this.steps = new StepCounts(database, this.counts, (work) => this.inTurn(work));
     const countsOf = (bucket: BucketId): BucketCounts | undefined => this.counts.get(bucket);
     this.voided = new ClearedBuckets(database, values, countsOf, callbacks);
     // The last process may have ended before all void rows were deleted.
@@ -90,17 +85,7 @@ export class StoredRows {
    * size. Each batch has the counts of its buckets, so that a crash never separates them.
    * `isAwaited`: true while it shall continue without pauses.
    */
-  drain(layer: Layer, isAwaited: () => boolean): Promise<void> {
-    return this.inTurn(() => this.write(layer, isAwaited));
-  }
-
-  private inTurn<T>(work: () => T | Promise<T>): Promise<T> {
-    const done = this.last.then(work);
-    this.last = done.catch(() => undefined);
-    return done;
-  }
-
-  private async write(layer: Layer, isAwaited: () => boolean): Promise<void> {
+  async drain(layer: Layer, isAwaited: () => boolean): Promise<void> {
     const pace = new Pace((tookMs) => (isAwaited() ? 0 : pauseInWriting(tookMs)));
     await this.voidRows(layer);
     let batch = new RowBatch(this.database, this.values);
@@ -143,9 +128,6 @@ export class StoredRows {
     // Counts depend only on the beginning of a key, and most keys are of `default`.
     const head = key[0] === 0xff ? key.toString('latin1', 0, SPACE_BYTES + 2) : '';
     changed.add(counts.change(head, stored, size));
-    if ((stored === null) !== (size === null)) {
-      this.steps.of(bucket)?.change(key.toString('latin1'), size === null ? -1 : 1);
-    }
     memory.setStoredSize(place, size);
     const value = memory.valueBytes(place);
     if (value === null && stored === null) return 0;
@@ -159,7 +141,6 @@ export class StoredRows {
     const changed = this.corrected.delete(bucket) ? counts.spaces.keys() : namespaces;
     batch.putCounts(bucket, counts, changed, !this.witnessed.has(bucket));
     this.witnessed.add(bucket);
-    this.steps.store(batch.batch, bucket);
   }
 
   private countsOf(bucket: BucketId): BucketCounts {

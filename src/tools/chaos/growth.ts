@@ -33,6 +33,8 @@ export const STEPS = [
 ] as const;
 /** Drains one of three servers, with faults. It leaves two copies, so it needs a run of its own. */
 export const SHRINK = 'rough-shrink';
+/** A restart repeats the read that a shrinking set waits for, so its faults must end. */
+const SHRINK_FAULTS = 3;
 type Step = (typeof STEPS)[number] | typeof SHRINK;
 
 export interface GrowthOptions {
@@ -131,11 +133,11 @@ class Change {
       case 'rough-join':
         await cluster.addServer();
         this.planned = Math.round((REPLICAS * before.records) / this.live.length);
-        return this.untilWhole(this.live.length, step === 'rough-join');
+        return this.untilWhole(this.live.length, step === 'rough-join' ? Infinity : 0);
       case 'drain':
       case SHRINK:
         await this.client.admin.servers.drain(id);
-        await this.untilWhole(this.live.length - 1, step === SHRINK);
+        await this.untilWhole(this.live.length - 1, step === SHRINK ? SHRINK_FAULTS : 0);
         await cluster.drained(id, 60_000);
         await oldest.stop();
         return rm(oldest.directory, { recursive: true });
@@ -175,9 +177,9 @@ class Change {
     });
   }
 
-  private async untilWhole(servers: number, isRough = false): Promise<void> {
+  private async untilWhole(servers: number, mostFaults = 0): Promise<void> {
     let faults = 0;
-    if (isRough) coverage.expect('fault kill or pause');
+    if (mostFaults > 0) coverage.expect('fault kill or pause');
     const beganMs = performance.now();
     await this.cluster.waitForStatus(`${servers} servers in sync`, STEP_MS, async (status) => {
       this.note(status);
@@ -185,7 +187,7 @@ class Change {
       const holders = members.filter(({ buckets }) => buckets > 0).length;
       const isWhole = underReplicated === 0 || servers < REPLICAS;
       if (holders === servers && isWhole && viewChange?.phase === 'idle') return true;
-      if (isRough && performance.now() - beganMs > (faults + 0.25) * FAULT_EVERY_MS) {
+      if (faults < mostFaults && performance.now() - beganMs > (faults + 0.25) * FAULT_EVERY_MS) {
         faults += 1;
         coverage.count('fault kill or pause');
         await disturb(this.live.at(-(faults % servers))!, faults % 3 > 0);

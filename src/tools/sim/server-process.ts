@@ -352,17 +352,10 @@ export class ServerProcess implements Outbox {
   }
 
   digest(token: number, buckets: readonly BucketId[], options: DigestOptions = {}): void {
-    const { step, isAwaited = false } = options;
     const { store } = this.disk;
     const damage: DamagedBucket[] = [];
-    const start = step?.start ?? '';
-    const keys = step ? buckets.flatMap((one) => store.records(one).map(({ key }) => key)) : [];
-    const next = step && keys.filter((key) => key >= start).toSorted()[this.random.whole(1, 64)];
-    const digests = buckets.map((bucket) =>
-      store.digest(bucket, damage, { start, end: next, isAwaited }),
-    );
-    const rest = next === undefined ? {} : { next };
-    this.completes(token, () => ({ type: 'digested', token, digests, damage, ...rest }));
+    const digests = buckets.map((bucket) => store.digest(bucket, damage, options.isAwaited));
+    this.completes(token, () => ({ type: 'digested', token, digests, damage }));
   }
 
   alarm(alarm: Alarm): void {

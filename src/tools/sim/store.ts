@@ -157,18 +157,8 @@ export class SimulatedStore implements StateStore {
   }
 
   /** See `Outbox.digest`. Adds the damaged records to `damage`. */
-  digest(
-    bucket: BucketId,
-    damage: DamagedBucket[],
-    {
-      start = '',
-      end,
-      isAwaited = false,
-    }: { start?: Key; end?: Key | undefined; isAwaited?: boolean } = {},
-  ): string {
-    const isRead = ({ key }: StoredRecord): boolean =>
-      key >= start && (end === undefined || key < end);
-    const records = this.records(bucket).filter(isRead);
+  digest(bucket: BucketId, damage: DamagedBucket[], isAwaited = false): string {
+    const records = this.records(bucket);
     const hurt = records.filter((one) => {
       return this.isDamaged(bucket, one.key) || (isAwaited && isStoredAsLost(bucket, one));
     });

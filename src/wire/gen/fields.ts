@@ -1006,7 +1006,7 @@ export const FIELDS = {
     stall: [32, 'CommitStall'],
     repairing: [51, 'bool'],
     unreleased: [52, 'uint32', 'repeated'],
-    unproven: [53, 'uint32', 'repeated'],
+    keptForDamage: [53, 'uint32', 'repeated'],
     handsOverTo: [60, 'uint32', 'repeated'],
     lastCausalWrite: [61, 'uint64'],
   },
@@ -1517,7 +1517,7 @@ export const FIELDS = {
   Release: {
     since: [1, 'uint64'],
     buckets: [2, 'uint32', 'repeated'],
-    unproven: [3, 'uint32', 'repeated'],
+    damaged: [3, 'uint32', 'repeated'],
   },
   DigestReport: {
     bucket: [1, 'uint32'],

@@ -296,7 +296,9 @@ test('a server that has left repairs a lost record, but not with an earlier writ
   cluster.register();
   cluster.pass(20_000);
   expect([session.get(1, 'same'), session.ask(1, 'k')?.code]).toEqual(['old', Code.Damaged]);
-  // The lost record keeps the earlier write, so the copy is not needed (M2).
+  expect(cluster.node(3).machine.release.keptForDamage).toHaveLength(1);
+  session.set(1, 'k', 'again');
+  cluster.pass(10_000);
   expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
 });
 

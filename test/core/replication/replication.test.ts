@@ -383,7 +383,7 @@ describe('giving a copy up', () => {
     for (const from of [1, 2]) {
       node.machine.peer(
         from,
-        { type: 'release', since: 2, buckets: [0], unproven: [] },
+        { type: 'release', since: 2, buckets: [0], damaged: [] },
         cluster.now,
         node,
       );

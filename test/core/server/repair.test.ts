@@ -296,38 +296,31 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect([held(cluster, 1), held(cluster, 2)]).toEqual(['abcd', 'abcd']);
   });
 
-  test.each([[[1]], [[1, 3]], [ALL]])(
-    'is released although restarts of %j come faster than a read takes (M1)',
-    (restarted) => {
-      const cluster = withDamage('d', 'd');
-      const starts: string[] = [];
-      // The first pass does not end.
-      cluster.node(1).digest = () => undefined;
-      cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
-      cluster.pass(300);
-      for (let life = 2; life < 8; life += 1) {
-        for (const server of restarted) cluster.restart(server, life);
-        const node = cluster.node(1);
-        const digest = node.digest.bind(node);
-        let keyRead: string | undefined;
-        // In each life, only the read of one key ends.
-        node.digest = (token, buckets, options) => {
-          if (
-            options?.step === undefined ||
-            options.step.start !== (keyRead ??= options.step.start)
-          )
-            return;
-          starts.push(keyRead);
-          digest(token, buckets, options);
-        };
-        cluster.register();
-        cluster.pass(4000);
-      }
-      expect(Array.from(new Set(starts))).toEqual(['\0', 'a\0', 'b\0', 'c\0']);
-      expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [] });
-      expect([held(cluster, 1), held(cluster, 2)]).toEqual(['abcd', 'abcd']);
-    },
-  );
+  test('waits for a pass that a restart has interrupted', () => {
+    const cluster = withDamage();
+    cluster.node(1).digest = () => undefined;
+    cluster.adopt(viewOf(2, rowOf(1, ALL, [1]), ALL));
+    cluster.pass(1000);
+    expect(cluster.node(3).machine.release.unreleased).toEqual([LOG]);
+    restartWith(cluster, [1], 'a');
+    cluster.register();
+    cluster.pass(4000);
+    expect([held(cluster, 1), cluster.node(3).machine.release.unreleased]).toEqual(['abcd', []]);
+  });
+
+  test('is kept for a lost key only after the other damage is repaired, with one pass', () => {
+    const cluster = withDamage('ab', 'ab', 'a');
+    const digest = jest.spyOn(cluster.node(2), 'digest');
+    const deliver = delayPages(cluster);
+    cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
+    cluster.pass(1000);
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [LOG], keptForDamage: [] });
+    deliver();
+    cluster.pass(10_000);
+    expect(lastBeat(cluster, 3)).toMatchObject({ keptForDamage: [LOG] });
+    expect(held(cluster, 2)).toBe('?bcd');
+    expect(digest.mock.calls.filter((call) => call[2]?.isAwaited)).toHaveLength(1);
+  });
 
   test('waits for the read of a server that was to leave, and takes its place', () => {
     const cluster = withDamage('a', '', 'a');
@@ -380,7 +373,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.pass(3000);
     expect(ALL.map((server) => held(cluster, server))).toEqual(['a?cd', 'a?cd', 'abcd']);
     cluster.run(1, cluster.delete('b'));
-    cluster.pass(3000);
+    cluster.pass(7000);
     expect(ALL.map((server) => held(cluster, server))).toEqual(['acd', 'acd', '']);
   });
 
@@ -398,12 +391,12 @@ describe('a copy that is no longer wanted (M2)', () => {
       cluster.lost = () => false;
       cluster.pass(25_000);
       expect(ALL.map((server) => held(cluster, server))).toEqual(['?bcd', '?bcd', 'abcd']);
-      expect(lastBeat(cluster, 3)).toMatchObject({ unproven: [LOG] });
+      expect(lastBeat(cluster, 3)).toMatchObject({ keptForDamage: [LOG] });
     }
     cluster.run(1, cluster.set('a', 'A'));
-    cluster.pass(3000);
+    cluster.pass(7000);
     expect(ALL.map((server) => held(cluster, server))).toEqual(['Abcd', 'Abcd', '']);
-    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [], unproven: [] });
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [], keptForDamage: [] });
   });
 
   /** Restarts servers whose stores keep their damage, as after a checkpoint. */
@@ -432,16 +425,16 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect([held(cluster, 1), held(cluster, 3)]).toEqual(['abcd', '']);
   });
 
-  test('is asked for a lost key after a restart, although another copy was released', () => {
+  test('stays while a successor has damage, also if it has the same damage', () => {
     const cluster = withDamage('c', 'c');
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.adopt(viewOf(2, rowOf(2, [1]), ALL), [1, 2]);
     cluster.pass(5000);
-    expect(held(cluster, 2)).toBe('');
+    expect(held(cluster, 2)).toBe('ab?d');
     restartWith(cluster, [1], 'c');
     cluster.lost = () => false;
     cluster.register();
-    cluster.pass(5000);
+    cluster.pass(7000);
     expect(ALL.map((server) => held(cluster, server))).toEqual(['abcd', '', '']);
   });
 
@@ -462,7 +455,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect(held(cluster, 4)).toBe('??cd');
     cluster.adopt(viewOf(4, rowOf(4, [4]), FOUR), [1, 2, 4]);
     cluster.pass(5000);
-    expect([held(cluster, 1), held(cluster, 2)]).toEqual(['', '']);
+    expect([held(cluster, 1), held(cluster, 2)]).toEqual(['??cd', '??cd']);
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(25_000);
@@ -483,7 +476,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.lost = () => false;
     cluster.register();
     cluster.pass(3000);
-    expect(lastBeat(cluster, 3)).toMatchObject({ unproven: [LOG] });
+    expect(lastBeat(cluster, 3)).toMatchObject({ keptForDamage: [LOG] });
     expect(() => cluster.node(1).store.get(0, block)).toThrow(DamagedBucket);
   });
 

@@ -36,6 +36,14 @@ describe('the settings of a cluster', () => {
     expect(new Set(copies())).toEqual(new Set([1]));
   });
 
+  test('fewer replicas do not wait for a copy that is kept for lost records (M1)', () => {
+    const harness = founded(3);
+    harness.unreleased = harness.keptForDamage = () => Array.from(harness.view.logs.keys());
+    change(harness, { replicas: 1, minInSync: 1 });
+    harness.pass(5000);
+    expect(harness.view.rows.filter(({ replicas }) => replicas.length > 1)).toEqual([]);
+  });
+
   test('more replicas are made by a command; a dry run changes nothing', () => {
     const harness = founded(5);
     const before = harness.view;

@@ -52,7 +52,7 @@ describe('a drain (D5)', () => {
 
   test('does not end because a server with the last intact copy of a record goes down (M2)', () => {
     const harness = draining(Mode.Strong);
-    harness.unproven = (server) => (server === 4 ? [...harness.view.logs.keys()] : []);
+    harness.keptForDamage = (server) => (server === 4 ? [...harness.view.logs.keys()] : []);
     harness.pass(500);
     harness.kill(4);
     expect(outcome(harness)).toMatch(/is down.*last intact copy/);

@@ -338,7 +338,7 @@ describe('the status of a move', () => {
     harness.finish();
     const { log } = harness.view.rows.find(({ target }) => !target.includes(4))!;
     harness.copies.set(4, [{ log, ballot: 1, last: 1, commitPoint: 1, records: 1, exact: true }]);
-    harness.unproven = (server) => (server === 4 ? [log] : []);
+    harness.keptForDamage = (server) => (server === 4 ? [log] : []);
     harness.pass(500);
     expect(status().viewChange.phase).toBe('idle');
     expect(status().warnings).toContainEqual(expect.stringMatching(/^server 4 keeps a former/));
@@ -346,7 +346,7 @@ describe('the status of a move', () => {
     harness.pass(2000);
     harness.finish();
     const [kept] = harness.view.logs.keys();
-    harness.unreleased = harness.unproven = (server) => (server === 4 ? [kept!] : []);
+    harness.unreleased = harness.keptForDamage = (server) => (server === 4 ? [kept!] : []);
     harness.pass(500);
     expect(status().viewChange.phase).toBe('dropping');
     expect(status().viewChange.waitsFor).toMatch(/^server 4 keeps a former/);

@@ -184,20 +184,15 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
     meta: fc.tuple(meta, fc.option(binary), count).map(([rest, cursor, records]) => {
       return {
         ...rest,
-        backfill: { cursor, hasLost: records % 2 === 0, received: { records, bytes: 7 } },
+        backfill: { cursor, received: { records, bytes: 7 } },
       };
     }),
   }),
-  fc.record(
-    {
-      type: fc.constant('unread' as const),
-      halves: fc.array(small),
-      start: fc.option(fc.string()),
-      isForNewCopy: fc.boolean(),
-      donor: small,
-    },
-    { requiredKeys: ['type', 'halves', 'start', 'isForNewCopy'] },
-  ),
+  fc.record({
+    type: fc.constant('unread' as const),
+    halves: fc.array(small),
+    due: fc.constantFrom('pass', 'backfill', 'none'),
+  }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),

@@ -352,55 +352,6 @@ describe('the engine', () => {
     await again.close();
   });
 
-  test.each([null, 'k10', 'k25', 'k39'])(
-    'steps count the records although writes and restarts come between them (vanished: %s)',
-    async (vanished) => {
-      const directory = await temporaryDirectory();
-      let engine = await open(directory);
-      for (let at = 10; at < 40; at += 1) engine.put(1, record(`k${at}`, 'v', 1));
-      await engine.close();
-      if (vanished !== null) await raw(directory, (rows) => rows.del(recordKey(1, 0, vanished)));
-      const damage: string[] = [];
-      let round = 0;
-      for (let start: string | undefined = '\0'; start !== undefined; round += 1) {
-        engine = await open(directory);
-        const reading = engine.digest([1, 2], { step: { start, bytes: 12 * 1024 } });
-        // Before the step, within it and after it.
-        for (const one of ['a', start, 'z']) engine.put(1, record(`${one}+${round}`, 'v', 2));
-        await engine.settled();
-        engine.remove(1, `a+${round - 1}`);
-        engine.put(1, record(`${start}-`, 'v', 2));
-        const [found] = await Promise.all([reading, engine.settled()]);
-        engine.put(1, record(`b${round}`, 'v', 2));
-        damage.push(...found.damage.map(({ message }) => message));
-        start = found.next;
-        await engine.close();
-      }
-      expect(round).toBeGreaterThan(2);
-      expect(damage).toEqual(vanished === null ? [] : [expect.stringMatching(/records where/)]);
-    },
-  );
-
-  test('the steps of a digest follow each other up to the last record', async () => {
-    const engine = await open(await temporaryDirectory());
-    for (const [at, name] of Array.from('abcde').entries())
-      engine.put(1 + (at % 2), record(name, 'v', 1));
-    const starts: string[] = [];
-    for (let start: string | undefined = ''; start !== undefined;) {
-      starts.push(start);
-      const found = await engine.digest([1, 2], { step: { start, bytes: 2048 } });
-      expect(found.damage).toEqual([]);
-      start = found.next;
-    }
-    expect(starts).toEqual(['', 'c', 'e']);
-    // Rows of other buckets count, too.
-    for (let at = 0; at < 20_000; at += 1) engine.put(3, record(`0${at}`, 'v', 1));
-    await engine.checkpoint(new Map(), null, 0, 0);
-    const { next } = await engine.digest([1, 2], { step: { start: '', bytes: 2048 } });
-    expect(next).toMatch(/^0/);
-    await engine.close();
-  });
-
   test('what a scan and a digest read stays as it was, whatever is written meanwhile', async () => {
     const engine = await open(await temporaryDirectory());
     const names = Array.from({ length: 1000 }, (_, at) => `key${String(at).padStart(3, '0')}`);

@@ -509,8 +509,8 @@ export interface Heartbeat {
   repairing: boolean;
   /** Logs that are to leave the server, and whose replicas may still need records from it. */
   unreleased: number[];
-  /** Unreleased logs that stay until their lost keys are written or deleted. */
-  unproven: number[];
+  /** Unreleased logs that wait for nothing but the replacement of lost records. */
+  keptForDamage: number[];
   /** During a drain: the holders that may lack causal writes which this server has. */
   handsOverTo: number[];
   /** No causal write of the server has a higher number. */
@@ -5105,7 +5105,7 @@ function createBaseHeartbeat(): Heartbeat {
     stall: undefined,
     repairing: false,
     unreleased: [],
-    unproven: [],
+    keptForDamage: [],
     handsOverTo: [],
     lastCausalWrite: 0,
   };
@@ -5218,9 +5218,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       }
       writer.join();
     }
-    if (message.unproven.length !== 0) {
+    if (message.keptForDamage.length !== 0) {
       writer.uint32(426).fork();
-      for (const v of message.unproven) {
+      for (const v of message.keptForDamage) {
         writer.uint32(v);
       }
       writer.join();
@@ -5529,7 +5529,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
           }
           case 53: {
             if (tag === 424) {
-              message.unproven.push(reader.uint32());
+              message.keptForDamage.push(reader.uint32());
 
               continue;
             }
@@ -5537,7 +5537,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             if (tag === 426) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
-                message.unproven.push(reader.uint32());
+                message.keptForDamage.push(reader.uint32());
               }
 
               continue;
@@ -5617,7 +5617,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       : undefined;
     message.repairing = object.repairing ?? false;
     message.unreleased = object.unreleased?.map((e) => e) || [];
-    message.unproven = object.unproven?.map((e) => e) || [];
+    message.keptForDamage = object.keptForDamage?.map((e) => e) || [];
     message.handsOverTo = object.handsOverTo?.map((e) => e) || [];
     message.lastCausalWrite = object.lastCausalWrite ?? 0;
     return message;

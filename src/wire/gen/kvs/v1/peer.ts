@@ -395,10 +395,7 @@ export interface CopyPage {
   isRefused: boolean;
   /** End of the part of the range that the page covers. */
   end: Buffer;
-  /**
-   * For each hash of the request: 1 if the sender has that record in the part, else 0.
-   * For each key of the request: 1 if it has an intact record that it cannot prove to be current.
-   */
+  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   matches: Buffer;
   /** Number of the sender's intact records in the part. */
   total: number;
@@ -492,8 +489,8 @@ export interface Release {
   since: number;
   /** Buckets and their causal halves. */
   buckets: number[];
-  /** In an answer: buckets with a lost key whose record on the asking server may be current. */
-  unproven: number[];
+  /** In an answer: buckets that stay, because the sender has lost records in them. */
+  damaged: number[];
 }
 
 /** Digest of a replica's records at this entry of the bucket's log. */
@@ -5292,7 +5289,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
 };
 
 function createBaseRelease(): Release {
-  return { since: 0, buckets: [], unproven: [] };
+  return { since: 0, buckets: [], damaged: [] };
 }
 
 export const Release: MessageFns<Release> = {
@@ -5307,9 +5304,9 @@ export const Release: MessageFns<Release> = {
       }
       writer.join();
     }
-    if (message.unproven.length !== 0) {
+    if (message.damaged.length !== 0) {
       writer.uint32(26).fork();
-      for (const v of message.unproven) {
+      for (const v of message.damaged) {
         writer.uint32(v);
       }
       writer.join();
@@ -5358,7 +5355,7 @@ export const Release: MessageFns<Release> = {
           }
           case 3: {
             if (tag === 24) {
-              message.unproven.push(reader.uint32());
+              message.damaged.push(reader.uint32());
 
               continue;
             }
@@ -5366,7 +5363,7 @@ export const Release: MessageFns<Release> = {
             if (tag === 26) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
-                message.unproven.push(reader.uint32());
+                message.damaged.push(reader.uint32());
               }
 
               continue;
@@ -5393,7 +5390,7 @@ export const Release: MessageFns<Release> = {
     const message = createBaseRelease();
     message.since = object.since ?? 0;
     message.buckets = object.buckets?.map((e) => e) || [];
-    message.unproven = object.unproven?.map((e) => e) || [];
+    message.damaged = object.damaged?.map((e) => e) || [];
     return message;
   },
 };
