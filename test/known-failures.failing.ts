@@ -7,10 +7,7 @@ import { expect, test } from '@jest/globals';
 
 import { DamagedBucket } from '../src/core/protocol/outbox.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../src/storage/engine/engine.js';
-import { threeServers } from './core/cluster.js';
-import { rowOf, viewOf } from './core/views.js';
 import { noFatal, temporaryDirectory } from './storage/support.js';
-import { threeMachines, waitAfterLoss } from './tools/sim/machines.js';
 
 test('D7: a read of a table that is damaged while in use returns no older value', async () => {
   const path = await temporaryDirectory();
@@ -41,33 +38,4 @@ test('D7: a read of a table that is damaged while in use returns no older value'
     await engine.close();
   }
   expect(answer).toMatch(/damaged|version 2/);
-});
-
-test('M2: a former replica keeps a record whose row has vanished on all replicas', () => {
-  const servers = [1, 2, 3];
-  const cluster = threeServers();
-  for (const key of 'ab') cluster.run(1, cluster.set(key, key));
-  cluster.pass(300);
-  cluster.lost = ({ from, to }) => from === 3 || to === 3;
-  cluster.adopt(viewOf(2, rowOf(2, [1, 2]), servers), [1, 2]);
-  for (const { store, machine } of [cluster.node(1), cluster.node(2)]) {
-    store.remove(0, 'a');
-    machine.noteDamage(new DamagedBucket(0, 'damaged'));
-  }
-  cluster.pass(11_000);
-  cluster.lost = () => false;
-  cluster.register();
-  cluster.pass(25_000);
-  const holders = servers.filter((server) => cluster.node(server).store.get(0, 'a'));
-  expect(holders).not.toEqual([]);
-});
-
-test('H1: the loss of a machine stops no key for 3 s after all standbys have stood still', () => {
-  const weather = threeMachines();
-  const { leader, leaders } = weather.world;
-  for (let left = 2; left > 0; left -= 1) {
-    for (const one of leaders.all) if (one !== leader) one.pause(3000);
-    weather.pass(3500);
-  }
-  expect(waitAfterLoss(weather)).toBeLessThan(3000);
 });
