@@ -44,7 +44,7 @@ async function readViewStore(path: string) {
 const KINDS: Record<StoredKind, (path: string, format: number) => Promise<Stored>> = {
   'data directory': async (path, format) => {
     await runServer(path);
-    const file = join(path, 'identity.json');
+    const file = join(path, 'identity');
     const identity = JSON.parse(await readFile(file, 'utf8')) as object;
     await writeFile(file, JSON.stringify({ ...identity, format, checksum: undefined }));
     return { read: () => runServer(path), bytes: () => readFile(file) };

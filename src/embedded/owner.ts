@@ -7,7 +7,7 @@ import type { ErrorCode } from '../runtime/error-code.js';
 import type { LogLevel } from '../runtime/logger.js';
 
 /** The file in the data directory in which each owner stores its `Owner`. It outlasts the owner. */
-export const OWNER_FILE = 'owner.json';
+export const OWNER_FILE = 'owner';
 /** The socket to which each user stays connected, in the directory `Owner.sockets`. */
 export const USERS_SOCKET = 'users';
 /** A store's process has its `StoreOrder` in this variable, as JSON. */

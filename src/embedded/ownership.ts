@@ -195,7 +195,7 @@ export async function makeDirectory(path: string): Promise<string> {
   try {
     await mkdir(path, OWNER_ONLY);
     const foreign = (await readdir(path)).filter((name) => !OWN_NAMES.has(name));
-    if (foreign.length > 0 && !existsSync(join(path, SERVER, 'identity.json'))) {
+    if (foreign.length > 0 && !existsSync(join(path, SERVER, 'identity'))) {
       throw KvsError.ofProcess(
         'NOT_A_DATA_DIRECTORY',
         `${path} holds other things (${foreign.slice(0, 3).join(', ')}); nothing was changed`,

@@ -50,7 +50,8 @@ interface Versions {
 
 type Stored = readonly [DirectoryIdentity, Versions];
 
-const IDENTITY = 'identity.json';
+/** Each start writes it. With the extension of JSON, nodemon would restart an application for that. */
+const IDENTITY = 'identity';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */
 export const ENGINE = 'engine';
@@ -207,8 +208,8 @@ async function checkContents(path: string): Promise<void> {
     throw damagedIdentity(path, 'it is missing');
   }
   const message =
-    `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no ${IDENTITY}, so it is ` +
-    'not a data directory. Nothing was changed. Name an empty or a new directory.';
+    `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no file "${IDENTITY}", ` +
+    'so it is not a data directory. Nothing was changed. Name an empty or a new directory.';
   throw new StorageError('NOT_A_DATA_DIRECTORY', message);
 }
 

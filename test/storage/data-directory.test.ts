@@ -23,7 +23,7 @@ async function refusal(path: string): Promise<StorageError> {
 async function withIdentity(fields: unknown): Promise<string> {
   const path = await temporaryDirectory();
   const text = typeof fields === 'string' ? fields : JSON.stringify(fields);
-  await writeFile(join(path, 'identity.json'), text);
+  await writeFile(join(path, 'identity'), text);
   return path;
 }
 
@@ -64,7 +64,7 @@ describe('a data directory', () => {
   test('a start that was interrupted before there was an identity is repeated', async () => {
     const path = await temporaryDirectory();
     await mkdir(join(path, 'lock'));
-    await writeFile(join(path, 'identity.json.new'), '{"form');
+    await writeFile(join(path, 'identity.new'), '{"form');
     const directory = await DataDirectory.open(path);
     expect(directory.identity.incarnation).toBe(1);
     await directory.close();
@@ -74,11 +74,11 @@ describe('a data directory', () => {
     const path = await temporaryDirectory();
     const child = new Child('directory', path);
     await child.printed(1);
-    const before = await readFile(join(path, 'identity.json'), 'utf8');
+    const before = await readFile(join(path, 'identity'), 'utf8');
     const error = await refusal(path);
     expect(error.code).toBe('IN_USE');
     expect(error.message).toMatch(/in use.*Nothing was changed.*Stop that process/);
-    expect(await readFile(join(path, 'identity.json'), 'utf8')).toBe(before);
+    expect(await readFile(join(path, 'identity'), 'utf8')).toBe(before);
     expect(await child.kill()).toEqual(['1']);
     const directory = await DataDirectory.open(path);
     expect(directory.identity.incarnation).toBe(2);
@@ -100,11 +100,11 @@ describe('a data directory', () => {
     ['too many openings', { ...WHOLE, incarnation: MAX_INCARNATION }, 'EXHAUSTED'],
   ])('an identity with %s is refused and kept', async (_, fields, code) => {
     const path = await withIdentity(fields);
-    const before = await readFile(join(path, 'identity.json'), 'utf8');
+    const before = await readFile(join(path, 'identity'), 'utf8');
     const error = await refusal(path);
     expect(error.code).toBe(code);
     expect(error.message).toContain(path);
-    expect(await readFile(join(path, 'identity.json'), 'utf8')).toBe(before);
+    expect(await readFile(join(path, 'identity'), 'utf8')).toBe(before);
     // The refusal leaves no lock behind.
     await expect(refusal(path)).resolves.toMatchObject({ code });
   });
@@ -112,7 +112,7 @@ describe('a data directory', () => {
   test('whose identity has a changed digit is refused', async () => {
     const path = await withIdentity(WHOLE);
     await (await DataDirectory.open(path)).close();
-    const file = join(path, 'identity.json');
+    const file = join(path, 'identity');
     await writeFile(file, (await readFile(file, 'utf8')).replace('"ordinal": ', '"ordinal": 1'));
     expect(await refusal(path)).toMatchObject({ code: 'DAMAGED' });
   });
@@ -130,7 +130,7 @@ describe('a data directory', () => {
     const path = await withIdentity(WHOLE);
     await (await DataDirectory.open(path)).close();
     await mkdir(join(path, 'log'));
-    expect((await readdir(await setAside(path))).toSorted()).toEqual(['identity.json', 'log']);
+    expect((await readdir(await setAside(path))).toSorted()).toEqual(['identity', 'log']);
     // As if that had been interrupted.
     await mkdir(join(path, 'engine'));
     expect(await refusal(path)).toMatchObject({ code: 'DAMAGED' });

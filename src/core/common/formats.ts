@@ -3,7 +3,7 @@
  * version: see docs/internals/versions.md.
  */
 export const FORMATS = {
-  /** In `identity.json`. It also covers the rows of the state engine. */
+  /** In the file `identity`. It also covers the rows of the state engine. */
   'data directory': 19,
   /** In the header of each segment. It also covers the records, entries and views in the log. */
   log: 4,

@@ -102,7 +102,7 @@ test('a directory goes from open to --dev and back, and grows by the documented 
   expect(await kvs.count({ prefix: 'many/' })).toBe(500);
   for (const daemon of daemons) await daemon.kill();
 
-  const identity = (): string => readFileSync(join(dataDir, 'server/identity.json'), 'utf8');
+  const identity = (): string => readFileSync(join(dataDir, 'server/identity'), 'utf8');
   const before = identity();
   await expect(open({ dataDir })).rejects.toMatchObject({ code: 'NOT_STANDALONE' });
   renameSync(join(dataDir, 'leader'), join(root, 'moved'));

@@ -106,7 +106,7 @@ const withPrlimit = programPath('prlimit') !== null || process.env['CI'] ? test 
 withPrlimit('a failure of the disk reaches the caller, and the application continues', async () => {
   const dataDir = temporaryDirectory();
   const code = `await kvs.set('kept', 'yes');
-    const { pid } = JSON.parse((await import('node:fs')).readFileSync('${dataDir}/owner.json'));
+    const { pid } = JSON.parse((await import('node:fs')).readFileSync('${dataDir}/owner'));
     (await import('node:child_process')).execSync('prlimit --fsize=1 --pid ' + pid);
     const calls = [() => kvs.set('a', 'b'), () => kvs.get('kept'), () => kvs.admin.status()];
     for (const call of calls) await call().catch((error) => console.log(error.code, error.outcome));

@@ -110,7 +110,7 @@ test('many users in one process start one owner, also in a takeover', async () =
     subscribe('child_process', () => started++);
     const all = await Promise.all(Array.from({ length: 20 }, () => open({ dataDir: '${dataDir}' })));
     console.log(started);
-    process.kill(JSON.parse(readFileSync('${dataDir}/owner.json')).pid, 'SIGKILL');
+    process.kill(JSON.parse(readFileSync('${dataDir}/owner')).pid, 'SIGKILL');
     await Promise.all(all.map((one) => one.add('n')));
     console.log(started, (await all[0].add('n')).value);
     await Promise.all(all.map((one) => one.close()));`;
@@ -179,7 +179,7 @@ test.each([
     'the data and the lock',
     (dataDir: string) => {
       for (const name of ['leader', 'server']) empty(join(dataDir, name));
-      for (const name of ['owner.json', 'lock/LOCK']) rmSync(join(dataDir, name));
+      for (const name of ['owner', 'lock/LOCK']) rmSync(join(dataDir, name));
     },
   ],
 ])('an owner that has lost %s changes no file of the next store (D2)', async (_, remove) => {
@@ -247,7 +247,7 @@ function canChangeUser(): boolean {
     const [dataDir, file] = [temporaryDirectory(), join(temporaryDirectory(), 'of-root')];
     writeFileSync(file, 'kept');
     chownSync(dataDir, OTHER, OTHER);
-    symlinkSync(file, join(dataDir, 'owner.json.new'));
+    symlinkSync(file, join(dataDir, 'owner.new'));
     await expect(opened(dataDir)).rejects.toMatchObject({ code: 'FAILED' });
     expect(readFileSync(file, 'utf8')).toBe('kept');
     expect(statSync(join(dataDir, 'server')).uid).toBe(OTHER);
