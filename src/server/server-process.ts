@@ -71,6 +71,10 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly ifDamaged?: 'refuse' | 'replace' | 'salvage';
   /** See `LogSettings.checksPath`. */
   readonly checksLogPath?: boolean;
+  /** See `ServerSettings.countsStops`. */
+  readonly countsStops?: boolean;
+  /** Factor of at most 1 for the sizes of files and buffers, on a small disk. Default: 1. */
+  readonly diskScale?: number;
   /** Absent: clients are not limited. */
   readonly clientLimits?: ClientLimitOptions;
   /** Absent: the defaults of etcd. */
@@ -331,7 +335,9 @@ export class ServerProcess {
     );
     const digestEveryMs = this.options.scrubIntervalMs;
     const { cacheBytes } = divideMemory(this.options.memoryBytes);
-    const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs, cacheBytes };
+    const { countsStops = false } = this.options;
+    const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, countsStops };
+    const settings = { ...DEFAULT_SERVER_SETTINGS, ...own };
     const { storage, fail } = this;
     const driver: Driver = new Driver(
       {

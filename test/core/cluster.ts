@@ -170,8 +170,8 @@ export class Node implements Outbox {
     const machine = cluster.machines.get(ordinal) ?? '';
     const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const, machine };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const { cacheBytes } = cluster;
-    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds, cacheBytes };
+    const { bounds, cacheBytes, countsStops } = cluster;
+    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds, cacheBytes, countsStops };
     const wallMs = cluster.wallOf(ordinal) - now;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -376,6 +376,9 @@ export class Cluster {
   private view: View | null = null;
   private nextRequest = 1;
   private nextWrite = 1;
+
+  /** For the servers that start from now on. */
+  countsStops = false;
 
   constructor(
     ordinals: readonly Ordinal[],

@@ -219,7 +219,10 @@ export class Restores {
         leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
       // A checkpoint is rounded up, and the first read waits only for overdue leases (TTL).
       const endMs = leftMs === 0 ? LONG_AGO : checkpoint;
-      return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
+      return {
+        key: leaseRow(lease),
+        value: packLease({ ...held, ...granted, endMs, wallEndMs: 0 }),
+      };
     });
     let state = rows.stateOf(space, false);
     if (part.isLast) {

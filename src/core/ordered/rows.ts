@@ -320,6 +320,8 @@ export interface LeaseRow {
   readonly ttlMs: number;
   /** Checkpoint: see `checkpointIn`. 0 while renewals are not logged. */
   readonly endMs: number;
+  /** With `countsStops`: the checkpoint by the wall clock. Otherwise 0. */
+  readonly wallEndMs: number;
   /** Upper bound of the bytes of an entry that lists its keys. */
   readonly heldBytes: number;
   /** Number of its keys. */
@@ -341,6 +343,7 @@ export interface LeaseRow {
 export const ENDED_LEASE: LeaseRow = {
   ttlMs: 0,
   endMs: 0,
+  wallEndMs: 0,
   heldBytes: 0,
   keys: 0,
   start: '',
@@ -486,7 +489,8 @@ export function packLease(row: LeaseRow): Uint8Array {
   const { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys } = row;
   packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
   packer.text(start).text(owner).number(Number(endsWithKeys));
-  return (row.countsFrom > 0 ? packer.number(row.countsFrom) : packer).take();
+  if (row.countsFrom > 0 || row.wallEndMs > 0) packer.number(row.countsFrom);
+  return (row.wallEndMs > 0 ? packer.number(row.wallEndMs) : packer).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
@@ -495,7 +499,8 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
   const [heldBytes, keys] = [from.number(), from.number()];
   const [start, owner] = [from.text(), from.text()];
   const [endsWithKeys, countsFrom] = [from.number() > 0, from.isAtEnd ? 0 : from.number()];
-  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys, countsFrom };
+  const wallEndMs = from.isAtEnd ? 0 : from.number();
+  return { ttlMs, endMs, wallEndMs, heldBytes, keys, start, owner, endsWithKeys, countsFrom };
 }
 
 export function packState(state: SpaceState): Uint8Array {

@@ -342,3 +342,60 @@ describe('a lease whose namespace gets another log', () => {
     expect(remainingMs(cluster, 2)).toBeLessThan(25_000);
   });
 });
+
+/** Stops server 1 for `ms`. Returns the keys that the first read after its start finds. */
+function keysAfterStop(cluster: Cluster, ms: number, countsStops = true): unknown {
+  cluster.now += ms;
+  cluster.countsStops = countsStops;
+  cluster.restart(1, cluster.starts + 1);
+  cluster.register();
+  const request = cluster.submit(1, asked(read()));
+  while (!cluster.results.has(request)) cluster.pass(10);
+  expect(cluster.results.get(request)?.code).toBe(Code.Ok);
+  return keysOf(cluster.results.get(request));
+}
+
+/** Returns one server with the key `a` under a lease of a minute. */
+function leasedAlone(): Cluster {
+  const cluster = new Cluster([1]);
+  cluster.adopt(viewOf(1, rowOf(1, [1]), [1]));
+  keysAfterStop(ordered(undefined, cluster), 0);
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  cluster.run(1, asked(transaction([put('a', '1', LEASE)])));
+  return cluster;
+}
+
+describe('a store that counts its stops (L1)', () => {
+  test('ends a lease before the first read, and not early', () => {
+    expect(keysAfterStop(leasedAlone(), 58_000)).toEqual(['a']);
+    expect(keysAfterStop(leasedAlone(), 60_100)).toEqual([]);
+  });
+
+  test('adds up short stops since the last renewal', () => {
+    const cluster = leasedAlone();
+    keysAfterStop(cluster, 50_000);
+    expect(renew(cluster, LEASE)).toEqual([{ lease: LEASE, ttlMs: 60_000 }]);
+    expect([1, 2, 3].map(() => keysAfterStop(cluster, 25_000))).toEqual([['a'], ['a'], []]);
+  });
+
+  test('does not prolong a lease when its clock is set back', () => {
+    const cluster = leasedAlone();
+    cluster.wallErrorsMs.set(1, -3_600_000);
+    keysAfterStop(cluster, 0);
+    cluster.pass(61_000);
+    expect(keysOf(cluster.run(1, asked(read())))).toEqual([]);
+  });
+
+  test.each([0, 6000])(
+    'counts from its start if a cluster has renewed the lease %i ms ago',
+    (ms) => {
+      const cluster = leasedAlone();
+      expect(keysAfterStop(cluster, 100_000, false)).toEqual(['a']);
+      renew(cluster, LEASE);
+      cluster.pass(ms);
+      expect(keysAfterStop(cluster, 0)).toEqual(['a']);
+      cluster.pass(100);
+      expect(keysAfterStop(cluster, 61_000)).toEqual([]);
+    },
+  );
+});

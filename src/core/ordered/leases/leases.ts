@@ -104,7 +104,8 @@ interface Table {
  *
  * A lease that was not granted or renewed lately has a checkpoint in the log, from which the next
  * primary continues. A renewal is acknowledged only when the committed state has no
- * checkpoint, so no lease ends early, and frequent renewals are not logged.
+ * checkpoint, so no lease ends early, and frequent renewals are not logged. With `countsStops`, a
+ * stop may begin at any time, so each grant and each renewal logs a checkpoint instead.
  */
 export class Leases {
   private readonly tables = new Map<Key, Table>();
@@ -169,8 +170,9 @@ export class Leases {
     if (this.refusesNew(request, operation, space)) return;
     const { identity: owner } = operation;
     const row = { ...this.newRow(space), ttlMs, owner, endsWithKeys: false };
-    const entry = this.create(operation, space, lease, row);
-    this.delayCheckpoint(this.tableOf(space), lease);
+    const { countsStops } = this.host.settings;
+    const entry = this.create(operation, space, lease, countsStops ? this.checkpointed(row) : row);
+    if (!countsStops) this.delayCheckpoint(this.tableOf(space), lease);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
@@ -194,7 +196,7 @@ export class Leases {
   provide(space: Space, grant: LeaseGrant, owner: string): void {
     const { lease, ttlMs } = grant;
     const row = this.spaces.rows.leaseOf(space, lease) ?? { ...this.newRow(space), ttlMs, owner };
-    this.create(null, space, lease, { ...row, endMs: checkpointIn(this.log, row, row.ttlMs) });
+    this.create(null, space, lease, this.checkpointed(row));
     this.tableOf(space).unlogged.delete(lease);
   }
 
@@ -221,7 +223,7 @@ export class Leases {
     const timer = table.timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
     const row = this.spaces.rows.intactLeaseOf(space, lease);
-    return row === undefined ? 0 : Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE)));
+    return row === undefined ? 0 : Math.max(1, Math.round(this.leftOf(row ?? ENDED_LEASE)));
   }
 
   /** Ends leases that are due, because writes can create more of them than the ticks end. */
@@ -262,13 +264,21 @@ export class Leases {
     const table = this.tableOf(space);
     const states = leases.flatMap((lease) => this.renewed(space, lease) ?? []);
     const renewed = states.filter(({ ttlMs }) => ttlMs > 0).map(({ lease }) => lease);
+    if (this.host.settings.countsStops && this.log.mayAct && renewed.length > 0) {
+      const { revision } = rows.stateOf(space, true);
+      const result = Result.read(this.host, space.bucket, null, revision);
+      result.ordered = answerAt(revision, { leases: states });
+      this.log.awaits(this.moveCheckpoints(table, renewed), request, operation, result);
+      return;
+    }
     this.clearCheckpoints(table, renewed);
     if (this.log.mayAct && renewed.some((lease) => this.isClearing(table, lease))) {
       this.log.awaits(table.clearedAt, request, operation, 'again');
       return;
     }
     const known = states.filter(({ lease, ttlMs }) => {
-      return ttlMs === 0 || (table.unlogged.has(lease) && !this.isClearing(table, lease));
+      const isUnlogged = table.unlogged.has(lease) && !this.host.settings.countsStops;
+      return ttlMs === 0 || (isUnlogged && !this.isClearing(table, lease));
     });
     const [first] = leases;
     if (known.length > 0 || first === undefined) {
@@ -309,11 +319,32 @@ export class Leases {
       const row = unlogged.has(lease) ? null : this.spaces.rows.leaseOf(space, lease);
       if (row !== null && row.endMs > 0) {
         if (!this.log.mayAct) continue;
-        cleared.set(lease, { ...row, endMs: 0 });
+        cleared.set(lease, { ...row, endMs: 0, wallEndMs: 0 });
       }
       this.delayCheckpoint(table, lease);
     }
     if (cleared.size > 0) table.clearedAt = this.logLeases(space, Array.from(cleared));
+  }
+
+  /** Logs the new ends of renewed leases. Returns the sequence of the last entry. */
+  private moveCheckpoints({ space, unlogged }: Table, leases: readonly LeaseId[]): Sequence {
+    const { rows } = this.spaces;
+    for (const lease of leases) unlogged.delete(lease);
+    const moved = leases.map((one) => [one, this.checkpointed(rows.leaseOf(space, one)!)] as const);
+    return this.logLeases(space, moved);
+  }
+
+  private checkpointed(row: LeaseRow, leftMs = row.ttlMs): LeaseRow {
+    const { settings, wallMs } = this.host;
+    const wallEndMs =
+      settings.countsStops && !row.endsWithKeys ? Math.ceil(wallMs + leftMs) + 1 : 0;
+    return { ...row, endMs: checkpointIn(this.log, row, leftMs), wallEndMs };
+  }
+
+  private leftOf(row: LeaseRow): number {
+    const { settings, wallMs } = this.host;
+    const mostMs = settings.countsStops && row.wallEndMs > 0 ? row.wallEndMs - wallMs : Infinity;
+    return Math.min(mostMs, leftOf(this.log, row));
   }
 
   private delayCheckpoint({ unlogged }: Table, lease: LeaseId): void {
@@ -341,7 +372,7 @@ export class Leases {
       if (row === null || leftMs <= 0) continue;
       // The end of a key would make the log give up a stop that is not confirmed yet (TTL).
       if (row.endsWithKeys && this.log.isTimeInDoubt) this.delayCheckpoint(table, lease);
-      else changed.push([lease, { ...row, endMs: checkpointIn(this.log, row, leftMs) }]);
+      else changed.push([lease, this.checkpointed(row, leftMs)]);
     }
     this.logLeases(space, changed);
   }
@@ -440,7 +471,7 @@ export class Leases {
     const { now } = this.host;
     const stored = unpackLease(row);
     const { ttlMs, keys } = stored;
-    const { endMs = now + leftOf(this.log, stored) } = this.tableOf(space).timers.get(lease) ?? {};
+    const { endMs = now + this.leftOf(stored) } = this.tableOf(space).timers.get(lease) ?? {};
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
@@ -537,7 +568,8 @@ export class Leases {
     met: () => readonly LeaseId[] | null,
   ): boolean {
     const table = this.tableOf(space);
-    if (!this.log.leaseTime.hasKeys || !this.isBehind(table)) return false;
+    const mayBeOverdue = this.log.leaseTime.hasKeys || this.host.settings.countsStops;
+    if (!mayBeOverdue || !this.isBehind(table)) return false;
     if (met()?.every((lease) => lease === 0 || this.timeLeft(space, lease) !== 1)) return false;
     const why = 'keys that have expired during a stop or a failover are being deleted';
     this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
@@ -682,9 +714,10 @@ export class Leases {
     const timer = timers.get(lease);
     if (row === null || timer?.ttlMs === 0) return;
     if (timer !== undefined && !(row.endsWithKeys && row.endMs > 0)) return;
-    timers.start(lease, row.ttlMs, this.host.now - row.ttlMs + leftOf(this.log, row), row.owner);
+    timers.start(lease, row.ttlMs, this.host.now - row.ttlMs + this.leftOf(row), row.owner);
     // At once, so that primaries that fail in quick succession do not prolong the lease.
-    if (row.endMs === 0) unlogged.start(lease, 0, this.host.now);
+    const lacksWall = this.host.settings.countsStops && !row.endsWithKeys && row.wallEndMs === 0;
+    if (row.endMs === 0 || lacksWall) unlogged.start(lease, 0, this.host.now);
   }
 
   private endNext(space: Space, table: Table): void {
@@ -834,7 +867,7 @@ export class Leases {
   private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
     const row = this.spaces.rows.intactLeaseOf(space, lease);
     if (row === undefined || row === null) timers.delete(lease);
-    else this.start(space, lease, row.ttlMs, leftOf(this.log, row));
+    else this.start(space, lease, row.ttlMs, this.leftOf(row));
   }
 
   private onEnded(
