@@ -37,12 +37,17 @@ export interface DevSettings extends Omit<StandaloneOptions, 'addresses' | 'data
   readonly etcdListen: string | null;
   /** Null: a temporary one. */
   readonly dataDir: string | null;
+  /** False if `minFreeBytes` is only the default, which a small disk lowers. */
+  readonly hasMinFree: boolean;
 }
 
 /** Checks the options, and returns those whose defaults differ. Also lowers the log level. */
 export function devSettings(
   program: Command,
-): Pick<DevSettings, 'dev' | 'listen' | 'http' | 'etcdListen' | 'dataDir' | 'insecure'> {
+): Pick<
+  DevSettings,
+  'dev' | 'listen' | 'http' | 'etcdListen' | 'dataDir' | 'insecure' | 'hasMinFree'
+> {
   const sourceOf = (name: string): string => program.getOptionValueSource(name) ?? 'default';
   for (const option of program.options.filter((one) => NOT_FOR_DEV.includes(one.name()))) {
     const source = sourceOf(option.attributeName());
@@ -73,6 +78,7 @@ export function devSettings(
     http: sourceOf('http') === 'default' && listen === DEV_ADDRESS ? DEV_HTTP : http,
     etcdListen: etcdListen === undefined ? null : allowed(etcdListen, ETCD_PORT, insecure),
     dataDir: kept,
+    hasMinFree: sourceOf('minFree') !== 'default',
   };
 }
 
@@ -110,18 +116,21 @@ async function serverAddress(listen: string): Promise<string> {
 export async function startDev(settings: DevSettings, log: Logger): Promise<Running> {
   const { makeDirectory, Ownership } = await import('../embedded/ownership.js');
   const { startStandalone } = await import('../embedded/standalone.js');
+  const { sizesFor } = await import('../embedded/disk.js');
   const { listen } = settings;
   const dataDir = await makeDirectory(settings.dataDir ?? temporaryDirectory());
   const server = settings.etcdListen ?? (await serverAddress(listen));
   const addresses = { leader: listen, server };
   const ownership = new Ownership();
-  const fence = await ownership.take(dataDir, settings.minFreeBytes);
+  const sizes = await sizesFor(dataDir);
+  if (settings.hasMinFree) sizes.minFreeBytes = settings.minFreeBytes;
+  const fence = await ownership.take(dataDir, sizes.minFreeBytes);
   const isShared = await ownership.listen(dataDir).then(
     () => true,
-    // A container may have no temporary directory that can be written.
+    // A container may have no place for sockets.
     (error: Error) => void log.warn(`\`open\` cannot attach to this store: ${error.message}`),
   );
-  const running = await startStandalone({ ...settings, dataDir, addresses, log }, fence);
+  const running = await startStandalone({ ...settings, ...sizes, dataDir, addresses, log }, fence);
   if (isShared) await ownership.serve(running.listen);
   const stop = (): Promise<void> => running.stop().then(() => ownership.release());
   const note =

@@ -27,6 +27,9 @@ const SOURCES = ['config', 'env', 'shell', 'cli'];
 /** The options that only a cluster has. */
 const OF_CLUSTERS = ['leader', 'server', 'certsDir', 'user', 'tokenFile'];
 
+/** Time for the start of the store of `--data-dir`, which reads all its tables, ms. */
+const STORE_START_MS = 600_000;
+
 /** The environment of a run of `kvs-client`, which tests replace. */
 export interface Surroundings {
   readonly stdin: Readable;
@@ -135,7 +138,7 @@ export class Session {
     const order = { dataDir: resolve(dataDir), memoryBytes, logLevel: 'silent' } as const;
     this.store = new Attachment(order, timeout);
     this.store.onFailure = (failure) => this.output.fail(failure);
-    await this.store.attach();
+    await this.store.attach(STORE_START_MS);
   }
 
   /** Ends the use of `--data-dir`. */

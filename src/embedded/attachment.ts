@@ -8,14 +8,21 @@ import { Code } from '../core/common/codes.js';
 import { clock, keepingAlive, runFakeTicks, sleep } from '../runtime/clock.js';
 import { deferred } from '../runtime/deferred.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { formatAddress, type SocketRoute } from '../transport/address.js';
+import { LEADER } from './fence.js';
 import {
+  addRoute,
   ORDER_VARIABLE,
+  type Owner,
   type OwnerReport,
   readOwner,
+  requestInnerSockets,
+  shortPath,
   type StoreOrder,
   USERS_SOCKET,
 } from './owner.js';
 import { STORE_PROGRAM } from './programs.js';
+import { storeVariables } from './surroundings.js';
 
 export const USUAL_MEMORY_BYTES = 2 ** 27;
 /** Time for which the holder of the lock may be unreachable, because it starts or ends, ms. */
@@ -23,31 +30,34 @@ const IN_USE_MS = 5000;
 /** Pause before the next attempt, as a share of the time that was spent. */
 const PAUSE_SHARE = 1 / 4;
 /** Least time that the owner has to answer a new user, and to stop, ms. */
-const ANSWER_MS = { attach: 5000, release: 60_000 } as const;
+export const ANSWER_MS = { attach: 5000, release: 60_000 } as const;
 /** A user gives up after this number of crashes in a row. */
 const MOST_CRASHES = 5;
 /** A crash after this time begins a new count, ms. */
 const HEALTHY_MS = 60_000;
 /** Characters of a crashed store's standard error that are reported. */
 const CRASH_TEXT = 2000;
-/** The variables that a store inherits. All others are meant for the application. */
-const INHERITED = ['TMPDIR', 'TMP', 'TEMP', 'LD_LIBRARY_PATH', 'DYLD_LIBRARY_PATH'];
-/** For the programs of this package. Node.js would add the application's NODE_V8_COVERAGE. */
-export const NODE_VARIABLES = { NODE_V8_COVERAGE: '', ELECTRON_RUN_AS_NODE: '1' };
 const IF_IN_USE =
-  'stop the process that serves it; containers can share a store if their TMPDIR is the same ' +
-  'path on a shared volume';
+  'stop the process that serves it; processes can share a store if they run on one machine, and ' +
+  'its file system supports Unix sockets';
+const IF_SILENT = 'continue that process with SIGCONT if it is stopped, or end it with SIGKILL';
+const IF_SLOW =
+  'check the disk and the load of the machine; for a large store, raise the option `openTimeoutMs`';
 
 /** The owners that this thread is starting, by directory. Hot reloads can leave many users. */
 const starting = new Map<string, Promise<unknown>>();
 
 /** One connection to an owner. It does not keep the process alive. */
 class OwnerLink {
-  /** Resolves to the address of the view leader, or to null if the link ends before. */
-  readonly serving = deferred<string | null>();
+  /** Resolves to the owner when it serves, or to null if the link ends before. */
+  readonly serving = deferred<Owner | null>();
   /** Resolves to the failure that the owner has reported, if any. */
   readonly ended = deferred<KvsError | null>();
   failure: KvsError | null = null;
+  /** What the owner does instead of serving. */
+  step = 'has not answered';
+  /** The owner, if this user has started it. */
+  child: ChildProcessWithoutNullStreams | null = null;
   hasAnswered = false;
   hasServed = false;
 
@@ -75,32 +85,29 @@ class OwnerLink {
 
   /** Ends the link with an error unless `isDone` after `ms`. */
   expect(ms: number, isDone: () => boolean, what: string): void {
-    const check = (): void => {
+    after(ms, this.ended.promise, () => {
       if (isDone()) return;
-      const hint = 'continue that process with SIGCONT if it is stopped, or end it with SIGKILL';
-      this.failure ??= KvsError.ofCode(Code.Unavailable, `${what} in ${ms} ms`, hint);
+      this.failure ??= KvsError.ofCode(Code.Unavailable, `${what} in ${ms} ms`, IF_SILENT);
       this.end();
-    };
-    // The answer may have arrived while the application blocked its event loop.
-    const timer = clock.setTimeout(() => clock.setImmediate(check), ms).unref();
-    void this.ended.promise.then(() => clock.clear(timer));
+    });
   }
 
-  release(dataDir: string): Promise<KvsError | null> {
+  release(dataDir: string, ms: number = ANSWER_MS.release): Promise<KvsError | null> {
     runFakeTicks();
     this.output.write('\n');
-    this.expect(ANSWER_MS.release, () => false, `${nameOfOwner(dataDir)} has not released it`);
+    this.expect(ms, () => false, `${nameOfOwner(dataDir)} has not released it`);
     return this.ended.promise;
   }
 
   private onReport(report: OwnerReport | null): void {
     this.hasAnswered = true;
     if (report?.type === 'released') this.end();
+    else if (report?.type === 'busy') this.step = report.step;
     else if (report?.type === 'failed') {
       this.failure = KvsError.ofProcess(report.code, report.message, report.hint);
     } else if (report?.type === 'serving') {
       this.hasServed = true;
-      this.serving.resolve(report.address);
+      this.serving.resolve(report.owner);
     }
   }
 }
@@ -112,9 +119,16 @@ class OwnerLink {
 export class Attachment {
   /** The address of the view leader. It is the same for all owners. */
   address = '';
+  /** Where the present or last owner has its sockets. The path may be too long to connect to. */
+  route: SocketRoute = { name: '', folder: '' };
   /** Called once if the store has failed, or no owner can be started. */
   onFailure: (failure: KvsError) => void = () => undefined;
   private link: OwnerLink | null = null;
+  /** The link to an owner that does not serve yet. */
+  private awaited: OwnerLink | null = null;
+  /** The last `IN_USE` of a store that this user has started. */
+  private refusal: { readonly error: KvsError; readonly atMs: number } | null = null;
+  private hasGivenUp = false;
   private takeover: Promise<void> = Promise.resolve();
   private releasing: Promise<void> | null = null;
   /** Crashes in a row of the stores that this user has started, before and after they served. */
@@ -126,16 +140,16 @@ export class Attachment {
     private readonly timeoutMs: number,
   ) {}
 
-  /** Resolves when the store serves. Throws typed errors. */
-  attach(): Promise<void> {
-    return keepingAlive(this.find());
+  /** Resolves when the store serves. Throws typed errors, at the latest after `ms`. */
+  attach(ms: number): Promise<void> {
+    return keepingAlive(this.within(ms, this.find()));
   }
 
   /** If this is the last user, resolves when the directory is free. Throws if the stop fails. */
-  release(): Promise<void> {
+  release(ms: number = ANSWER_MS.release): Promise<void> {
     const release = async (): Promise<void> => {
-      await this.takeover;
-      const failure = await this.link?.release(this.order.dataDir);
+      await this.within(ms, this.takeover);
+      const failure = await this.link?.release(this.order.dataDir, ms);
       if (failure) throw failure;
     };
     // A second call does not repeat the error.
@@ -143,42 +157,99 @@ export class Attachment {
     return (this.releasing = keepingAlive(release()));
   }
 
+  /** Ends the search for an owner after `ms`, and throws what it has waited for. */
+  private within(ms: number, search: Promise<void>): Promise<void> {
+    return new Promise((resolve, reject) => {
+      after(ms, search.then(resolve, reject), () => {
+        reject(this.causeOfDelay(ms));
+        this.hasGivenUp = true;
+        // A process that waits for its disk would keep the lock. Other users start the next one.
+        this.awaited?.child?.kill('SIGKILL');
+        this.awaited?.end();
+      });
+    });
+  }
+
+  private causeOfDelay(ms: number): KvsError {
+    const { awaited, refusal } = this;
+    const isConnected = awaited?.child === null;
+    if (!isConnected && refusal !== null && clock.now() - refusal.atMs < IN_USE_MS)
+      return refusal.error;
+    const owner = nameOfOwner(this.order.dataDir, awaited?.child?.pid);
+    const what = `${owner} ${awaited?.step ?? 'is still starting'} after ${ms} ms`;
+    return KvsError.ofCode(
+      Code.Unavailable,
+      what,
+      isConnected && !awaited.hasAnswered ? IF_SILENT : IF_SLOW,
+    );
+  }
+
   private async find(): Promise<void> {
+    const { dataDir } = this.order;
     const beganMs = clock.now();
     let refusedMs = Infinity;
     for (;;) {
-      if (await this.use(this.connect())) return;
-      if (starting.has(this.order.dataDir)) {
-        await starting.get(this.order.dataDir);
+      if ((await this.join()) || this.hasGivenUp) return;
+      if (starting.has(dataDir)) {
+        await starting.get(dataDir);
         continue;
       }
       try {
         if (await this.use(this.start())) return;
       } catch (error) {
-        if ((error as KvsError).code !== 'IN_USE') throw error;
+        const { code, message } = error as KvsError;
+        if (code !== 'IN_USE') throw error;
         // The last attempt may have taken long, and the owner may be there by now.
-        if (await this.use(this.connect())) return;
+        if (await this.join()) return;
+        requestInnerSockets(dataDir);
+        this.refusal = { error: KvsError.ofProcess(code, message, IF_IN_USE), atMs: clock.now() };
         refusedMs = Math.min(refusedMs, clock.now());
-        if (clock.now() - refusedMs > IN_USE_MS) {
-          throw KvsError.ofProcess('IN_USE', (error as KvsError).message, IF_IN_USE);
-        }
+        if (clock.now() - refusedMs > IN_USE_MS) throw this.refusal.error;
       }
       await sleep(Math.min(IN_USE_MS, clock.now() - beganMs) * PAUSE_SHARE, { ref: false });
     }
   }
 
-  /** Resolves to true if the owner serves, and to false if it has ended without a failure. */
-  private async use(link: OwnerLink | null): Promise<boolean> {
+  /** Resolves to true if an owner runs already, and serves this user. */
+  private async join(): Promise<boolean> {
+    const { dataDir } = this.order;
+    const owner = readOwner(dataDir);
+    // A takeover must not create an empty store.
+    if (owner === null && this.address !== '') throw this.replaced();
+    if (owner === null) return false;
+    for (const folder of [
+      ...(owner.hasSockets ? [owner.sockets] : []),
+      join(dataDir, owner.innerSockets),
+    ]) {
+      if (this.hasGivenUp || !existsSync(folder)) continue;
+      if (await this.use(this.connect(folder), folder)) return true;
+    }
+    return false;
+  }
+
+  /**
+   * Resolves to true if the owner serves, and to false if it has ended without a failure. `reached`:
+   * the folder of the link's socket.
+   */
+  private async use(link: OwnerLink | null, reached = ''): Promise<boolean> {
     if (link === null) return false;
-    const address = await link.serving.promise;
-    if (address === null) {
+    this.awaited = link;
+    const owner = await link.serving.promise;
+    this.awaited = null;
+    if (owner === null) {
       if (link.failure !== null) throw link.failure;
       return false;
     }
-    this.address ||= address;
-    if (address !== this.address) {
-      await link.release(this.order.dataDir);
-      throw this.replaced();
+    const { dataDir } = this.order;
+    try {
+      const address = formatAddress(join(owner.name, LEADER), 0);
+      if (address !== (this.address ||= address)) throw this.replaced();
+      const folder = reached || owner.sockets || join(dataDir, owner.innerSockets);
+      this.route = { name: owner.name, folder };
+      void link.ended.promise.then(addRoute(this.route));
+    } catch (error) {
+      await link.release(dataDir);
+      throw error;
     }
     // The store can start, also if another user has started it.
     this.crashes.starting = 0;
@@ -202,13 +273,15 @@ export class Attachment {
     });
   }
 
-  private connect(): OwnerLink | null {
+  private connect(folder: string): OwnerLink | null {
     const { dataDir } = this.order;
-    const owner = readOwner(dataDir);
-    // A takeover must not create an empty store.
-    if (owner === null && this.address !== '') throw this.replaced();
-    if (!owner?.hasSockets) return null;
-    const socket = connect(join(owner.sockets, USERS_SOCKET));
+    let socket: Socket;
+    try {
+      const { path, close } = shortPath(folder);
+      socket = connect(join(path, USERS_SOCKET)).once('close', close);
+    } catch {
+      return null;
+    }
     const link = new OwnerLink(socket, socket, [socket]);
     socket.on('close', () => link.end());
     const ms = Math.max(this.timeoutMs, ANSWER_MS.attach);
@@ -221,6 +294,7 @@ export class Attachment {
     const child = spawnStore(this.order);
     const pipes = [child.stdout, child.stdin, child.stderr] as unknown as [Socket, Socket, Socket];
     const link = new OwnerLink(pipes[0], pipes[1], pipes);
+    link.child = child;
     const startedMs = clock.now();
     let text = '';
     child.stderr.setEncoding('utf8').on('data', (part: string) => {
@@ -252,6 +326,17 @@ export class Attachment {
   }
 }
 
+/** Calls `late` after `ms`, unless `done` has resolved. */
+function after(ms: number, done: Promise<unknown>, late: () => void): void {
+  let isDone = false;
+  // The answer may have arrived while the application blocked its event loop.
+  const timer = clock.setTimeout(() => clock.setImmediate(() => isDone || late()), ms).unref();
+  void done.finally(() => {
+    isDone = true;
+    clock.clear(timer);
+  });
+}
+
 /** Starts a process that shares no terminal, process group, option or hook with this one. */
 function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
   assertInstalled(STORE_PROGRAM);
@@ -259,11 +344,7 @@ function spawnStore(order: StoreOrder): ChildProcessWithoutNullStreams {
     // This application was started in place of the store, and would start itself without end.
     throw failed(`${process.execPath} cannot run the store`, 'run the application with `node`');
   }
-  const env = {
-    ...Object.fromEntries(INHERITED.map((name) => [name, process.env[name]])),
-    ...NODE_VARIABLES,
-    [ORDER_VARIABLE]: JSON.stringify(order),
-  };
+  const env = { ...storeVariables(), [ORDER_VARIABLE]: JSON.stringify(order) };
   try {
     const options = { env, cwd: '/', detached: true, ...userOf(order.dataDir) };
     const child = spawn(process.execPath, [STORE_PROGRAM], options);
@@ -308,8 +389,8 @@ function reportOf(line: string): OwnerReport | null {
   }
 }
 
-function nameOfOwner(dataDir: string): string {
-  return `the owner of ${dataDir}, process ${readOwner(dataDir)?.pid ?? '?'},`;
+function nameOfOwner(dataDir: string, pid = readOwner(dataDir)?.pid): string {
+  return `the owner of ${dataDir}, process ${pid ?? '?'},`;
 }
 
 function failed(what: string, hint: string): KvsError {

@@ -3,11 +3,10 @@ import process from 'node:process';
 
 import { abortedError } from '../client/signals.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import { assertInstalled, NODE_VARIABLES } from './attachment.js';
+import { assertInstalled, type Attachment } from './attachment.js';
 import { BACKUP_PROGRAM } from './programs.js';
+import { backupVariables } from './surroundings.js';
 
-/** Variables with options and hooks of the application. Those for S3 must be passed on. */
-const NOT_INHERITED = /^(?:KVS_|WATCH_REPORT_|NODE_(?!EXTRA_CA_CERTS$))/;
 /** The output names up to 10,000 damaged keys. */
 const OUTPUT_BYTES = 64 * 2 ** 20;
 
@@ -19,7 +18,7 @@ interface Written {
 
 /** Runs `kvs-client backup` as a process, so that the application's event loop stays free. */
 export function runBackup(
-  address: string,
+  { address, route }: Attachment,
   target: string,
   options: {
     keep: number | undefined;
@@ -30,18 +29,17 @@ export function runBackup(
 ): Promise<Written> {
   assertInstalled(BACKUP_PROGRAM);
   const { keep, keyFile, timeoutMs, signal } = options;
-  const args = [BACKUP_PROGRAM, `--leader=${address}`, `--timeout=${timeoutMs}ms`, '-o', 'json'];
+  const args = [BACKUP_PROGRAM, route.name, route.folder];
+  args.push(`--leader=${address}`, `--timeout=${timeoutMs}ms`, '-o', 'json');
   args.push('backup', /^-|^(?:verify|keygen)$/.test(target) ? `./${target}` : target);
   if (keep !== undefined) args.push(`--keep=${keep}`);
   if (keyFile !== undefined) args.push(`--backup-key-file=${keyFile}`);
-  const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
-  const env = { ...Object.fromEntries(inherited), ...NODE_VARIABLES };
   return new Promise((resolve, reject) => {
     const abort = (): void => void child.kill('SIGINT');
     const child = execFile(
       process.execPath,
       args,
-      { env, maxBuffer: OUTPUT_BYTES },
+      { env: backupVariables(), maxBuffer: OUTPUT_BYTES },
       (ending, stdout, stderr) => {
         signal.removeEventListener('abort', abort);
         const { error, file, records, bytes } = lastObjectOf(stdout) ?? lastObjectOf(stderr) ?? {};

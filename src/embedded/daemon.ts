@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { clock, sleep } from '../runtime/clock.js';
 import { Child } from './child.js';
 import { BIN } from './programs.js';
+import { storeVariables } from './surroundings.js';
 
 /** Polling interval. It grows with the waiting time, so that long waits cost little. */
 const POLL_MS = { least: 50, most: 500 } as const;
@@ -29,6 +30,9 @@ export class Daemon extends Child {
   lastPorts: Ports | null = null;
   /** Called when a process has started or ended. */
   onChange: () => void = () => undefined;
+  /** True if the process gets neither the variables nor the working directory of this one. */
+  isIsolated = false;
+  private spawnError = '';
   protected readonly stopMs = 15_000;
 
   constructor(
@@ -67,13 +71,15 @@ export class Daemon extends Child {
       ...this.options,
       ...more,
     ];
-    const { detached } = this;
+    const { detached, directory, isIsolated } = this;
     this.child = spawn(command, args, {
       stdio: ['ignore', log, log],
       detached,
       // A killed `--dev` leaves its sockets there.
-      env: environment({ TMPDIR: this.directory }),
+      env: { ...(isIsolated ? storeVariables() : environment({})), TMPDIR: directory },
+      ...(isIsolated && { cwd: directory }),
     });
+    this.child.on('error', ({ message }) => (this.spawnError = `: ${message}`));
     this.onChange();
     this.child.once('exit', () => this.onChange());
     closeSync(log);
@@ -82,7 +88,8 @@ export class Daemon extends Child {
   async ready(deadlineMs = START_MS): Promise<void> {
     const portsFile = join(this.directory, 'ports.json');
     const isReady = (): boolean => {
-      if (!this.alive) throw new Error(`${this.name} ended at its start\n${this.logTail()}`);
+      if (!this.alive)
+        throw new Error(`${this.name} ended at its start${this.spawnError}\n${this.logTail()}`);
       return existsSync(portsFile);
     };
     await waitFor(`${this.name} to be ready`, deadlineMs, isReady, READY_POLL_MS);

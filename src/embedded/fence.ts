@@ -7,6 +7,9 @@ import { KvsError } from '../runtime/kvs-error.js';
 /** Folders of the data directory. The first two are data directories of the daemons. */
 export const [LEADER, SERVER, LOCK] = ['leader', 'server', 'lock'] as const;
 const DAEMONS = [LEADER, SERVER] as const;
+/** What an owner has in the lock's folder. */
+const OWN = [...DAEMONS, 'sockets'] as const;
+type Own = (typeof OWN)[number];
 type Daemon = (typeof DAEMONS)[number];
 
 /**
@@ -25,7 +28,7 @@ export class OwnerFence {
     const folder = join(this.directory, LOCK);
     try {
       for (const name of readdirSync(folder)) {
-        if (DAEMONS.some((daemon) => name.startsWith(`${daemon}-`))) remove(join(folder, name));
+        if (OWN.some((one) => name.startsWith(`${one}-`))) remove(join(folder, name));
       }
       for (const daemon of DAEMONS) symlinkSync(join('..', daemon), this.pathOf(daemon));
     } catch (error) {
@@ -57,14 +60,15 @@ export class OwnerFence {
 
   release(): void {
     try {
-      for (const daemon of DAEMONS) remove(this.pathOf(daemon));
+      for (const one of OWN) remove(join(this.directory, this.nameOf(one)));
     } catch {
       // The disk has failed. The next owner removes them.
     }
   }
 
-  private nameOf(daemon: Daemon): string {
-    return join(LOCK, `${daemon}-${this.token}`);
+  /** Returns a path within the data directory. */
+  nameOf(own: Own): string {
+    return join(LOCK, `${own}-${this.token}`);
   }
 }
 

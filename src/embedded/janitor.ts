@@ -18,6 +18,8 @@ export class Janitor {
     const shell = spawn('/bin/sh', ['-c', SCRIPT, 'kvs-janitor', directory], {
       stdio: ['pipe', 'ignore', 'ignore'],
       detached: true,
+      cwd: '/',
+      env: { PATH: `/usr/bin:/bin:${process.env['PATH'] ?? ''}` },
     });
     this.shell = shell;
     // A system without a shell still runs the processes.

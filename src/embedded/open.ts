@@ -1,5 +1,3 @@
-import { resolve } from 'node:path';
-
 import type { CallOptions, KvsClient } from '../client/index.js';
 import {
   CALL,
@@ -14,8 +12,9 @@ import {
 } from '../client/arguments.js';
 import { internals } from '../client/internal.js';
 import { assertNotAborted } from '../client/signals.js';
-import { Attachment, USUAL_MEMORY_BYTES } from './attachment.js';
+import { ANSWER_MS, Attachment, USUAL_MEMORY_BYTES } from './attachment.js';
 import { runBackup } from './backup.js';
+import { absolute, warnIfWatched } from './surroundings.js';
 
 /** The options of `open`. The last two count only if this call starts the store, or takes over. */
 export interface OpenOptions {
@@ -23,6 +22,8 @@ export interface OpenOptions {
   readonly dataDir: string;
   /** The default `timeoutMs` of calls: 1 to 60 000. Default: 30 000. */
   readonly timeoutMs?: number | undefined;
+  /** Time for the store to start or to answer, up to a day. Default: `timeoutMs`, at least 5000. */
+  readonly openTimeoutMs?: number | undefined;
   /** Memory for caches: 64 MiB to 8 GiB. Default: 128 MiB. */
   readonly memoryBytes?: number | undefined;
   /** Least severe messages that are written to standard error. Default: `silent`. */
@@ -33,7 +34,10 @@ export interface OpenOptions {
 export interface BackupOptions extends CallOptions {
   /** After a good backup, only this number of backups of the store stay in the folder. */
   readonly keep?: number | undefined;
-  /** A file from `kvs-client backup keygen`, whose key encrypts and authenticates the backup. */
+  /**
+   * A file from `kvs-client backup keygen`, whose key encrypts and authenticates the backup.
+   * Default: the variable `KVS_BACKUP_KEY_FILE`.
+   */
   readonly keyFile?: string | undefined;
 }
 
@@ -63,6 +67,7 @@ const MEMORY_BYTES = { least: 2 ** 26, most: 2 ** 33 } as const;
 const OPTIONS = fields<OpenOptions>({
   dataDir: NAME,
   timeoutMs: CALL.timeoutMs,
+  openTimeoutMs: optional(whole(1, 86_400_000)),
   memoryBytes: optional(whole(MEMORY_BYTES.least, MEMORY_BYTES.most)),
   logLevel: optional(oneOf('silent', 'error', 'warn', 'info', 'debug')),
 });
@@ -79,7 +84,8 @@ const BACKUP_OPTIONS = fields<BackupOptions>({
  * stops, and all calls fail with `FAILED` or `DAMAGED`.
  *
  * Fails with `IN_USE` if a process that cannot be reached serves the directory, with
- * `NOT_STANDALONE` if it has grown into a cluster, and with `NOT_A_DATA_DIRECTORY` or `NO_ACCESS`.
+ * `NOT_STANDALONE` if it has grown into a cluster, with `UNAVAILABLE` after `openTimeoutMs`, and
+ * with `DISK_FULL`, `NOT_A_DATA_DIRECTORY` or `NO_ACCESS`.
  *
  * @example
  * await using kvs = await open({ dataDir: './state' });
@@ -89,20 +95,20 @@ export async function open(options: OpenOptions): Promise<EmbeddedClient> {
   checkCount(arguments.length, 1);
   check('options', options, OPTIONS);
   const { timeoutMs = TIMEOUT_MS, memoryBytes = USUAL_MEMORY_BYTES, logLevel = 'silent' } = options;
-  const store = new Attachment(
-    { dataDir: resolve(options.dataDir), memoryBytes, logLevel },
-    timeoutMs,
-  );
+  const { openTimeoutMs = Math.max(timeoutMs, ANSWER_MS.attach) } = options;
+  const dataDir = absolute(options.dataDir);
+  warnIfWatched(dataDir);
+  const store = new Attachment({ dataDir, memoryBytes, logLevel }, openTimeoutMs);
   const ended = new AbortController();
   store.onFailure = (failure) => ended.abort(failure);
-  const attaching = store.attach();
+  const attaching = store.attach(openTimeoutMs);
   let kvs: KvsClient;
   try {
     // The library is loaded while the store starts.
     const [{ connect }] = await Promise.all([import('../client/index.js'), attaching]);
     kvs = await connect({ addresses: [store.address], timeoutMs, signal: ended.signal });
   } catch (error) {
-    await attaching.then(() => store.release());
+    await attaching.then(() => store.release(openTimeoutMs));
     throw ended.signal.reason ?? error;
   }
   kvs.on('close', () => ended.abort('the client is closed'));
@@ -122,7 +128,7 @@ export async function open(options: OpenOptions): Promise<EmbeddedClient> {
       timeoutMs: given.timeoutMs ?? timeoutMs,
       signal,
     };
-    return own.call('backup', () => runBackup(store.address, target, all));
+    return own.call('backup', () => runBackup(store, target, all));
   };
   const method = { writable: true, configurable: true };
   return Object.defineProperties(kvs as EmbeddedClient, {

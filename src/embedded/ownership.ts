@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import {
   existsSync,
@@ -6,12 +7,13 @@ import {
   openSync,
   renameSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from 'node:fs';
-import { access, constants, mkdir, readdir, realpath } from 'node:fs/promises';
-import { connect, createServer, type Server, type Socket } from 'node:net';
+import { access, constants, mkdir, readdir, realpath, rmdir } from 'node:fs/promises';
+import { connect, createServer, type NetConnectOpts, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { join, resolve } from 'node:path';
 import process from 'node:process';
 import { pipeline, type Readable, type Writable } from 'node:stream';
 
@@ -19,13 +21,15 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { type DirectoryLock, takeLock } from '../storage/lock.js';
 import { releaseReserve } from '../storage/reserve.js';
 import { systemCode } from '../storage/storage-error.js';
-import { endpointOf, formatAddress, parseAddress } from '../transport/address.js';
+import { endpointOf, formatAddress, parseAddress, socketRoutes } from '../transport/address.js';
 import { OwnerFence, LEADER, LOCK, SERVER } from './fence.js';
 import {
+  MOST_FOLDER_BYTES,
   type Owner,
   OWNER_FILE,
   type OwnerReport,
   readOwner,
+  shortPath,
   socketsPrefix,
   USERS_SOCKET,
 } from './owner.js';
@@ -34,8 +38,8 @@ const NEW_OWNER_FILE = `${OWNER_FILE}.new`;
 const OWN_NAMES = new Set([LEADER, SERVER, LOCK, OWNER_FILE, NEW_OWNER_FILE, 'lost+found']);
 const SOCKETS = [USERS_SOCKET, LEADER, SERVER];
 const OWNER_ONLY = { recursive: true, mode: 0o700 } as const;
-/** Longest path of the temporary directory. macOS allows 103 bytes for that of a socket. */
-const MOST_TMPDIR_BYTES = 56;
+/** Interval at which the owner checks for `requestInnerSockets`, ms. */
+const REQUEST_MS = 1000;
 
 /**
  * Makes this process the only owner of a directory, and keeps the list of the directory's users.
@@ -47,11 +51,14 @@ export class Ownership {
   onUnused: ((hasClosed: boolean) => void) | null = null;
   private lock: DirectoryLock | null = null;
   private fence: OwnerFence | null = null;
+  private owner: Owner | null = null;
+  /** The folder in which the daemons listen. */
   private sockets = '';
+  private requests: NodeJS.Timeout | undefined;
   private readonly servers: Server[] = [];
   private readonly users = new Set<Writable>();
   /** What a new user receives. */
-  private state: OwnerReport = { type: 'attached' };
+  private state: OwnerReport = { type: 'busy', step: 'still waits for the file system' };
 
   /** `name`: the directory in messages. */
   async take(directory: string, minFreeBytes: number, name = directory): Promise<OwnerFence> {
@@ -70,6 +77,7 @@ export class Ownership {
     this.fence = fence;
     process.once('exit', () => this.removeFiles());
     fence.claim();
+    this.report({ type: 'busy', step: 'is still reading the files of the store' });
     return fence;
   }
 
@@ -77,33 +85,90 @@ export class Ownership {
   async listen(directory: string): Promise<void> {
     // The name of the sockets has the inode, which no other directory gets while this one is open.
     openSync(directory, 'r');
-    this.sockets = makeSockets(directory);
-    await this.accept(USERS_SOCKET, (socket) => this.add(socket, socket));
-    const owner: Owner = { pid: process.pid, sockets: this.sockets };
+    const former = readOwner(directory);
+    const name = former?.name ?? `/${socketsPrefix(directory)}${randomBytes(4).toString('hex')}`;
+    const innerSockets = this.fence!.nameOf('sockets');
+    const inner = join(directory, innerSockets);
+    const sockets = await this.listenInTemporary(
+      directory,
+      former?.hasSockets ? former.sockets : '',
+    );
+    const owner: Owner = { pid: process.pid, name, sockets, innerSockets };
+    this.owner = owner;
+    this.sockets = sockets || (await this.listenInside(inner));
+    socketRoutes().add({ name, folder: this.sockets });
     writeFileSync(join(directory, NEW_OWNER_FILE), `${JSON.stringify(owner)}\n`);
     renameSync(join(directory, NEW_OWNER_FILE), join(directory, OWNER_FILE));
+    if (sockets === '') return;
+    const look = (): void => void this.relayIfRequested(directory, owner).catch(ignore);
+    this.requests = setInterval(look, REQUEST_MS).unref();
+  }
+
+  /**
+   * Resolves to a directory that only this user can enter, or to ''. It is preferred to the data
+   * directory, whose file system may have no sockets, and which `fs.cp` could not copy with them.
+   */
+  private async listenInTemporary(directory: string, former: string): Promise<string> {
+    const prefix = socketsPrefix(directory);
+    for (const parent of [...(former === '' ? [] : [null]), tmpdir(), '/tmp']) {
+      let folder = '';
+      try {
+        folder = parent === null ? former : mkdtempSync(resolve('/', parent, prefix));
+        if (Buffer.byteLength(folder) > MOST_FOLDER_BYTES) throw new Error('the path is too long');
+        for (const name of SOCKETS) rmSync(join(folder, name), { force: true });
+        await this.acceptUsers(folder);
+        return folder;
+      } catch {
+        if (folder !== '') await rmdir(folder).catch(ignore);
+      }
+    }
+    return '';
+  }
+
+  /** Resolves to a short path of the folder. `relayed`: sockets that lead to the temporary ones. */
+  private async listenInside(folder: string, relayed: readonly string[] = []): Promise<string> {
+    try {
+      mkdirSync(folder, 0o700);
+      const { path } = shortPath(folder);
+      for (const name of relayed)
+        await this.relay(join(path, name), { path: join(this.sockets, name) });
+      await this.acceptUsers(path);
+      return path;
+    } catch (error) {
+      const what = `the store cannot create its sockets: ${(error as Error).message}`;
+      throw KvsError.ofProcess('FAILED', what, 'set TMPDIR to a directory that can be written');
+    }
+  }
+
+  private async relayIfRequested(directory: string, { innerSockets }: Owner): Promise<void> {
+    const inner = join(directory, innerSockets);
+    if (statSync(join(directory, OWNER_FILE)).mtimeMs !== 0 || existsSync(inner)) return;
+    if (this.isNamedIn(directory)) await this.listenInside(inner, [LEADER, SERVER]);
+  }
+
+  private isNamedIn(directory: string): boolean {
+    return readOwner(directory)?.innerSockets === this.owner!.innerSockets;
   }
 
   /** False if another program has removed a socket, or has emptied the directory. */
   isIntact(directory: string): boolean {
     const { sockets } = this;
     const hasAll = SOCKETS.every((name) => existsSync(join(sockets, name)));
-    return hasAll && readOwner(directory)?.sockets === sockets;
+    return hasAll && this.isNamedIn(directory);
   }
 
   /** Returns the address of the Unix socket for a daemon. */
   addressOf(daemon: typeof LEADER | typeof SERVER): string {
-    return formatAddress(join(this.sockets, daemon), 0);
+    return formatAddress(join(this.owner!.name, daemon), 0);
   }
 
   /** Lets the users connect to the view leader, which listens on the address `leader`. */
   async serve(leader: string): Promise<void> {
-    const address = this.addressOf(LEADER);
-    if (leader !== address) {
+    if (leader !== this.addressOf(LEADER)) {
       const endpoint = { ...endpointOf(...parseAddress(leader, null)), noDelay: true };
-      await this.accept(LEADER, (near) => pipeline(near, connect(endpoint), near, ignore));
+      await this.relay(join(this.sockets, LEADER), endpoint);
     }
-    this.report({ type: 'serving', address });
+    this.report({ type: 'serving', owner: this.owner! });
   }
 
   /** Counts a user until it sends a byte, or its connection ends. */
@@ -128,6 +193,7 @@ export class Ownership {
 
   /** Frees the directory. The users take over when this process has exited. */
   async release(): Promise<void> {
+    clearInterval(this.requests);
     for (const server of this.servers) server.close();
     this.removeFiles();
     await this.lock?.close();
@@ -136,17 +202,25 @@ export class Ownership {
   /** Only the holder of the lock may do this, because the next owner uses the same directory. */
   private removeFiles(): void {
     this.fence?.release();
-    // The users may have another TMPDIR, in which their next owner would get new addresses.
+    // The users still connect to it, so no other user of the machine may get its name.
     const isHandedOver = this.users.size > 0 && this.state.type !== 'failed';
-    if (this.sockets !== '' && !isHandedOver)
-      rmSync(this.sockets, { recursive: true, force: true });
-    this.sockets = '';
+    const { sockets = '' } = this.owner ?? {};
+    if (sockets !== '' && !isHandedOver) rmSync(sockets, { recursive: true, force: true });
+    this.owner = null;
   }
 
-  private async accept(name: string, onSocket: (socket: Socket) => void): Promise<void> {
+  private acceptUsers(folder: string): Promise<void> {
+    return this.accept(join(folder, USERS_SOCKET), (socket) => this.add(socket, socket));
+  }
+
+  private relay(path: string, target: NetConnectOpts): Promise<void> {
+    return this.accept(path, (near) => pipeline(near, connect(target), near, ignore));
+  }
+
+  private async accept(path: string, onSocket: (socket: Socket) => void): Promise<void> {
     const server = createServer((socket) => onSocket(socket.unref())).unref();
     this.servers.push(server);
-    await once(server.listen(join(this.sockets, name)), 'listening');
+    await once(server.listen(path), 'listening');
     server.on('error', ignore);
   }
 }
@@ -155,39 +229,6 @@ function ignore(): void {}
 
 function send(user: Writable, report: OwnerReport): void {
   user.write(`${JSON.stringify(report)}\n`);
-}
-
-/**
- * Returns an empty directory that only this user can enter. It is not in the data directory, whose
- * path may be too long, whose file system may have no sockets, and which `fs.cp` could not copy.
- */
-function makeSockets(directory: string): string {
-  const fresh = join(socketsParent(), socketsPrefix(directory));
-  const { sockets: former = '', hasSockets = false } = readOwner(directory) ?? {};
-  try {
-    if (hasSockets) {
-      for (const name of SOCKETS) rmSync(join(former, name), { force: true });
-      return former;
-    }
-    if (dirname(former) === dirname(fresh)) {
-      mkdirSync(former, 0o700);
-      return former;
-    }
-  } catch {
-    // It belongs to another user.
-  }
-  try {
-    return mkdtempSync(fresh);
-  } catch (error) {
-    const what = `the store cannot create its sockets: ${(error as Error).message}`;
-    throw KvsError.ofProcess('FAILED', what, 'set TMPDIR to a directory that can be written');
-  }
-}
-
-function socketsParent(): string {
-  const usual = tmpdir();
-  const fits = Buffer.byteLength(usual) <= MOST_TMPDIR_BYTES && /^\/[\w./-]*$/.test(usual);
-  return fits ? usual : '/tmp';
 }
 
 /** Resolves to the real path. Throws if the directory holds anything but a store. */
@@ -208,6 +249,7 @@ export async function makeDirectory(path: string): Promise<string> {
   } catch (error) {
     if (error instanceof KvsError) throw error;
     const { code, message } = error as NodeJS.ErrnoException;
+    if (code === 'ENOSPC') throw KvsError.ofProcess('DISK_FULL', message, 'free up space', error);
     const name = code === 'EEXIST' || code === 'ENOTDIR' ? 'NOT_A_DATA_DIRECTORY' : 'NO_ACCESS';
     const hint = 'name a directory that this user may write';
     throw KvsError.ofProcess(name, `cannot use ${path}: ${message}`, hint, error);

@@ -7,7 +7,9 @@ import type { RunningViewLeader, ViewLeaderOptions } from '../leader/leader-proc
 import { KvsError } from '../runtime/kvs-error.js';
 import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { type DirectoryIdentity, readIdentity } from '../storage/data-directory.js';
+import { freeBytesAt } from '../storage/disk-space.js';
 import { toError } from '../storage/storage-error.js';
+import { checkSpace } from './disk.js';
 import { type OwnerFence, LEADER, SERVER } from './fence.js';
 
 const POLL_MS = 2;
@@ -60,17 +62,23 @@ export async function startStandalone(
     for (const part of started.splice(0).toReversed()) await part.stop();
   };
   try {
-    const [identity, { startViewLeader }, { startServer }] = await Promise.all([
+    const [identity, freeBytes, { startViewLeader }, { startServer }] = await Promise.all([
       readIdentity(fence.pathOf(SERVER)),
+      freeBytesAt(directory),
       import('../leader/leader-process.js'),
       import('../server/start.js'),
     ]);
+    const check = (view: View | null): void => {
+      checkAlone(resolve(directory), view, identity);
+      if (view !== null && view.rows.length > 0) return;
+      checkSpace(resolve(directory), { freeBytes, minFreeBytes: options.minFreeBytes, servers: 1 });
+    };
     const leader = await startViewLeader({
       ...LEADER_OPTIONS,
       viewStore: fence.pathOf(LEADER),
       listen: listen.leader,
       insecure,
-      standalone: { check: (view) => checkAlone(resolve(directory), view, identity) },
+      standalone: { check },
       zone,
       machine,
       log,

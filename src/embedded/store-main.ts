@@ -5,13 +5,18 @@ import process from 'node:process';
 
 import type { ErrorCode } from '../runtime/error-code.js';
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
+import { descriptorLimit } from '../runtime/descriptors.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { SILENT } from '../runtime/logger.js';
+import { sizesFor } from './disk.js';
 import { LEADER, SERVER } from './fence.js';
 import { ORDER_VARIABLE, OWNER_FILE, type StoreOrder } from './owner.js';
 import { makeDirectory, Ownership } from './ownership.js';
 
 /** The defaults of `kvs-server`. */
-const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000, minFreeBytes: 256 * 2 ** 20 };
+const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000 };
+/** A new store takes about 40 descriptors, and connections may take half of the limit. */
+const LEAST_DESCRIPTORS = 128;
 /** Interval at which the store checks that its sockets and its directory exist, ms. */
 const CHECK_MS = 2000;
 const HINT = 'remove the cause, then open the directory again';
@@ -57,9 +62,14 @@ setAssertionHandler((invariant) => fail(assertionError(invariant)));
 ownership.onUnused = () => process.exit();
 ownership.add(process.stdin, process.stdout);
 
+if (descriptorLimit() < LEAST_DESCRIPTORS) {
+  const what = `the store may open ${descriptorLimit()} files, and needs ${LEAST_DESCRIPTORS}`;
+  throw KvsError.ofProcess('FAILED', what, 'raise the limit, as with `ulimit -n` or LimitNOFILE');
+}
 // With relative paths, the store continues if its directory is renamed.
 process.chdir(await makeDirectory(dataDir));
-const fence = await ownership.take('.', SERVER_OPTIONS.minFreeBytes, dataDir);
+const sizes = await sizesFor('.');
+const fence = await ownership.take('.', sizes.minFreeBytes, dataDir);
 await ownership.listen('.');
 const { startStandalone } = await import('./standalone.js');
 const addresses = { leader: ownership.addressOf(LEADER), server: ownership.addressOf(SERVER) };
@@ -68,7 +78,8 @@ const log =
   logLevel === 'silent'
     ? SILENT
     : (await import('../runtime/make-logger.js')).makeLogger(logLevel, 'text', 'kvs');
-const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log }, fence);
+const options = { ...SERVER_OPTIONS, ...sizes, ...place, memoryBytes, countsStops: true, log };
+const store = await startStandalone(options, fence);
 void store.failed.then(fail);
 
 // The next owner creates missing sockets again. An emptied directory may get another store.
@@ -79,7 +90,7 @@ ownership.onUnused = async (hasClosed) => {
   clearInterval(check);
   // A user that attaches from now on waits for the exit, and then takes over.
   ownership.onUnused = null;
-  ownership.report({ type: 'attached' });
+  ownership.report({ type: 'busy', step: 'is still closing the store' });
   await store.stop();
   await ownership.release();
   process.exit();

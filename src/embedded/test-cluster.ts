@@ -1,12 +1,14 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 
 import { check, fields, optional, whole } from '../client/arguments.js';
 import type { Bytes, ClusterStatus, ConnectOptions, KvsClient } from '../client/index.js';
 import { connect } from '../client/index.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { freeBytesAt } from '../storage/disk-space.js';
 import { Daemon, waitFor } from './daemon.js';
+import { checkSpace, MIN_FREE_BYTES } from './disk.js';
 import { emptyAll } from './empty.js';
 import { Janitor } from './janitor.js';
 import { ProcessCluster } from './process-cluster.js';
@@ -54,10 +56,13 @@ const SERVER_OPTIONS = ['--memory', '64MiB', '--min-free', '16MiB'];
 /** Limit of each wait. It is long, because test machines are often overloaded. */
 const PATIENCE_MS = 60_000;
 const POLL_MS = 10;
+const IF_NO_START =
+  'a test cluster needs child processes, ports on 127.0.0.1, and a TMPDIR that can be written';
 
 /**
  * Starts a cluster for tests, and resolves when all its servers are in sync. It runs on real time,
  * also under fake timers. If this process dies, the processes and files are removed all the same.
+ * Fails with `DISK_FULL`, or with `FAILED` and the cause.
  *
  * @example
  * await using cluster = await testCluster({ servers: 3 });
@@ -66,19 +71,29 @@ const POLL_MS = 10;
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   check('options', options, OPTIONS);
-  const cluster = new TemporaryCluster(options.servers ?? 1);
+  const { servers = 1 } = options;
+  let cluster: TemporaryCluster | undefined;
   try {
+    const space = {
+      freeBytes: await freeBytesAt(tmpdir()),
+      minFreeBytes: MIN_FREE_BYTES.least,
+      servers,
+    };
+    checkSpace(tmpdir(), space, 'free up space, or set TMPDIR to a directory on another disk');
+    cluster = new TemporaryCluster(servers);
     await cluster.start();
     return cluster;
   } catch (error) {
-    await cluster.close();
-    throw error;
+    await cluster?.close();
+    if (error instanceof KvsError) throw error;
+    const what = `the test cluster cannot start: ${(error as Error).message}`;
+    throw KvsError.ofProcess('FAILED', what, IF_NO_START, error);
   }
 }
 
 class TemporaryCluster implements TestCluster {
   url = '';
-  private readonly directory = mkdtempSync(join(tmpdir(), 'kvs-test-'));
+  private readonly directory = mkdtempSync(resolve(tmpdir(), 'kvs-test-'));
   private readonly janitor = new Janitor(this.directory);
   private readonly processes: ProcessCluster;
   private readonly servers: readonly Daemon[];
@@ -175,6 +190,7 @@ class TemporaryCluster implements TestCluster {
       ? [...options, ...SERVER_OPTIONS]
       : [...FREE_PORTS, ...(this.count === 2 ? TWO_COPIES : [])];
     const daemon = new Daemon(name, program, join(this.directory, name), all, false, [], []);
+    daemon.isIsolated = true;
     daemon.onChange = () => {
       this.janitor.watch(this.processes.daemons.filter(({ alive }) => alive).map(({ pid }) => pid));
     };

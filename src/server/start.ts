@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { divideMemory } from '../core/common/cache-budget.js';
 import { setAside } from '../storage/data-directory.js';
 import { StorageError } from '../storage/storage-error.js';
-import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
+import { openStorage, scaledSettings } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
@@ -27,10 +27,11 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
   const { promise: failed, resolve: fail } = deferred<Error>();
   const { rowBytes } = divideMemory(options.memoryBytes);
+  const sized = scaledSettings(options.diskScale ?? 1);
   const settings = {
-    ...DEFAULT_STORAGE_SETTINGS,
-    log: { ...DEFAULT_STORAGE_SETTINGS.log, checksPath: options.checksLogPath === true },
-    engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
+    ...sized,
+    log: { ...sized.log, checksPath: options.checksLogPath === true },
+    engine: { ...sized.engine, memoryBytes: rowBytes },
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
     trustsTables: options.ifDamaged === 'salvage',

@@ -30,6 +30,8 @@ export interface StorageSettings {
   readonly trustsTables?: boolean;
   /** Determines the size of the `Reserve`. Default: there is none. */
   readonly minFreeBytes?: number;
+  /** Default: `CHECKPOINT_BYTES`. */
+  readonly checkpointBytes?: number;
 }
 
 export const DEFAULT_STORAGE_SETTINGS: StorageSettings = {
@@ -72,6 +74,20 @@ const FORMAT_FACTOR = 17 / 16;
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
+/** Returns the defaults, with all sizes that take space beside the records multiplied by `scale`. */
+export function scaledSettings(scale: number): StorageSettings {
+  const { log, engine } = DEFAULT_STORAGE_SETTINGS;
+  return {
+    log: { ...log, segmentBytes: scale * log.segmentBytes, retainBytes: scale * log.retainBytes },
+    engine: {
+      ...engine,
+      writeBufferBytes: scale * engine.writeBufferBytes,
+      valueFileBytes: scale * engine.valueFileBytes,
+    },
+    checkpointBytes: scale * CHECKPOINT_BYTES,
+  };
+}
+
 /** Opens the storage of a server. Throws StorageError, UnknownFormat or IncompatibleBuild. */
 export async function openStorage(
   path: string,
@@ -113,7 +129,15 @@ export async function openStorage(
     const uses = (): number => store.housekeeping.uses + store.layeredBytes;
     if (settings.trustsTables !== true) scrub.start(() => store.tables(), uses, pauseAfter);
     const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
-    const storage = new Storage(directory, guards, log, store, metas, view);
+    const storage = new Storage(
+      directory,
+      guards,
+      log,
+      store,
+      metas,
+      view,
+      settings.checkpointBytes,
+    );
     // Before the first write, because the zeros ahead of the log would take the last space.
     if (freeBytes < minFreeBytes) storage.isShort = true;
     return storage;
@@ -176,6 +200,7 @@ export class Storage {
     readonly metas: ReadonlyMap<PlaceId, ReplicaMeta>,
     /** As of the last checkpoint. */
     readonly view: View | null,
+    private readonly checkpointBytes = CHECKPOINT_BYTES,
   ) {
     this.replayFrom = store.saved.loadReplayFrom();
     this.checkpointedEnd = this.replayFrom;
@@ -313,7 +338,8 @@ export class Storage {
     const largeRows = this.store.layeredLargeBytes - this.checkpointedLarge;
     // These bytes are in the log, too, unless a backfill brought them.
     const large = largeRows + Math.min(largeRows, bytesSinceCheckpoint);
-    if (bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large < CHECKPOINT_BYTES) return false;
+    if (bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large < this.checkpointBytes)
+      return false;
     // The rows of a backfill are in no log, and only a checkpoint stores its progress.
     return Math.max(bytesSinceCheckpoint, rows) > this.lastCheckpointBytes * CHECKPOINT_SHARE;
   }

@@ -68,12 +68,29 @@ export function formatAddress(host: string, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
+/** Where this process finds the Unix sockets whose addresses are in the folder `name`. */
+export interface SocketRoute {
+  readonly name: string;
+  readonly folder: string;
+}
+
+/**
+ * The processes that share an embedded store see its sockets at different paths, but get the same
+ * addresses from its view. The set is global, because both packages have a copy of this module.
+ */
+export function socketRoutes(): Set<SocketRoute> {
+  const shared = globalThis as { [key: symbol]: Set<SocketRoute> | undefined };
+  return (shared[Symbol.for('kvs.socketRoutes')] ??= new Set());
+}
+
 /** Returns the options with which `node:net` listens on, or connects to, a parsed address. */
 export function endpointOf(
   host: string,
   port: number,
 ): { path: string } | { host: string; port: number } {
-  return isSocketPath(host) ? { path: host } : { host, port };
+  if (!isSocketPath(host)) return { host, port };
+  const route = Array.from(socketRoutes()).findLast(({ name }) => host.startsWith(`${name}/`));
+  return { path: route === undefined ? host : route.folder + host.slice(route.name.length) };
 }
 
 /** Parses `HOST[:PORT],…` into a list of `HOST:PORT`. */

@@ -30,8 +30,8 @@ import { entriesIn, isIntactEntry, NewEntries, valueIn } from './value-entries.j
 const GARBAGE = { usual: 0.8, whenShort: 1 / 16 } as const;
 /** Further garbage that stays, as a part of a complete file. */
 const SLACK = 1 / 8;
-/** Garbage collection leaves this free space to the log and the engine. */
-const RESERVE_BYTES = 32 * 1024 * 1024;
+/** Garbage collection leaves the space of this number of files to the log and the engine. */
+const RESERVE_FILES = 4;
 /** The files of a reader that has outlasted this number of unlinked files are not copied. */
 const MOST_UNLINKED = 4;
 
@@ -323,7 +323,8 @@ export class ValueFiles {
 
   private async hasRoomFor(number: number): Promise<boolean> {
     const { liveBytes = 0 } = this.files.get(number) ?? {};
-    return liveBytes === 0 || liveBytes + RESERVE_BYTES <= (await freeBytesAt(this.directory.path));
+    const neededBytes = liveBytes + RESERVE_FILES * this.fileBytes;
+    return liveBytes === 0 || neededBytes <= (await freeBytesAt(this.directory.path));
   }
 
   /** Returns the file with the largest part of garbage, if all files together have too much. */

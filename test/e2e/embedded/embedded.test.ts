@@ -7,12 +7,13 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../../src/embedded/daemon.js';
 import { open } from '../../../src/embedded/index.js';
+import { readOwner } from '../../../src/embedded/owner.js';
 import { takeLock } from '../../../src/storage/lock.js';
 import { programPath } from '../../../src/tools/harness/spawned.js';
 import { temporaryDirectory } from '../support.js';
@@ -74,10 +75,8 @@ test('an open directory is private, all calls share it, and the last close relea
   await first!.set('key', 'value');
   expect(await other!.get('key')).toBeNull();
 
-  const { servers, viewLeaders } = await second!.admin.status();
-  const sockets = [...servers, ...viewLeaders].map(({ address }) => address.replace('unix:', ''));
-  for (const path of [...sockets.map(dirname), dataDir])
-    expect(statSync(path).mode & 0o077).toBe(0);
+  const { sockets } = readOwner(dataDir)!;
+  for (const path of [sockets, dataDir]) expect(statSync(path).mode & 0o077).toBe(0);
 
   const owner = ownerOf(dataDir);
   symlinkSync(dataDir, join(root, 'link'));
@@ -88,7 +87,7 @@ test('an open directory is private, all calls share it, and the last close relea
 
   await third.close();
   await (await takeLock(join(dataDir, 'lock'), dataDir)).close();
-  expect(sockets.filter((path) => existsSync(dirname(path)))).toEqual([]);
+  expect(existsSync(sockets)).toBe(false);
   await untilGone(owner);
   expect((await (await opened(dataDir)).text().get('key'))?.value).toBe('value');
 });

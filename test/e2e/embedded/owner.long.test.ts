@@ -68,10 +68,12 @@ test('an owner that cannot be reached or is stopped gets no rival', async () => 
   process.kill(owner, 'SIGSTOP');
   const added = kvs.add('n');
   const [inUse, silent] = await Promise.all(
-    [foreign, stopped].map((dataDir) => open({ dataDir, timeoutMs: 1 }).catch((error) => error)),
+    [open({ dataDir: foreign, timeoutMs }), open({ dataDir: stopped, timeoutMs: 1 })].map((one) =>
+      one.catch((error) => error),
+    ),
   );
   process.kill(owner, 'SIGCONT');
-  expect(inUse).toMatchObject({ code: 'IN_USE', hint: expect.stringContaining('TMPDIR') });
+  expect(inUse).toMatchObject({ code: 'IN_USE', hint: expect.stringContaining('one machine') });
   expect(silent).toMatchObject({
     code: 'UNAVAILABLE',
     message: expect.stringContaining(`${owner}`),
@@ -116,11 +118,6 @@ test('many users in one process start one owner, also in a takeover', async () =
     await Promise.all(all.map((one) => one.close()));`;
   const { ended } = start(application(dataDir, code));
   expect(await ended).toEqual({ code: 0, stdout: '1\n2 21\n', stderr: '' });
-});
-
-test('a temporary directory that cannot be written is reported with the remedy', async () => {
-  const { ended } = start(application(temporaryDirectory(), ''), { TMPDIR: '/dev/null' });
-  expect((await ended).stderr).toContain('set TMPDIR');
 });
 
 test('a store whose directory is removed ends, and its client reports that', async () => {

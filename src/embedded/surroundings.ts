@@ -1,0 +1,45 @@
+// What the programs of this package take from an application: docs/embedded.md#surroundings.
+import { relative, resolve, sep } from 'node:path';
+import process from 'node:process';
+
+import { KvsError } from '../runtime/kvs-error.js';
+
+/** The variables that a store inherits. All others are meant for the application. */
+const FOR_STORES = /^(?:TMPDIR|TMP|TEMP|(?:DY)?LD_LIBRARY_PATH)$/;
+/** Options and hooks of the application. A backup gets all other variables, for S3. */
+const NOT_FOR_BACKUPS = /^(?:KVS_(?!BACKUP_|S3_)|WATCH_REPORT_|NODE_(?!EXTRA_CA_CERTS$))/;
+
+/** Returns the environment of an owner, or of a daemon of a test cluster. */
+export function storeVariables(): NodeJS.ProcessEnv {
+  return variables((name) => FOR_STORES.test(name));
+}
+
+export function backupVariables(): NodeJS.ProcessEnv {
+  return variables((name) => !NOT_FOR_BACKUPS.test(name));
+}
+
+function variables(isInherited: (name: string) => boolean): NodeJS.ProcessEnv {
+  const inherited = Object.entries(process.env).filter(([name]) => isInherited(name));
+  // Node.js would add the application's NODE_V8_COVERAGE.
+  return { ...Object.fromEntries(inherited), NODE_V8_COVERAGE: '', ELECTRON_RUN_AS_NODE: '1' };
+}
+
+/** Returns the absolute path. Throws if it is relative to a working directory that was removed. */
+export function absolute(path: string): string {
+  try {
+    return resolve(path);
+  } catch (error) {
+    const what = `cannot use ${path}, because the working directory is missing`;
+    throw KvsError.ofProcess('NO_ACCESS', what, 'give an absolute path', error);
+  }
+}
+
+/** `pm2 --watch` restarts an application when any file changes that is not hidden. */
+export function warnIfWatched(dataDir: string): void {
+  const { pm_cwd: root, watch, ignore_watch: ignored } = process.env;
+  if (root === undefined || watch !== 'true' || ignored) return;
+  const path = relative(root, dataDir);
+  if (path.split(sep).some((name) => name.startsWith('.') || name === 'node_modules')) return;
+  const what = `pm2 watches ${dataDir}, and restarts the application whenever the store writes`;
+  process.emitWarning(`${what}; start it with --ignore-watch ${path}`, 'KvsWarning');
+}
