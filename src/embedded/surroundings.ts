@@ -1,4 +1,5 @@
 // What the programs of this package take from an application: docs/embedded.md#surroundings.
+import { networkInterfaces } from 'node:os';
 import { relative, resolve, sep } from 'node:path';
 import process from 'node:process';
 
@@ -31,6 +32,16 @@ export function absolute(path: string): string {
   } catch (error) {
     const what = `cannot use ${path}, because the working directory is missing`;
     throw KvsError.ofProcess('NO_ACCESS', what, 'give an absolute path', error);
+  }
+}
+
+/** True in a sandbox whose loopback interface is down. Daemons can listen there, but not connect. */
+export function lacksNetwork(): boolean {
+  try {
+    return Object.keys(networkInterfaces()).length === 0;
+  } catch {
+    // Some systems forbid the list.
+    return false;
   }
 }
 

@@ -12,6 +12,7 @@ import { checkSpace, MIN_FREE_BYTES } from './disk.js';
 import { emptyAll } from './empty.js';
 import { Janitor } from './janitor.js';
 import { ProcessCluster } from './process-cluster.js';
+import { lacksNetwork } from './surroundings.js';
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {
@@ -74,6 +75,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   const { servers = 1 } = options;
   let cluster: TemporaryCluster | undefined;
   try {
+    if (lacksNetwork()) throw new Error('the interface of 127.0.0.1 is down');
     const space = {
       freeBytes: await freeBytesAt(tmpdir()),
       minFreeBytes: MIN_FREE_BYTES.least,
