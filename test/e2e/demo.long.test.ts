@@ -31,7 +31,8 @@ function isRunning(pid: number): boolean {
 
 test('the demo passes its own checks, fits 100 columns, and names servers by number', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [DEMO], { cwd: root });
-  expect(stdout).toMatch(/^committed .* in 2 logs/m);
+  expect(stdout).toMatch(/^committed .* by two-phase commit between/m);
+  expect(stdout).toMatch(/^epoch \d+: 4 servers; moved /m);
   expect(stdout).not.toMatch(/.{101}|server-\d|[\da-f]{8}-[\da-f]{4}-/);
 }, 300_000);
 

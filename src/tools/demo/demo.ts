@@ -12,16 +12,16 @@ import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluste
 import { Exit } from '../../cli/exit-code.js';
 import { count } from '../../cli/output.js';
 import { Progress } from '../../cli/progress.js';
+import { say, type Stage, title, WAIT_MS } from './stage.js';
 
 const PREFIX = 'navaid/';
 /** Number of servers at the start, and of the copies of each record. */
 const SERVERS = 3;
-const WAIT_MS = 60_000;
 const READS_WHILE_MOVING = 64;
 /** Most records that a join may copy, as a multiple of those that the new server needs. */
 const MOST_COPIED = 1.2;
 /** The transaction pays the first of these accounts whose primary is not that of `alice`. */
-const PAYEES = ['bob', 'carol', 'dave', 'erin', 'frank', 'grace', 'heidi', 'ivan', 'judy'];
+const PAYEES = ['erin', 'bob', 'carol', 'dave', 'frank', 'grace', 'heidi', 'ivan', 'judy'];
 
 /** The effect of one view change. */
 interface Moved {
@@ -39,15 +39,21 @@ export class Demo {
   private imported: Records = new Map();
   /** Number of records in the cluster. */
   private records = 0;
+  private readonly cluster: LocalCluster;
 
+  /** `sharded`: a second cluster, with the placement policy `shards`. */
   constructor(
-    private readonly cluster: LocalCluster,
+    private readonly stage: Stage,
+    private readonly sharded: Stage,
     private readonly connect: (leader: string) => Promise<KvsClient>,
     private readonly dataFile: string,
-  ) {}
+  ) {
+    this.cluster = stage.cluster;
+  }
 
   async run(): Promise<void> {
-    await this.start();
+    title(`1. Start a view leader and ${SERVERS} servers`);
+    await this.stage.start(SERVERS);
     const client = await this.connect(this.cluster.leaderAddress);
     try {
       await this.load();
@@ -55,45 +61,42 @@ export class Demo {
       const primary = await this.primaryOf(client, 'alice');
       const payee = await this.transfer(client, primary);
       await this.crash(client, primary, payee);
+      await this.lock(client);
+      await this.gossip();
     } finally {
       await client.close();
     }
-  }
-
-  private async start(): Promise<void> {
-    const { cluster } = this;
-    title(`1. Start a view leader and ${SERVERS} servers`);
-    await cluster.start(0);
-    say(`view leader: pid ${cluster.leader.pid}, ${cluster.leader.listen}`);
-    for (let started = 0; started < SERVERS; started++) await this.addServer();
-    await cluster.waitForStatus('the first view', WAIT_MS, (status) => settled(status, SERVERS));
-  }
-
-  /** Servers start one at a time, so that their numbers in the view match their directories. */
-  private async addServer(): Promise<Daemon> {
-    const server = await this.cluster.addServer();
-    const { member } = memberOf(await this.cluster.status(), server);
-    assert.equal(member?.ordinal, this.cluster.servers.length);
-    say(`${this.nameOf(server)}: pid ${server.pid}, ${server.listen}`);
-    return server;
+    await this.reshard();
   }
 
   private async load(): Promise<void> {
     title('2. Store a value, and the radio navigation aids of the world');
-    await this.command(['set', 'alice', '100']);
-    assert.equal(await this.command(['get', 'alice']), '100');
-    const file = relative(process.cwd(), this.dataFile);
+    await this.stage.command('set alice 100');
+    assert.equal(await this.stage.command('get alice'), '100');
     this.imported = await expectedRecords(this.dataFile, PREFIX);
-    const text = await this.command(['import', file, '--prefix', PREFIX]);
-    assert.match(text, new RegExp(`^imported ${count(this.imported.size)} records`));
+    await this.import(this.stage);
     this.records = this.imported.size + 1;
     await this.waitForCopies();
+    await this.members();
+    say(
+      'One server is the primary of all buckets: the three hold the same data, so they share one',
+    );
+    say('log, in which writes are cheapest. They divide that role when its CPU is saturated.');
+  }
+
+  private async import(stage: Stage): Promise<void> {
+    const file = relative(process.cwd(), this.dataFile);
+    const text = await stage.command(`import ${file} --prefix ${PREFIX}`);
+    assert.match(text, new RegExp(`^imported ${count(this.imported.size)} records`));
   }
 
   private async join(client: KvsClient): Promise<void> {
     title('3. Add a server: it takes its share while the cluster serves');
     const before = await this.newestView(client);
-    const joiner = await this.addServer();
+    say(
+      `The cluster is in epoch ${before.epoch}. Its placement policy is ring: consistent hashing.`,
+    );
+    const joiner = await this.stage.addServer();
     const moved = await this.follow(client, before, (status) => settled(status, SERVERS + 1));
     const copies = SERVERS * before.rows.length;
     const least = copies / (SERVERS + 1);
@@ -104,6 +107,7 @@ export class Demo {
     if (moved.records > MOST_COPIED * held) {
       throw new Error(`M1: the join copied ${moved.records} records, and needed ${held}`);
     }
+    await this.stage.command(`rebalance wait --servers ${SERVERS + 1}`);
     say(`${count(least)} of ${count(copies)} bucket copies moved, which is the least possible.`);
     say(`${count(moved.reads)} reads meanwhile were all correct.`);
     await this.members();
@@ -117,40 +121,82 @@ export class Demo {
     const [payee, to] = [PAYEES[at], primaries[at]];
     assert(payee !== undefined && to !== undefined, 'all accounts have the same primary');
     say(
-      `The primary of alice is ${this.nameOf(from)}, and that of ${payee} is ${this.nameOf(to)}.`,
+      `The primary of alice is ${this.stage.nameOf(from)}, and that of ${payee} is ${this.stage.nameOf(to)}.`,
     );
-    const ifUnchanged = ['--if', `alice=${(await client.get('alice'))?.version}`];
-    const text = await this.command(['setr', 'alice', '70', payee, '30', ...ifUnchanged]);
-    assert.match(text, / in 2 logs/);
+    const ifUnchanged = `--if alice=${(await client.get('alice'))?.version}`;
+    const text = await this.stage.command(`setr alice 70 ${payee} 30 ${ifUnchanged}`);
+    assert.match(text, / by two-phase commit between /);
     this.records++;
     say('That version of alice is now outdated, so the next transaction writes neither key.');
-    await this.command(['setr', 'alice', '0', payee, '100', ...ifUnchanged], Exit.NotMet);
+    await this.stage.command(`setr alice 0 ${payee} 100 ${ifUnchanged}`, Exit.NotMet);
     await this.balances(payee);
     return payee;
   }
 
   private async crash(client: KvsClient, victim: Daemon, payee: string): Promise<void> {
     const before = await this.newestView(client);
-    title(`5. Kill ${this.nameOf(victim)}: nothing is lost`);
+    title(`5. Kill ${this.stage.nameOf(victim)}: nothing is lost`);
     say(`$ kill -9 ${victim.pid}`);
     await victim.kill();
     await this.balances(payee);
     await this.readBack(client);
-    const moved = await this.follow(client, before, (status) => {
-      const { member } = memberOf(status, victim);
-      return settled(status, SERVERS) && member?.state === MemberState.Replaced;
-    });
-    const ordinal = this.cluster.servers.indexOf(victim) + 1;
+    const ordinal = this.stage.numberOf(victim);
+    const remove = `server remove ${ordinal}`;
+    assert(
+      (await this.stage.command('status')).includes(remove),
+      `status does not advise ${remove}`,
+    );
+    await this.stage.command(remove);
+    const moved = await this.follow(client, before, (status) => settled(status, SERVERS));
     const lost = before.rows.filter(({ target }) => target.includes(ordinal)).length;
     if (moved.replicas !== lost) throw new Error(`V5: the repair had to make ${lost} copies`);
-    say(`The other servers rebuilt its ${count(lost)} bucket copies. All three share one log.`);
+    say(`The other servers rebuilt its ${count(lost)} bucket copies.`);
     await this.members();
     await this.readBack(client);
   }
 
+  private async lock(client: KvsClient): Promise<void> {
+    title('6. Take a lock');
+    const line = 'lock report --wait 1s -- printenv KVS_LOCK_TOKEN';
+    const held = await client.lock('report');
+    say(`Another client holds the lock "report", with the fencing token ${held.token}.`);
+    await this.stage.command(line, Exit.Unavailable);
+    await held.release();
+    say('It has released the lock. The next holder gets a higher token.');
+    assert(Number(await this.stage.command(line.replace(' --wait 1s', ''))) > held.token);
+  }
+
+  private async gossip(): Promise<void> {
+    title('7. Write one causal key at two servers: gossip makes all replicas converge');
+    const { stage } = this;
+    await stage.command('namespace create carts --kind causal');
+    const running = this.cluster.servers.filter(({ alive }) => alive);
+    const at = running.map(({ listen }) => `--server ${listen} -n carts`);
+    await stage.command(`${at[0]} set anna apples`);
+    await stage.command(`${at[1]} set anna pears`);
+    say('Each server has answered alone. The write with the later clock wins everywhere.');
+    for (const line of at.map((options) => `${options} get anna`)) {
+      await waitFor('gossip', WAIT_MS, async () => (await stage.quietly(line)) === 'pears');
+      say(`$ kvs-client ${line}\npears`);
+    }
+  }
+
+  private async reshard(): Promise<void> {
+    title('8. A second cluster, with the placement policy shards: split one shard into two');
+    const { sharded } = this;
+    await sharded.start(4);
+    await this.import(sharded);
+    await sharded.command('shards reshard 2');
+    await sharded.cluster.settled(4);
+    assert.match(await sharded.command('shards list'), /^ +1 +2 .*\n +2 +2 /m);
+    await checkExport(sharded.cluster, PREFIX, this.imported);
+    say(`All ${count(this.imported.size)} records read back byte for byte.`);
+    await sharded.stop();
+  }
+
   private async balances(payee: string): Promise<void> {
-    const text = await this.command(['getr', 'alice', payee]);
-    assert.match(text, new RegExp(`^alice 70 (\\d+)\\n${payee} 30 \\1\\n$`));
+    const text = await this.stage.command(`getr alice ${payee}`);
+    assert.match(text, new RegExp(`^alice 70 (\\d+)\\n${payee} 30 \\1$`));
   }
 
   /** Prints the table of servers once its column RECORDS has all copies. */
@@ -158,7 +204,7 @@ export class Demo {
     const copies = SERVERS * this.records;
     let text = '';
     await waitFor(`${copies} copies in the table of members`, WAIT_MS, async () => {
-      text = (await this.cluster.client(['members'])).stdout.toString().trimEnd();
+      text = await this.stage.quietly('members');
       const [head = [], ...rows] = text.split('\n').map((line) => line.trim().split(/ {2,}/));
       const held = rows.map((row) => Number(row[head.indexOf('RECORDS')]) || 0);
       return held.reduce((sum, records) => sum + records, 0) === copies;
@@ -181,10 +227,6 @@ export class Demo {
     const server = this.cluster.servers.find(({ listen }) => listen === primary);
     assert(server !== undefined, `${key} has no primary`);
     return server;
-  }
-
-  private nameOf(server: Daemon): string {
-    return `server ${this.cluster.servers.indexOf(server) + 1}`;
   }
 
   /** Shows the progress of a view change until it is over, and reads continuously. */
@@ -231,20 +273,6 @@ export class Demo {
       return status.records === records && copies === SERVERS * records;
     });
   }
-
-  /** Runs `kvs-client`, prints the command with its result or error, and returns its output. */
-  private async command(
-    args: readonly string[],
-    expectedCode: number = Exit.Done,
-  ): Promise<string> {
-    say(`$ kvs-client ${args.join(' ')}`);
-    const { code, stdout, stderr } = await this.cluster.client(args);
-    assert.equal(code, expectedCode, `kvs-client ${args[0]} exited with code ${code}: ${stderr}`);
-    const text = stdout.toString('utf8');
-    // An error ends with a hint, which would not fit the line.
-    say(code === Exit.Done ? text.trimEnd() : stderr.replace(/;[^;]*$/, ''));
-    return text;
-  }
 }
 
 function settled(status: GetStatusResponse, servers: number): boolean {
@@ -274,12 +302,4 @@ function newReplicas(before: View, after: View): number {
     const old = before.rows[bucket]?.target ?? [];
     return sum + target.filter((ordinal) => !old.includes(ordinal)).length;
   }, 0);
-}
-
-function title(text: string): void {
-  say(`\n== ${text}`);
-}
-
-function say(text: string): void {
-  process.stdout.write(`${text}\n`);
 }

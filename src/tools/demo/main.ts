@@ -5,14 +5,15 @@ import { fileURLToPath } from 'node:url';
 
 import { connect } from '../../client/index.js';
 import { Demo } from './demo.js';
+import { say, Stage } from './stage.js';
 import { CommandError, Exit, failureLine } from '../../cli/exit-code.js';
-import { LocalCluster } from '../harness/local-cluster.js';
+import { type Daemon, LocalCluster } from '../harness/local-cluster.js';
 import { onInterrupt } from '../harness/temporary-clusters.js';
 import { makeProgram } from '../../cli/options.js';
 
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
-/** Longer than `--down-after`, but short enough to watch. */
-const REPLACE_AFTER = '3s';
+/** Long enough for a busy machine. */
+const TIMEOUT_S = 30;
 
 /** Demonstrates a cluster. Resolves to 0 only if every step was verified. */
 async function main(argv: string[]): Promise<number> {
@@ -33,33 +34,51 @@ async function main(argv: string[]): Promise<number> {
   const runs = join(ROOT, '.kvs-run');
   mkdirSync(runs, { recursive: true });
   const directory = mkdtempSync(join(runs, 'demo-'));
-  const cluster = new LocalCluster({
-    directory,
-    leaderOptions: ['--replace-after', REPLACE_AFTER],
-    // Long enough for a busy machine.
-    clientEnvironment: { KVS_TIMEOUT: '30s' },
-    detached: keep,
-  });
-  return show(cluster, directory, keep);
+  return show(directory, keep);
 }
 
-async function show(cluster: LocalCluster, directory: string, keep: boolean): Promise<number> {
+function stageIn(directory: string, detached: boolean, leaderOptions: string[] = []): Stage {
+  const clientEnvironment = { KVS_TIMEOUT: `${TIMEOUT_S}s` };
+  return new Stage(
+    new LocalCluster({ directory, leaderOptions, clientEnvironment, detached, isLocalOnly: true }),
+  );
+}
+
+async function show(directory: string, keep: boolean): Promise<number> {
+  const stage = stageIn(directory, keep);
+  const sharded = stageIn(join(directory, 'sharded'), false, [
+    '--policy',
+    'shards',
+    '--shards',
+    '1',
+  ]);
+  const daemons = (): Daemon[] => [...stage.cluster.daemons, ...sharded.cluster.daemons];
+  const killAll = (): Promise<unknown> => Promise.all(daemons().map((daemon) => daemon.kill()));
   // Kills the daemons on any exit, unless the user wants to keep them.
   let leave = false;
   process.once('exit', () => {
-    if (!leave) for (const daemon of cluster.daemons) daemon.signal('SIGKILL');
+    if (!leave) for (const daemon of daemons()) daemon.signal('SIGKILL');
   });
   const interrupted = new Promise<'interrupted'>((resolve) => {
     onInterrupt(() => resolve('interrupted'));
   });
   const demo = new Demo(
-    cluster,
-    (leader) => connect({ addresses: leader, timeoutMs: 30_000 }),
+    stage,
+    sharded,
+    (leader) => connect({ addresses: leader, timeoutMs: TIMEOUT_S * 1000 }),
     join(ROOT, 'data', 'navaids.csv'),
   );
   const run = async (): Promise<void> => {
+    say(
+      `Each daemon also gets its own --data-dir and --ports-file in ${relative(ROOT, directory)}.`,
+    );
+    say(
+      `kvs-client runs with KVS_LEADER and KVS_TIMEOUT=${TIMEOUT_S}s. All other options are shown.`,
+    );
     await demo.run();
-    if (!keep) await stopCleanly(cluster);
+    if (keep) return;
+    await stage.stop();
+    say('\nAll processes stopped cleanly.');
   };
   try {
     const end = await Promise.race([run(), interrupted]);
@@ -67,32 +86,28 @@ async function show(cluster: LocalCluster, directory: string, keep: boolean): Pr
       // After SIGHUP the terminal is gone, and a failed write must not end the cleanup.
       for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
       process.stderr.write('\ninterrupted; stopping the cluster\n');
-      await cluster.killAll();
+      await killAll();
       rmSync(directory, { recursive: true, force: true });
       process.exit(Exit.Interrupted);
     }
     if (keep) {
       leave = true;
-      farewell(cluster, directory);
+      farewell(stage.cluster, directory);
       return Exit.Done;
     }
     rmSync(directory, { recursive: true, force: true });
     return Exit.Done;
   } catch (error) {
-    const tails = cluster.daemons.map((daemon) => daemon.logTail()).join('\n');
-    await cluster.killAll();
+    const tails = daemons()
+      .map((daemon) => daemon.logTail())
+      .join('\n');
+    await killAll();
     const what = error instanceof Error ? error.message : String(error);
     const kept = `everything was stopped; data and logs are in ${directory}`;
     const failure = new CommandError('FAILED', what, kept, Exit.Refused);
     process.stderr.write(`\n${tails}\n\n${failureLine('demo', failure)}`);
     return failure.exitCode;
   }
-}
-
-async function stopCleanly(cluster: LocalCluster): Promise<void> {
-  const bad = await cluster.stopAll();
-  if (bad.length > 0) throw new Error(`${bad.join(', ')} did not stop cleanly`);
-  process.stdout.write('\nAll processes stopped cleanly.\n');
 }
 
 function farewell(cluster: LocalCluster, directory: string): void {
@@ -103,7 +118,7 @@ function farewell(cluster: LocalCluster, directory: string): void {
   process.stdout.write(
     [
       '',
-      `The cluster keeps running. Its console is at http://${cluster.leader.ports?.http}/`,
+      `The first cluster keeps running. Its console is at http://${cluster.leader.ports?.http}/`,
       'To use it from a shell:',
       `  export KVS_LEADER=${cluster.leaderAddress}`,
       `  node ${bin} status`,

@@ -29,6 +29,8 @@ export interface LocalClusterOptions {
   readonly clientEnvironment?: Readonly<Record<string, string>>;
   /** Directory with the certificates of the daemons and of one client. */
   readonly certsDir?: string;
+  /** Omits `--insecure`, so daemons without certificates may listen only on loopback. */
+  readonly isLocalOnly?: boolean;
   /** Directory with the daemons' programs, to run another build. Default: that of this one. */
   readonly bin?: string;
   /** True if processes outlive this one and do not receive its Ctrl-C. */
@@ -183,7 +185,8 @@ function daemonOf(
   const { prefix, host } = place(name);
   const free =
     isServer && host === HERE.host ? [] : ['--listen', `${host}:0`, '--http', `${host}:0`];
-  const security = certsDir === undefined ? ['--insecure'] : ['--certs-dir', certsDir];
+  const open = options.isLocalOnly === true ? [] : ['--insecure'];
+  const security = certsDir === undefined ? open : ['--certs-dir', certsDir];
   const own = (isServer ? options.serverOptions : options.leaderOptions) ?? [];
   const nodeOptions = isServer ? (options.serverNodeOptions ?? []) : [];
   const all = [...free, ...security, ...own, ...more];
