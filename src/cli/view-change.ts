@@ -1,4 +1,8 @@
-import type { GetStatusResponse, ViewChangeStatus } from '../wire/gen/kvs/v1/leader.js';
+import type {
+  FinishedMove,
+  GetStatusResponse,
+  ViewChangeStatus,
+} from '../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit, failureOf } from './exit-code.js';
 import { count, plural, size } from './output.js';
 import { Progress } from './progress.js';
@@ -60,8 +64,17 @@ export function changeLine(change: ViewChangeStatus): string {
   ].join('');
 }
 
+export function movedFields(done: FinishedMove): Record<string, unknown> {
+  return {
+    moved: done.replicasMoved,
+    least_possible: done.replicasLeast,
+    records: done.recordsMoved,
+    seconds: done.elapsedMs / 1000,
+  };
+}
+
 /** Describes a view change that has ended. */
-export function movedLine(done: ViewChangeStatus): string {
+export function movedLine(done: FinishedMove): string {
   const { replicasMoved, replicasLeast, recordsMoved, elapsedMs } = done;
   const records = `${plural(recordsMoved, 'record')}, in ${(elapsedMs / 1000).toFixed(1)} s`;
   const least = `(least possible ${count(replicasLeast)})`;

@@ -39,7 +39,7 @@ test('hash partitioning: a view change counts its records, and any server forwar
   expect(await valuesIn(kvs)).toEqual(KEYS);
   const places = await Promise.all(KEYS.map((key) => kvs.admin.locate(key)));
   const moved = KEYS.filter((_, at) => places[at]!.primary === joiner.listen);
-  expect(change).toMatchObject({ replicas_moved: 5040 / 2, records_moved: moved.length });
+  expect(change).toMatchObject({ moved: 5040 / 2, records: moved.length });
   const line = `--server ${cluster.servers[0]!.listen} get ${moved[0]} -o json`;
   const found = JSON.parse(await command(cluster, line));
   expect(found).toMatchObject({ value: moved[0], server: joiner.listen });

@@ -6,7 +6,7 @@ import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { wholeNumber } from '../options.js';
 import { plural } from '../output.js';
 import type { Session } from '../session.js';
-import { changeFields, changeLine, follow, movedLine } from '../view-change.js';
+import { changeLine, follow, movedFields, movedLine } from '../view-change.js';
 
 /** Adds `rebalance wait`. */
 export function addWaitCommand(rebalance: Command, session: Session): void {
@@ -34,11 +34,11 @@ async function wait(session: Session, wanted: number): Promise<void> {
     return change === undefined || change.phase === 'idle' ? null : changeLine(change);
   });
   if (session.surroundings.interrupted.aborted) return;
-  const { epoch, viewChange: change } = last;
+  const { epoch, lastMove } = last;
   const servers = serversIn(last);
-  const moved = change === undefined || change.replicasMoved === 0 ? '' : `; ${movedLine(change)}`;
+  const moved = lastMove === undefined ? '' : `; ${movedLine(lastMove)}`;
   await session.output.result(
-    { epoch, servers, ...(change && changeFields(change)) },
+    { epoch, servers, ...(lastMove && movedFields(lastMove)) },
     `epoch ${epoch}: ${plural(servers, 'server')}${moved}`,
   );
 }

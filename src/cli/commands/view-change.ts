@@ -6,7 +6,7 @@ import { CommandError } from '../exit-code.js';
 import { plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
-import { changeLine, follow, movedLine, takenBack } from '../view-change.js';
+import { changeLine, follow, movedFields, movedLine, takenBack } from '../view-change.js';
 
 interface ChangeOptions {
   readonly servers: string;
@@ -46,7 +46,7 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
     }
     const done = options.wait ? await untilDone(session, epoch) : null;
     if (replicas > 0 && done?.cancelled === true) throw takenBack('the view change');
-    const fields = replicas > 0 && done !== null && resultFields(done);
+    const fields = replicas > 0 && done !== null && movedFields(done);
     await session.output.result(
       { epoch, servers: ids, planned: replicas, ...fields },
       replicas === 0 ? 'nothing to move' : resultLine(replicas, done),
@@ -65,15 +65,6 @@ async function untilDone(session: Session, epoch: number): Promise<ViewChangeSta
     return null;
   });
   return done;
-}
-
-function resultFields(done: ViewChangeStatus): Record<string, unknown> {
-  return {
-    moved: done.replicasMoved,
-    least_possible: done.replicasLeast,
-    records: done.recordsMoved,
-    seconds: done.elapsedMs / 1000,
-  };
 }
 
 function resultLine(replicas: number, done: ViewChangeStatus | null): string {

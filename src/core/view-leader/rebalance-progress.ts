@@ -19,6 +19,14 @@ export interface HandedOver {
   recordsTaken: number;
 }
 
+/** The figures of a view change that has ended. */
+export interface FinishedMove {
+  readonly replicasMoved: number;
+  readonly replicasLeast: number;
+  readonly recordsMoved: number;
+  readonly elapsedMs: number;
+}
+
 /** A learner's admission with `buckets` new buckets, which `epoch` is to publish. */
 interface Admission {
   readonly epoch: Epoch;
@@ -40,6 +48,7 @@ export class RebalanceProgress {
   /** The last `TransferCount.pages` of each log and learner. */
   private readonly pages = new Map<string, number>();
   private readonly unpublished = new Set<Admission>();
+  private formerMove: FinishedMove | undefined;
   private hasAdvanced = true;
   private advancedMs = 0;
   private tickedMs = Infinity;
@@ -56,6 +65,14 @@ export class RebalanceProgress {
   /** The change with the hand-overs that are not published yet, which `vectors` leaves out. */
   get counts(): ViewChange {
     return this.draft.change;
+  }
+
+  /** The last change that placed replicas. A server that only catches up places none. */
+  get lastMove(): FinishedMove | undefined {
+    const { replicasMoved, replicasLeast, recordsSent, beganAtMs, endedAtMs } = this.draft.change;
+    if (this.runs || replicasMoved === 0) return this.formerMove;
+    const elapsedMs = Math.max(0, Math.round(endedAtMs - beganAtMs));
+    return { replicasMoved, replicasLeast, recordsMoved: recordsSent, elapsedMs };
   }
 
   onTransfers(transfers: readonly TransferCount[]): void {
@@ -247,6 +264,7 @@ export class RebalanceProgress {
     const { planned, least } = this.moves();
     this.hasAdvanced ||= phase === ChangePhase.Prime;
     if (!runs) {
+      this.formerMove = this.lastMove;
       this.handedOver.clear();
       this.unpublished.clear();
     }

@@ -112,6 +112,7 @@ export interface LeaderStatus {
   /** Number of buckets whose logs commit nothing although writes wait. */
   readonly stalled: number;
   readonly viewChange: ViewChangeStatus;
+  readonly lastMove: RebalanceProgress['lastMove'];
   readonly brake: string;
   readonly warnings: readonly string[];
 }
@@ -179,6 +180,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     unavailable: bucketsIn(account.logsThatAre('dead', 'closed')),
     stalled: stalls.reduce((sum, [, { buckets }]) => sum + buckets.length, 0),
     viewChange: viewChange(account, inputs),
+    lastMove: inputs.change.lastMove,
     brake,
     warnings,
   };

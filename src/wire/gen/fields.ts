@@ -1191,6 +1191,12 @@ export const FIELDS = {
     cancelled: [14, 'bool'],
     secondsLeft: [15, 'double'],
   },
+  FinishedMove: {
+    replicasMoved: [1, 'uint32'],
+    replicasLeast: [2, 'uint32'],
+    recordsMoved: [3, 'uint64'],
+    elapsedMs: [4, 'uint64'],
+  },
   GetStatusResponse: {
     clusterId: [1, 'string'],
     epoch: [2, 'uint64'],
@@ -1203,6 +1209,7 @@ export const FIELDS = {
     unavailable: [9, 'uint32'],
     stalled: [14, 'uint32'],
     viewChange: [10, 'ViewChangeStatus'],
+    lastMove: [15, 'FinishedMove'],
     brake: [11, 'string'],
     warnings: [12, 'string', 'repeated'],
     poolReplicas: [13, 'uint32', 'repeated'],

@@ -67,6 +67,21 @@ describe('a counted view change (V4)', () => {
     expect(harness.view.change).toMatchObject({ phase: ChangePhase.Done, ...counts });
   });
 
+  test('is still reported after a server has only caught up', () => {
+    const harness = planned();
+    start(harness);
+    harness.finish();
+    const { replicasMoved } = harness.view.change;
+    harness.kill(2);
+    harness.pass(5000);
+    harness.register(2);
+    harness.finish();
+    expect(harness.leader.status(harness.now)).toMatchObject({
+      viewChange: { replicasMoved: 0 },
+      lastMove: { replicasMoved },
+    });
+  });
+
   test('has a warning after a minute without a page', () => {
     const harness = planned();
     start(harness);

@@ -837,6 +837,14 @@ export interface ViewChangeStatus {
   secondsLeft: number;
 }
 
+/** A view change that has ended. See ViewChangeStatus for the fields. */
+export interface FinishedMove {
+  replicasMoved: number;
+  replicasLeast: number;
+  recordsMoved: number;
+  elapsedMs: number;
+}
+
 export interface GetStatusResponse {
   clusterId: string;
   epoch: number;
@@ -854,6 +862,10 @@ export interface GetStatusResponse {
   stalled: number;
   viewChange:
     | ViewChangeStatus
+    | undefined;
+  /** The last change that placed replicas. A server that only catches up places none. */
+  lastMove?:
+    | FinishedMove
     | undefined;
   /** Reason why the view leader changes nothing although servers are missing; normally empty. */
   brake: string;
@@ -8368,6 +8380,97 @@ export const ViewChangeStatus: MessageFns<ViewChangeStatus> = {
   },
 };
 
+function createBaseFinishedMove(): FinishedMove {
+  return { replicasMoved: 0, replicasLeast: 0, recordsMoved: 0, elapsedMs: 0 };
+}
+
+export const FinishedMove: MessageFns<FinishedMove> = {
+  encode(message: FinishedMove, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.replicasMoved !== 0) {
+      writer.uint32(8).uint32(message.replicasMoved);
+    }
+    if (message.replicasLeast !== 0) {
+      writer.uint32(16).uint32(message.replicasLeast);
+    }
+    if (message.recordsMoved !== 0) {
+      writer.uint32(24).uint64(message.recordsMoved);
+    }
+    if (message.elapsedMs !== 0) {
+      writer.uint32(32).uint64(message.elapsedMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinishedMove {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinishedMove();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.replicasMoved = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.replicasLeast = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.recordsMoved = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.elapsedMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<FinishedMove>): FinishedMove {
+    return FinishedMove.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FinishedMove>): FinishedMove {
+    const message = createBaseFinishedMove();
+    message.replicasMoved = object.replicasMoved ?? 0;
+    message.replicasLeast = object.replicasLeast ?? 0;
+    message.recordsMoved = object.recordsMoved ?? 0;
+    message.elapsedMs = object.elapsedMs ?? 0;
+    return message;
+  },
+};
+
 function createBaseGetStatusResponse(): GetStatusResponse {
   return {
     clusterId: "",
@@ -8381,6 +8484,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     unavailable: 0,
     stalled: 0,
     viewChange: undefined,
+    lastMove: undefined,
     brake: "",
     warnings: [],
     poolReplicas: [],
@@ -8427,6 +8531,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.viewChange !== undefined) {
       ViewChangeStatus.encode(message.viewChange, writer.uint32(82).fork()).join();
+    }
+    if (message.lastMove !== undefined) {
+      FinishedMove.encode(message.lastMove, writer.uint32(122).fork()).join();
     }
     if (message.brake !== "") {
       writer.uint32(90).string(message.brake);
@@ -8563,6 +8670,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.viewChange = ViewChangeStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.lastMove = FinishedMove.decode(reader, reader.uint32());
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -8674,6 +8789,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.stalled = object.stalled ?? 0;
     message.viewChange = (object.viewChange !== undefined && object.viewChange !== null)
       ? ViewChangeStatus.fromPartial(object.viewChange)
+      : undefined;
+    message.lastMove = (object.lastMove !== undefined && object.lastMove !== null)
+      ? FinishedMove.fromPartial(object.lastMove)
       : undefined;
     message.brake = object.brake ?? "";
     message.warnings = object.warnings?.map((e) => e) || [];
