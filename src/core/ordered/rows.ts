@@ -223,6 +223,8 @@ export interface LeaseRow {
   readonly ttlMs: number;
   /** Checkpoint: see `checkpointIn`. 0 while renewals are not logged. */
   readonly endMs: number;
+  /** With `countsStops`: the checkpoint by the wall clock. Otherwise 0. */
+  readonly wallEndMs: number;
   /** Upper bound of the bytes of an entry that lists its keys. */
   readonly heldBytes: number;
   /** Number of its keys. */
@@ -239,6 +241,7 @@ export interface LeaseRow {
 export const ENDED_LEASE: LeaseRow = {
   ttlMs: 0,
   endMs: 0,
+  wallEndMs: 0,
   heldBytes: 0,
   keys: 0,
   start: '',
@@ -371,7 +374,8 @@ export function heldKeyIn(row: string): Key {
 export function packLease(row: LeaseRow): Uint8Array {
   const { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys } = row;
   packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
-  return packer.text(start).text(owner).number(Number(endsWithKeys)).take();
+  packer.text(start).text(owner).number(Number(endsWithKeys));
+  return (row.wallEndMs > 0 ? packer.number(row.wallEndMs) : packer).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
@@ -379,7 +383,9 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
   const [ttlMs, endMs] = [from.number(), from.number()];
   const [heldBytes, keys] = [from.number(), from.number()];
   const [start, owner] = [from.text(), from.text()];
-  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys: from.number() > 0 };
+  const endsWithKeys = from.number() > 0;
+  const wallEndMs = from.isAtEnd ? 0 : from.number();
+  return { ttlMs, endMs, wallEndMs, heldBytes, keys, start, owner, endsWithKeys };
 }
 
 export function packState(state: SpaceState): Uint8Array {

@@ -247,6 +247,11 @@ export const FIELDS = {
     pinned: [13, 'bool'],
     build: [14, 'Build'],
     emptied: [15, 'Emptied'],
+    launch: [30, 'Launch'],
+  },
+  Launch: {
+    dataDir: [1, 'string'],
+    options: [2, 'string', 'repeated'],
   },
   Emptied: {
     lastWrite: [1, 'uint64'],
@@ -733,6 +738,7 @@ export const FIELDS = {
     start: [9, 'uint64'],
     machine: [10, 'string'],
     build: [11, 'Build'],
+    launch: [30, 'Launch'],
   },
   RegisterResponse: {
     ordinal: [1, 'uint32'],
@@ -1161,6 +1167,7 @@ export const FIELDS = {
     recordsGot: [12, 'uint64'],
     isUnreachable: [25, 'bool'],
     isSilent: [40, 'bool'],
+    mayRegister: [50, 'bool'],
     disk: [41, 'DiskUse'],
     unheardSecondaries: [42, 'uint32', 'repeated'],
     isRepairing: [43, 'bool'],
@@ -1183,6 +1190,12 @@ export const FIELDS = {
     cancelled: [14, 'bool'],
     secondsLeft: [15, 'double'],
   },
+  FinishedMove: {
+    replicasMoved: [1, 'uint32'],
+    replicasLeast: [2, 'uint32'],
+    recordsMoved: [3, 'uint64'],
+    elapsedMs: [4, 'uint64'],
+  },
   GetStatusResponse: {
     clusterId: [1, 'string'],
     epoch: [2, 'uint64'],
@@ -1195,6 +1208,7 @@ export const FIELDS = {
     unavailable: [9, 'uint32'],
     stalled: [14, 'uint32'],
     viewChange: [10, 'ViewChangeStatus'],
+    lastMove: [15, 'FinishedMove'],
     brake: [11, 'string'],
     warnings: [12, 'string', 'repeated'],
     poolReplicas: [13, 'uint32', 'repeated'],

@@ -7,12 +7,13 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../../src/embedded/daemon.js';
 import { open } from '../../../src/embedded/index.js';
+import { readOwner } from '../../../src/embedded/owner.js';
 import { takeLock } from '../../../src/storage/lock.js';
 import { programPath } from '../../../src/tools/harness/spawned.js';
 import { temporaryDirectory } from '../support.js';
@@ -74,10 +75,8 @@ test('an open directory is private, all calls share it, and the last close relea
   await first!.set('key', 'value');
   expect(await other!.get('key')).toBeNull();
 
-  const { servers, viewLeaders } = await second!.admin.status();
-  const sockets = [...servers, ...viewLeaders].map(({ address }) => address.replace('unix:', ''));
-  for (const path of [...sockets.map(dirname), dataDir])
-    expect(statSync(path).mode & 0o077).toBe(0);
+  const { sockets } = readOwner(dataDir)!;
+  for (const path of [sockets, dataDir]) expect(statSync(path).mode & 0o077).toBe(0);
 
   const owner = ownerOf(dataDir);
   symlinkSync(dataDir, join(root, 'link'));
@@ -88,7 +87,7 @@ test('an open directory is private, all calls share it, and the last close relea
 
   await third.close();
   await (await takeLock(join(dataDir, 'lock'), dataDir)).close();
-  expect(sockets.filter((path) => existsSync(dirname(path)))).toEqual([]);
+  expect(existsSync(sockets)).toBe(false);
   await untilGone(owner);
   expect((await (await opened(dataDir)).text().get('key'))?.value).toBe('value');
 });
@@ -106,7 +105,7 @@ const withPrlimit = programPath('prlimit') !== null || process.env['CI'] ? test 
 withPrlimit('a failure of the disk reaches the caller, and the application continues', async () => {
   const dataDir = temporaryDirectory();
   const code = `await kvs.set('kept', 'yes');
-    const { pid } = JSON.parse((await import('node:fs')).readFileSync('${dataDir}/owner.json'));
+    const { pid } = JSON.parse((await import('node:fs')).readFileSync('${dataDir}/owner'));
     (await import('node:child_process')).execSync('prlimit --fsize=1 --pid ' + pid);
     const calls = [() => kvs.set('a', 'b'), () => kvs.get('kept'), () => kvs.admin.status()];
     for (const call of calls) await call().catch((error) => console.log(error.code, error.outcome));

@@ -68,10 +68,12 @@ test('an owner that cannot be reached or is stopped gets no rival', async () => 
   process.kill(owner, 'SIGSTOP');
   const added = kvs.add('n');
   const [inUse, silent] = await Promise.all(
-    [foreign, stopped].map((dataDir) => open({ dataDir, timeoutMs: 1 }).catch((error) => error)),
+    [open({ dataDir: foreign, timeoutMs }), open({ dataDir: stopped, timeoutMs: 1 })].map((one) =>
+      one.catch((error) => error),
+    ),
   );
   process.kill(owner, 'SIGCONT');
-  expect(inUse).toMatchObject({ code: 'IN_USE', hint: expect.stringContaining('TMPDIR') });
+  expect(inUse).toMatchObject({ code: 'IN_USE', hint: expect.stringContaining('one machine') });
   expect(silent).toMatchObject({
     code: 'UNAVAILABLE',
     message: expect.stringContaining(`${owner}`),
@@ -110,17 +112,12 @@ test('many users in one process start one owner, also in a takeover', async () =
     subscribe('child_process', () => started++);
     const all = await Promise.all(Array.from({ length: 20 }, () => open({ dataDir: '${dataDir}' })));
     console.log(started);
-    process.kill(JSON.parse(readFileSync('${dataDir}/owner.json')).pid, 'SIGKILL');
+    process.kill(JSON.parse(readFileSync('${dataDir}/owner')).pid, 'SIGKILL');
     await Promise.all(all.map((one) => one.add('n')));
     console.log(started, (await all[0].add('n')).value);
     await Promise.all(all.map((one) => one.close()));`;
   const { ended } = start(application(dataDir, code));
   expect(await ended).toEqual({ code: 0, stdout: '1\n2 21\n', stderr: '' });
-});
-
-test('a temporary directory that cannot be written is reported with the remedy', async () => {
-  const { ended } = start(application(temporaryDirectory(), ''), { TMPDIR: '/dev/null' });
-  expect((await ended).stderr).toContain('set TMPDIR');
 });
 
 test('a store whose directory is removed ends, and its client reports that', async () => {
@@ -179,7 +176,7 @@ test.each([
     'the data and the lock',
     (dataDir: string) => {
       for (const name of ['leader', 'server']) empty(join(dataDir, name));
-      for (const name of ['owner.json', 'lock/LOCK']) rmSync(join(dataDir, name));
+      for (const name of ['owner', 'lock/LOCK']) rmSync(join(dataDir, name));
     },
   ],
 ])('an owner that has lost %s changes no file of the next store (D2)', async (_, remove) => {
@@ -247,7 +244,7 @@ function canChangeUser(): boolean {
     const [dataDir, file] = [temporaryDirectory(), join(temporaryDirectory(), 'of-root')];
     writeFileSync(file, 'kept');
     chownSync(dataDir, OTHER, OTHER);
-    symlinkSync(file, join(dataDir, 'owner.json.new'));
+    symlinkSync(file, join(dataDir, 'owner.new'));
     await expect(opened(dataDir)).rejects.toMatchObject({ code: 'FAILED' });
     expect(readFileSync(file, 'utf8')).toBe('kept');
     expect(statSync(join(dataDir, 'server')).uid).toBe(OTHER);

@@ -26,6 +26,7 @@ import {
   Build,
   ConsistencyMode,
   HistoryLimits,
+  Launch,
   LogSize,
   Member,
   MemberState,
@@ -62,6 +63,7 @@ export interface RegisterRequest {
   machine: string;
   /** Absent: the server speaks only protocol version 1. */
   build?: Build | undefined;
+  launch?: Launch | undefined;
 }
 
 export interface RegisterResponse {
@@ -785,8 +787,12 @@ export interface MemberStatus {
   recordsGot: number;
   /** The server sends heartbeats, but neither the view leader nor other servers can connect to it. */
   isUnreachable: boolean;
-  /** The server is up in the view, but has sent no heartbeat for --down-after. */
+  /** The server is up in the view, but has sent no heartbeat for --down-after, or none yet. */
   isSilent: boolean;
+  /** It is silent, but the view leader has just started, and it still has time to register. */
+  mayRegister?:
+    | boolean
+    | undefined;
   /** Absent until the server has reported it. */
   disk:
     | DiskUse
@@ -801,8 +807,8 @@ export interface MemberStatus {
 
 export interface ViewChangeStatus {
   /**
-   * "idle", "waiting" (joins are gathered), "counting", "moving" or "dropping" (servers delete
-   * their former copies).
+   * "idle", "waiting" (joins are gathered), "blocked" (every copy needs a server that is down),
+   * "counting", "moving" or "dropping" (servers delete their former copies).
    */
   phase: string;
   /** Replicas to place, and how many are placed, since the change began. */
@@ -829,6 +835,14 @@ export interface ViewChangeStatus {
   secondsLeft: number;
 }
 
+/** A view change that has ended. See ViewChangeStatus for the fields. */
+export interface FinishedMove {
+  replicasMoved: number;
+  replicasLeast: number;
+  recordsMoved: number;
+  elapsedMs: number;
+}
+
 export interface GetStatusResponse {
   clusterId: string;
   epoch: number;
@@ -846,6 +860,10 @@ export interface GetStatusResponse {
   stalled: number;
   viewChange:
     | ViewChangeStatus
+    | undefined;
+  /** The last change that placed replicas. A server that only catches up places none. */
+  lastMove?:
+    | FinishedMove
     | undefined;
   /** Reason why the view leader changes nothing although servers are missing; normally empty. */
   brake: string;
@@ -911,6 +929,7 @@ function createBaseRegisterRequest(): RegisterRequest {
     start: 0,
     machine: "",
     build: undefined,
+    launch: undefined,
   };
 }
 
@@ -948,6 +967,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     }
     if (message.build !== undefined) {
       Build.encode(message.build, writer.uint32(90).fork()).join();
+    }
+    if (message.launch !== undefined) {
+      Launch.encode(message.launch, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -1053,6 +1075,14 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
             message.build = Build.decode(reader, reader.uint32());
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.launch = Launch.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1081,6 +1111,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     message.start = object.start ?? 0;
     message.machine = object.machine ?? "";
     message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
+    message.launch = (object.launch !== undefined && object.launch !== null)
+      ? Launch.fromPartial(object.launch)
+      : undefined;
     return message;
   },
 };
@@ -7803,6 +7836,7 @@ function createBaseMemberStatus(): MemberStatus {
     recordsGot: 0,
     isUnreachable: false,
     isSilent: false,
+    mayRegister: undefined,
     disk: undefined,
     unheardSecondaries: [],
     isRepairing: false,
@@ -7853,6 +7887,9 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     }
     if (message.isSilent !== false) {
       writer.uint32(320).bool(message.isSilent);
+    }
+    if (message.mayRegister !== undefined) {
+      writer.uint32(400).bool(message.mayRegister);
     }
     if (message.disk !== undefined) {
       DiskUse.encode(message.disk, writer.uint32(330).fork()).join();
@@ -7998,6 +8035,14 @@ export const MemberStatus: MessageFns<MemberStatus> = {
             message.isSilent = reader.bool();
             continue;
           }
+          case 50: {
+            if (tag !== 400) {
+              break;
+            }
+
+            message.mayRegister = reader.bool();
+            continue;
+          }
           case 41: {
             if (tag !== 330) {
               break;
@@ -8073,6 +8118,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.recordsGot = object.recordsGot ?? 0;
     message.isUnreachable = object.isUnreachable ?? false;
     message.isSilent = object.isSilent ?? false;
+    message.mayRegister = object.mayRegister ?? undefined;
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.unheardSecondaries = object.unheardSecondaries?.map((e) => e) || [];
     message.isRepairing = object.isRepairing ?? false;
@@ -8320,6 +8366,97 @@ export const ViewChangeStatus: MessageFns<ViewChangeStatus> = {
   },
 };
 
+function createBaseFinishedMove(): FinishedMove {
+  return { replicasMoved: 0, replicasLeast: 0, recordsMoved: 0, elapsedMs: 0 };
+}
+
+export const FinishedMove: MessageFns<FinishedMove> = {
+  encode(message: FinishedMove, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.replicasMoved !== 0) {
+      writer.uint32(8).uint32(message.replicasMoved);
+    }
+    if (message.replicasLeast !== 0) {
+      writer.uint32(16).uint32(message.replicasLeast);
+    }
+    if (message.recordsMoved !== 0) {
+      writer.uint32(24).uint64(message.recordsMoved);
+    }
+    if (message.elapsedMs !== 0) {
+      writer.uint32(32).uint64(message.elapsedMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinishedMove {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinishedMove();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.replicasMoved = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.replicasLeast = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.recordsMoved = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.elapsedMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<FinishedMove>): FinishedMove {
+    return FinishedMove.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FinishedMove>): FinishedMove {
+    const message = createBaseFinishedMove();
+    message.replicasMoved = object.replicasMoved ?? 0;
+    message.replicasLeast = object.replicasLeast ?? 0;
+    message.recordsMoved = object.recordsMoved ?? 0;
+    message.elapsedMs = object.elapsedMs ?? 0;
+    return message;
+  },
+};
+
 function createBaseGetStatusResponse(): GetStatusResponse {
   return {
     clusterId: "",
@@ -8333,6 +8470,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     unavailable: 0,
     stalled: 0,
     viewChange: undefined,
+    lastMove: undefined,
     brake: "",
     warnings: [],
     poolReplicas: [],
@@ -8379,6 +8517,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.viewChange !== undefined) {
       ViewChangeStatus.encode(message.viewChange, writer.uint32(82).fork()).join();
+    }
+    if (message.lastMove !== undefined) {
+      FinishedMove.encode(message.lastMove, writer.uint32(122).fork()).join();
     }
     if (message.brake !== "") {
       writer.uint32(90).string(message.brake);
@@ -8515,6 +8656,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.viewChange = ViewChangeStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.lastMove = FinishedMove.decode(reader, reader.uint32());
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -8626,6 +8775,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.stalled = object.stalled ?? 0;
     message.viewChange = (object.viewChange !== undefined && object.viewChange !== null)
       ? ViewChangeStatus.fromPartial(object.viewChange)
+      : undefined;
+    message.lastMove = (object.lastMove !== undefined && object.lastMove !== null)
+      ? FinishedMove.fromPartial(object.lastMove)
       : undefined;
     message.brake = object.brake ?? "";
     message.warnings = object.warnings?.map((e) => e) || [];
