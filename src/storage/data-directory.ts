@@ -50,7 +50,8 @@ interface Versions {
 
 type Stored = readonly [DirectoryIdentity, Versions];
 
-const IDENTITY = 'identity.json';
+/** Each start writes it. With the extension of JSON, nodemon would restart an application for that. */
+const IDENTITY = 'identity';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */
 export const ENGINE = 'engine';
@@ -133,7 +134,7 @@ export class DataDirectory {
     if (incarnation > MAX_INCARNATION) {
       const message =
         `${this.path} was opened ${MAX_INCARNATION} times, the most there can be. Its data is ` +
-        'kept. Start the server with an empty directory: it copies from its replicas.';
+        'kept. If other servers have its data, start a new server with another directory.';
       throw new StorageError('EXHAUSTED', message);
     }
     const versions = this.hasGoneBack ? this.versions : ownVersions(this.versions.protocol);
@@ -207,8 +208,8 @@ async function checkContents(path: string): Promise<void> {
     throw damagedIdentity(path, 'it is missing');
   }
   const message =
-    `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no ${IDENTITY}, so it is ` +
-    'not a data directory. Nothing was changed. Name an empty or a new directory.';
+    `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no file "${IDENTITY}", ` +
+    'so it is not a data directory. Nothing was changed. Name an empty or a new directory.';
   throw new StorageError('NOT_A_DATA_DIRECTORY', message);
 }
 

@@ -38,7 +38,6 @@ import type {
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import {
   DamagedBucket,
-  endOfPage,
   isDamageMark,
   MOST_DAMAGED,
   type ScanPage,
@@ -168,8 +167,8 @@ export class Node implements Outbox {
     cluster.starts += 1;
     const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const { cacheBytes } = cluster;
-    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds, cacheBytes };
+    const { bounds, cacheBytes, countsStops } = cluster;
+    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds, cacheBytes, countsStops };
     const wallMs = cluster.wallOf(ordinal) - now;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -280,13 +279,8 @@ export class Node implements Outbox {
     });
   }
 
-  /** A step reads one record. */
-  digest(
-    token: number,
-    buckets: readonly BucketId[],
-    { step, isAwaited }: DigestOptions = {},
-  ): void {
-    const range = { start: step?.start ?? '', end: '', records: step ? 1 : Infinity };
+  digest(token: number, buckets: readonly BucketId[], { isAwaited }: DigestOptions = {}): void {
+    const range = { start: '', end: '', records: Infinity };
     const request = { ...range, bytes: Infinity, passesDamage: true };
     const pages = buckets.map((bucket): ScanPage => {
       const page = this.store.scan({ ...request, buckets: [bucket] });
@@ -295,13 +289,12 @@ export class Node implements Outbox {
         .map(({ key }) => new DamagedBucket(bucket, `${key} is lost`, key));
       return lost.length === 0 ? page : { ...page, damage: [...(page.damage ?? []), ...lost] };
     });
-    const [next] = pages.flatMap((page) => (page.more ? endOfPage(page, range) : [])).toSorted();
     const digests = pages.map(({ records, damage }) => {
       const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
       return damage === undefined ? `${texts.join(';')}.` : '';
     });
     const damage = pages.flatMap((page) => page.damage ?? []).slice(0, MOST_DAMAGED);
-    this.completes(() => ({ type: 'digested', token, digests, damage, ...(next && { next }) }));
+    this.completes(() => ({ type: 'digested', token, digests, damage }));
   }
 
   /** Every input here ends a batch. */
@@ -365,6 +358,9 @@ export class Cluster {
   private view: View | null = null;
   private nextRequest = 1;
   private nextWrite = 1;
+
+  /** For the servers that start from now on. */
+  countsStops = false;
 
   constructor(
     ordinals: readonly Ordinal[],

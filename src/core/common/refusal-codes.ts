@@ -85,6 +85,8 @@ export type AdminErrorCode =
   | 'BAD_TTL'
   /** The server has the only in-sync copy of a bucket. */
   | 'DATA_LOSS'
+  /** Another process runs with a copy of the server's data directory. */
+  | 'DUPLICATE_SERVER'
   /** The namespace exists with other settings. */
   | 'EXISTS'
   /** The data directory or the view store belongs to another cluster. */
@@ -113,8 +115,6 @@ export type AdminErrorCode =
   | 'REGISTER_AGAIN'
   /** The cluster has given up the server and its data. */
   | 'SERVER_IS_GIVEN_UP'
-  /** The server stayed down, and its data is copied elsewhere. */
-  | 'SERVER_IS_REPLACED'
   /** The server is up: drain it and stop it first. */
   | 'SERVER_IS_UP'
   /** The data directory of a server is an old copy. */

@@ -1012,7 +1012,7 @@ export const FIELDS = {
     stall: [32, 'CommitStall'],
     repairing: [51, 'bool'],
     unreleased: [52, 'uint32', 'repeated'],
-    unproven: [53, 'uint32', 'repeated'],
+    keptForDamage: [53, 'uint32', 'repeated'],
     handsOverTo: [60, 'uint32', 'repeated'],
     lastCausalWrite: [61, 'uint64'],
   },
@@ -1184,6 +1184,12 @@ export const FIELDS = {
     cancelled: [14, 'bool'],
     secondsLeft: [15, 'double'],
   },
+  FinishedMove: {
+    replicasMoved: [1, 'uint32'],
+    replicasLeast: [2, 'uint32'],
+    recordsMoved: [3, 'uint64'],
+    elapsedMs: [4, 'uint64'],
+  },
   GetStatusResponse: {
     clusterId: [1, 'string'],
     epoch: [2, 'uint64'],
@@ -1196,6 +1202,7 @@ export const FIELDS = {
     unavailable: [9, 'uint32'],
     stalled: [14, 'uint32'],
     viewChange: [10, 'ViewChangeStatus'],
+    lastMove: [15, 'FinishedMove'],
     brake: [11, 'string'],
     warnings: [12, 'string', 'repeated'],
     poolReplicas: [13, 'uint32', 'repeated'],
@@ -1516,7 +1523,7 @@ export const FIELDS = {
   Release: {
     since: [1, 'uint64'],
     buckets: [2, 'uint32', 'repeated'],
-    unproven: [3, 'uint32', 'repeated'],
+    damaged: [3, 'uint32', 'repeated'],
   },
   DigestReport: {
     bucket: [1, 'uint32'],

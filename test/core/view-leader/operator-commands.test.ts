@@ -69,8 +69,9 @@ describe('a server that was given up', () => {
     return harness;
   };
 
-  test('is not let in again, and not heard', () => {
-    const harness = withoutFourth(true);
+  test.each([true, false])('is not let in again, and not heard; loss accepted: %s', (accepts) => {
+    const harness = withoutFourth(accepts);
+    expect(harness.operator.drain('id 4', true)).toMatchObject({ code: GIVEN_UP });
     const { rows } = harness.view;
     expect(harness.view.members.get(4)?.givenUp).toBeGreaterThan(0);
     const answer = harness.register(4, { incarnation: 2 });
@@ -90,13 +91,6 @@ describe('a server that was given up', () => {
     harness.pass(500);
     expect(harness.view.members.get(4)?.givenUp).toBe(givenUp);
     expect(harness.restart().register(4, { incarnation: 3 })).toMatchObject({ code: GIVEN_UP });
-  });
-
-  test('may come back when no loss was accepted', () => {
-    const harness = withoutFourth(false);
-    expect(harness.register(4, { incarnation: 2 })).toMatchObject({ ok: true, ordinal: 4 });
-    harness.pass(1000);
-    expect(harness.state(4)).toBe(MemberState.Up);
   });
 });
 
@@ -141,14 +135,14 @@ describe('a preview', () => {
   });
 });
 
-test('cancelling does not keep a server from getting back what it lost', () => {
+test('cancelling does not keep a new server from getting the missing copies', () => {
   const harness = founded(3);
   harness.alive.delete(3);
   harness.pass(5000);
   harness.operator.remove('id 3', false);
   harness.pass(1000);
   expect(harness.view.rows.every(({ target }) => target.length === 2)).toBe(true);
-  harness.alive.set(3, 1);
+  harness.register(4);
   harness.pass(100);
   harness.operator.steer({ cancel: true });
   harness.pass(1000);

@@ -509,8 +509,8 @@ export interface Heartbeat {
   repairing: boolean;
   /** Logs that are to leave the server, and whose replicas may still need records from it. */
   unreleased: number[];
-  /** Unreleased logs that stay until their lost keys are written or deleted. */
-  unproven: number[];
+  /** Unreleased logs that wait for nothing but the replacement of lost records. */
+  keptForDamage: number[];
   /** During a drain: the holders that may lack causal writes which this server has. */
   handsOverTo: number[];
   /** No causal write of the server has a higher number. */
@@ -821,6 +821,14 @@ export interface ViewChangeStatus {
   secondsLeft: number;
 }
 
+/** A view change that has ended. See ViewChangeStatus for the fields. */
+export interface FinishedMove {
+  replicasMoved: number;
+  replicasLeast: number;
+  recordsMoved: number;
+  elapsedMs: number;
+}
+
 export interface GetStatusResponse {
   clusterId: string;
   epoch: number;
@@ -838,6 +846,10 @@ export interface GetStatusResponse {
   stalled: number;
   viewChange:
     | ViewChangeStatus
+    | undefined;
+  /** The last change that placed replicas. A server that only catches up places none. */
+  lastMove?:
+    | FinishedMove
     | undefined;
   /** Reason why the view leader changes nothing although servers are missing; normally empty. */
   brake: string;
@@ -5112,7 +5124,7 @@ function createBaseHeartbeat(): Heartbeat {
     stall: undefined,
     repairing: false,
     unreleased: [],
-    unproven: [],
+    keptForDamage: [],
     handsOverTo: [],
     lastCausalWrite: 0,
   };
@@ -5225,9 +5237,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       }
       writer.join();
     }
-    if (message.unproven.length !== 0) {
+    if (message.keptForDamage.length !== 0) {
       writer.uint32(426).fork();
-      for (const v of message.unproven) {
+      for (const v of message.keptForDamage) {
         writer.uint32(v);
       }
       writer.join();
@@ -5536,7 +5548,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
           }
           case 53: {
             if (tag === 424) {
-              message.unproven.push(reader.uint32());
+              message.keptForDamage.push(reader.uint32());
 
               continue;
             }
@@ -5544,7 +5556,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             if (tag === 426) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
-                message.unproven.push(reader.uint32());
+                message.keptForDamage.push(reader.uint32());
               }
 
               continue;
@@ -5624,7 +5636,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       : undefined;
     message.repairing = object.repairing ?? false;
     message.unreleased = object.unreleased?.map((e) => e) || [];
-    message.unproven = object.unproven?.map((e) => e) || [];
+    message.keptForDamage = object.keptForDamage?.map((e) => e) || [];
     message.handsOverTo = object.handsOverTo?.map((e) => e) || [];
     message.lastCausalWrite = object.lastCausalWrite ?? 0;
     return message;
@@ -8244,6 +8256,97 @@ export const ViewChangeStatus: MessageFns<ViewChangeStatus> = {
   },
 };
 
+function createBaseFinishedMove(): FinishedMove {
+  return { replicasMoved: 0, replicasLeast: 0, recordsMoved: 0, elapsedMs: 0 };
+}
+
+export const FinishedMove: MessageFns<FinishedMove> = {
+  encode(message: FinishedMove, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.replicasMoved !== 0) {
+      writer.uint32(8).uint32(message.replicasMoved);
+    }
+    if (message.replicasLeast !== 0) {
+      writer.uint32(16).uint32(message.replicasLeast);
+    }
+    if (message.recordsMoved !== 0) {
+      writer.uint32(24).uint64(message.recordsMoved);
+    }
+    if (message.elapsedMs !== 0) {
+      writer.uint32(32).uint64(message.elapsedMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinishedMove {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinishedMove();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.replicasMoved = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.replicasLeast = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.recordsMoved = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.elapsedMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<FinishedMove>): FinishedMove {
+    return FinishedMove.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FinishedMove>): FinishedMove {
+    const message = createBaseFinishedMove();
+    message.replicasMoved = object.replicasMoved ?? 0;
+    message.replicasLeast = object.replicasLeast ?? 0;
+    message.recordsMoved = object.recordsMoved ?? 0;
+    message.elapsedMs = object.elapsedMs ?? 0;
+    return message;
+  },
+};
+
 function createBaseGetStatusResponse(): GetStatusResponse {
   return {
     clusterId: "",
@@ -8257,6 +8360,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     unavailable: 0,
     stalled: 0,
     viewChange: undefined,
+    lastMove: undefined,
     brake: "",
     warnings: [],
     poolReplicas: [],
@@ -8303,6 +8407,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.viewChange !== undefined) {
       ViewChangeStatus.encode(message.viewChange, writer.uint32(82).fork()).join();
+    }
+    if (message.lastMove !== undefined) {
+      FinishedMove.encode(message.lastMove, writer.uint32(122).fork()).join();
     }
     if (message.brake !== "") {
       writer.uint32(90).string(message.brake);
@@ -8439,6 +8546,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.viewChange = ViewChangeStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.lastMove = FinishedMove.decode(reader, reader.uint32());
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -8550,6 +8665,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.stalled = object.stalled ?? 0;
     message.viewChange = (object.viewChange !== undefined && object.viewChange !== null)
       ? ViewChangeStatus.fromPartial(object.viewChange)
+      : undefined;
+    message.lastMove = (object.lastMove !== undefined && object.lastMove !== null)
+      ? FinishedMove.fromPartial(object.lastMove)
       : undefined;
     message.brake = object.brake ?? "";
     message.warnings = object.warnings?.map((e) => e) || [];
