@@ -1,3 +1,4 @@
+import type { ServerContext } from '../../protocol/server-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { LeaseRow } from '../rows.js';
 
@@ -16,8 +17,13 @@ export function withDeadline(row: LeaseRow, wallMs: number, leftMs = row.ttlMs):
   return { ...row, endMs: wallMs + Math.ceil(leftMs), hasDeadline: true };
 }
 
+/** A cluster ignores the deadline of a lease that the store of `open` has left. */
+export function endsByWall(row: LeaseRow, { settings }: ServerContext): boolean {
+  return row.hasDeadline && (row.endsWithKeys || settings.countsStops);
+}
+
 /** Returns the time that a stored lease has left. Joining logs may set their clock back. */
-export function leftOf(log: OrderedLog, row: LeaseRow, wallMs: number): number {
-  if (row.hasDeadline) return row.endMs - wallMs;
+export function leftOf(log: OrderedLog, row: LeaseRow, host: ServerContext): number {
+  if (row.hasDeadline) return endsByWall(row, host) ? row.endMs - host.wallMs : row.ttlMs;
   return hasCheckpoint(log, row) ? Math.min(row.ttlMs, row.endMs - log.clockMs) : row.ttlMs;
 }

@@ -48,7 +48,9 @@ export class KeyExpiry {
 
   /** Call with the newest row of a lease that has a deadline. */
   note(lease: LeaseId, row: LeaseRow): void {
-    const { endMs, owner, start, keys, endsWithKeys } = row;
+    const { ttlMs, owner, start, keys, endsWithKeys } = row;
+    // A clock that was set back during a stop must not prolong a lock.
+    const endMs = endsWithKeys ? row.endMs : Math.min(row.endMs, this.host.wallMs + ttlMs);
     const isSingle = endsWithKeys && keysShownBy(row)?.length === 1;
     this.deadlines.set({ lease, endMs, owner, start: keys > 0 ? start : null, isSingle });
   }

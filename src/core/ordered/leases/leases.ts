@@ -19,7 +19,7 @@ import {
 import type { Entry, EntryWrite } from '../../protocol/entry.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import { mayRead, type Users } from '../../view/access.js';
-import { hasCheckpoint, leftOf, withCheckpoint, withDeadline } from './checkpoints.js';
+import { endsByWall, hasCheckpoint, leftOf, withCheckpoint, withDeadline } from './checkpoints.js';
 import type { Deadline } from './deadlines.js';
 import { KeyExpiry } from './key-expiry.js';
 import { LeaseAccess } from './lease-access.js';
@@ -138,8 +138,8 @@ export class Leases {
     if (timer?.ttlMs === 0) return false;
     const bytes = this.spaces.rows.newest(space, leaseRow(lease));
     if (bytes === null || timer !== undefined) return bytes !== null;
-    const { hasDeadline, endMs } = unpackLease(bytes);
-    return !hasDeadline || this.host.wallMs < endMs;
+    const row = unpackLease(bytes);
+    return !endsByWall(row, this.host) || this.host.wallMs < row.endMs;
   }
 
   /** True if the lease is revoked or over, and its end is not committed yet. */
@@ -218,7 +218,7 @@ export class Leases {
       if (value === null) this.forget(table, lease);
       else if (!table.timers.get(lease)?.ttlMs) {
         const row = unpackLease(bare({ value }));
-        if (row.hasDeadline) table.expiry.note(lease, row);
+        if (endsByWall(row, this.host)) table.expiry.note(lease, row);
       }
     }
   }
@@ -239,7 +239,7 @@ export class Leases {
     const timer = table.timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
     const row = this.spaces.rows.leaseOf(space, lease);
-    return Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE, this.host.wallMs)));
+    return Math.max(1, Math.round(leftOf(this.log, row ?? ENDED_LEASE, this.host)));
   }
 
   /** Call after leases were granted. Ends twice as many if they are due, so no backlog grows. */
@@ -264,9 +264,12 @@ export class Leases {
   }
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
-    const { ttlMs, hasDeadline } = row;
+    const { ttlMs } = row;
+    const hasDeadline = endsByWall(row, this.host);
     const table = this.tableOf(space);
-    const timed = hasDeadline ? withDeadline(row, this.host.wallMs) : { ...row, endMs: 0 };
+    const timed = hasDeadline
+      ? withDeadline(row, this.host.wallMs)
+      : { ...row, endMs: 0, hasDeadline: false };
     const { revision } = this.spaces.rows.stateOf(space, false);
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
     const entry = this.spaces.logRows(
@@ -288,7 +291,7 @@ export class Leases {
   private rowsOf({ space, timers, expiry }: Table, leases: readonly LeaseWithRow[]): EntryWrite[] {
     const state = this.spaces.rows.stateOf(space, false);
     const written = leases.map(([lease, row]) => ({ key: leaseRow(lease), value: packLease(row) }));
-    const timed = leases.filter(([, row]) => row.hasDeadline);
+    const timed = leases.filter(([, row]) => endsByWall(row, this.host));
     for (const [lease, row] of timed) {
       timers.delete(lease);
       expiry.note(lease, row);
@@ -364,8 +367,9 @@ export class Leases {
     const row = rows.committed(space, name);
     if (isThere !== (row !== null)) return null;
     if (row === null) return { lease, ttlMs: 0 };
-    const { ttlMs, hasDeadline } = rows.leaseOf(space, lease)!;
-    if (!hasDeadline) this.start(space, lease, ttlMs);
+    const newest = rows.leaseOf(space, lease)!;
+    const { ttlMs } = newest;
+    if (!endsByWall(newest, this.host)) this.start(space, lease, ttlMs);
     return { lease, ttlMs };
   }
 
@@ -380,7 +384,7 @@ export class Leases {
           : this.spaces.rows.leaseOf(space, lease);
       if (row !== null && row.endMs > 0) {
         if (!this.log.mayAct) continue;
-        cleared.set(lease, { ...row, endMs: 0 });
+        cleared.set(lease, { ...row, endMs: 0, hasDeadline: false });
       }
       this.delayCheckpoint(table, lease);
     }
@@ -496,7 +500,7 @@ export class Leases {
     const { now } = this.host;
     const stored = unpackLease(row);
     const { ttlMs, keys } = stored;
-    const { endMs = now + leftOf(this.log, stored, this.host.wallMs) } =
+    const { endMs = now + leftOf(this.log, stored, this.host) } =
       this.tableOf(space).timers.get(lease) ?? {};
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
@@ -775,15 +779,12 @@ export class Leases {
     row = this.unlessLost(space, lease),
   ): void {
     if (row === null || expiry.deadlines.get(lease) !== undefined) return;
-    if (row.hasDeadline) expiry.note(lease, row);
-    if (row.hasDeadline || timers.has(lease)) return;
+    if (endsByWall(row, this.host)) expiry.note(lease, row);
+    if (endsByWall(row, this.host) || timers.has(lease)) return;
     const { now, settings } = this.host;
-    timers.start(
-      lease,
-      row.ttlMs,
-      now - row.ttlMs + leftOf(this.log, row, this.host.wallMs),
-      row.owner,
-    );
+    timers.start(lease, row.ttlMs, now - row.ttlMs + leftOf(this.log, row, this.host), row.owner);
+    // The next renewal removes the deadline.
+    if (row.hasDeadline) return;
     // At once, so that primaries that fail in quick succession do not prolong the lease.
     if (!hasCheckpoint(this.log, row) || settings.countsStops) unlogged.start(lease, 0, now);
   }
@@ -926,8 +927,8 @@ export class Leases {
   /** Lets a lease continue that its revoker may not end. */
   private keep(space: Space, timers: LeaseTimers, lease: LeaseId): void {
     const row = this.spaces.rows.leaseOf(space, lease);
-    if (row === null || row.hasDeadline) timers.delete(lease);
-    else this.start(space, lease, row.ttlMs, leftOf(this.log, row, this.host.wallMs));
+    if (row === null || endsByWall(row, this.host)) timers.delete(lease);
+    else this.start(space, lease, row.ttlMs, leftOf(this.log, row, this.host));
   }
 
   private onEnded(
