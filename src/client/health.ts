@@ -1,6 +1,7 @@
 // The health of a cluster, as `kvs-client status` and the console report it.
 import type { Ordinal } from '../core/common/ids.js';
 import { poolsOf } from '../core/view/key-location.js';
+import { howToStart } from '../core/view/launch.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import { isDrained, isUp, type Member, MemberState, type View } from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
@@ -78,10 +79,10 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     leaders: [],
     store: undefined,
     brake: '',
-    warnings:
-      silent.size === 0
-        ? []
-        : [withAddresses(`no answer from server ${Array.from(silent).join(', ')}`, view.members)],
+    warnings: Array.from(silent, (server) => {
+      const start = howToStart(view.members.get(server)?.launch);
+      return withAddresses(`no answer from server ${server}; ${start}`, view.members);
+    }),
   };
 }
 

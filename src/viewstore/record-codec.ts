@@ -45,7 +45,7 @@ export function decodeRecord(value: StoredValue | null, name: string): Found {
     throw KvsError.ofProcess(
       'DAMAGED',
       `the value in ${name} cannot be read: ${why}; nothing was changed`,
-      'check --view-store; if the value is damaged, delete it and start with --recover',
+      'check --view-store; if the value is damaged, name an empty one and start with --recover',
       error,
     );
   }

@@ -72,7 +72,7 @@ export function refuseOtherKind({ saved: { space }, name }: RestoreTarget, view:
   if (kindOf(present) === kindOf(space) && present.ttlMs === space.ttlMs) return;
   const [here, saved] = [present, space].map(described);
   const what = `namespace ${name} is ${here} here, and ${saved} in the backup`;
-  const hint = 'nothing was written; delete it, or restore it with `--namespace NAME --as OTHER`';
+  const hint = 'nothing was written; restore it beside that one with `--namespace NAME --as OTHER`';
   throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
 

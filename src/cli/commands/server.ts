@@ -173,7 +173,7 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
       : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}` +
         (waitsFor && `; waits: ${waitsFor}`);
     const fields = { id, epoch, drained: true, empty: isEmpty, replicas: held };
-    await session.output.result(fields, `${id} ${said}`);
+    await session.output.result(fields, session.advice(`${id} ${said}`));
   });
 }
 

@@ -123,7 +123,7 @@ export class EtcdImport {
 
   private refusal(code: ErrorCode, why: string): CommandError {
     const what = `namespace ${this.namespace} ${why}, and was not changed`;
-    const hint = 'name another one with --namespace, or delete it first';
+    const hint = 'name another one with --namespace, or delete it first if its data is not needed';
     return new CommandError(code, what, hint, Exit.Refused);
   }
 }

@@ -29,7 +29,7 @@ export function nextMoveStep(from: Place, to: Place, random: number): MoveStep {
   const isThere = there !== undefined && to.record.movedTo === '';
   if (movedTo === '') {
     if (isThere) {
-      const hint = 'if the former is an old copy, omit --move-from; else empty the latter';
+      const hint = 'if the former is an old copy, omit --move-from; else name an empty store';
       return refused(`both ${from.name} and ${to.name} hold this cluster`, hint);
     }
     if (mark <= moves) {

@@ -1,4 +1,4 @@
-import { commandText } from '../common/advice.js';
+import { commandText, shellLine } from '../common/advice.js';
 
 /** How a server was started, so that `status` can say how to start it again. */
 export interface Launch {
@@ -13,7 +13,14 @@ export const LAUNCH_LIMITS = { options: 32, bytes: 512 } as const;
 /** Stands for the option in advice while no server has shown how it reaches the view leader. */
 export const SOME_LEADER = '--leader=ADDRESS';
 
-export function startCommand({ dataDir, options }: Launch): string {
+/** Returns the advice for a server that has stopped. */
+export function howToStart(launch: Launch | undefined): string {
+  if (launch === undefined) return 'start it again, with the data directory that it had';
+  if (launch.options.length > 0) return `start it again on its machine: ${startCommand(launch)}`;
+  return `start its service or container again, with the data in ${shellLine([launch.dataDir])}`;
+}
+
+function startCommand({ dataDir, options }: Launch): string {
   return commandText('kvs-server', ...options, `--data-dir=${dataDir}`);
 }
 

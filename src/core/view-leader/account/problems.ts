@@ -1,9 +1,9 @@
 // Warnings about missing servers and copies. Each says what is wrong, what happens next, and what
 // to do now. A command is advised only if the view leader would accept it.
-import { commandText, shellLine } from '../../common/advice.js';
+import { commandText } from '../../common/advice.js';
 import type { Ordinal } from '../../common/ids.js';
 import { poolsOf } from '../../view/key-location.js';
-import { joinCommand, startCommand } from '../../view/launch.js';
+import { howToStart, joinCommand } from '../../view/launch.js';
 import { rowOf } from '../../view/log-layout.js';
 import {
   bucketsIn,
@@ -54,7 +54,7 @@ function missingServer(account: Account, member: Member): string {
   return sentence(
     `no heartbeat from server ${ordinal} ${since}`,
     outlook(account, [ordinal]),
-    howToStart(member),
+    howToStart(member.launch),
     howToRemove(account, member),
   );
 }
@@ -73,12 +73,6 @@ function outlook(account: Account, servers: readonly Ordinal[]): string {
   // No timer runs while the view has a server as up.
   if (servers.some((one) => account.view.members.get(one)?.state === MemberState.Up)) return waits;
   return `${waits}, because no other server can take ${their} place now`;
-}
-
-function howToStart({ launch }: Member): string {
-  if (launch === undefined) return 'start it again, with the data directory that it had';
-  if (launch.options.length > 0) return `start it again on its machine: ${startCommand(launch)}`;
-  return `start its service or container again, with the data in ${shellLine([launch.dataDir])}`;
 }
 
 function howToRemove({ observed }: Account, { id, ordinal }: Member): string {
@@ -184,7 +178,7 @@ function degradedBuckets(account: Account): string {
   const { view } = account;
   const least = Math.min(...rows.map(({ replicas }) => replicas.length));
   // Otherwise another warning has the cause and its remedy.
-  const isUnexplained = account.awaitedBy(rows).length === 0 && tooFewServers(account) === '';
+  const isUnexplained = view.parameters.policy === 'shards' && account.awaitedBy(rows).length === 0;
   const remedy = isUnexplained ? `add a server: ${newServer(view)}` : '';
   return sentence(
     `${bucketsIn(rows)} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +
