@@ -21,7 +21,11 @@ export class Links {
   private readonly own = new Map<string, ExchangeClient>();
   private clusterId = '';
 
-  constructor(private readonly credentials: Credentials) {}
+  constructor(
+    private readonly credentials: Credentials,
+    /** The addresses that the user gave. Unlike an advertised one, each may stand for many servers. */
+    private readonly given: readonly string[] = [],
+  ) {}
 
   /** `clusterId` must be the same in all calls. */
   to(address: string, clusterId = ''): ExchangeClient {
@@ -30,6 +34,7 @@ export class Links {
       this.clusterId = clusterId;
       const { link: found } = take(address, this.credentials, clusterId);
       link = found;
+      link.mayBeBalanced ||= this.given.includes(address);
       this.own.set(address, link);
     }
     return link;

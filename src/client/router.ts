@@ -218,7 +218,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     private readonly gateways: readonly string[],
     credentials: Credentials = PLAIN,
   ) {
-    this.links = new Links(credentials);
+    this.links = new Links(credentials, [...gateways, ...(views.entries ?? [])]);
     this.routes = new ServerRoutes(this.links, views, gateways);
   }
 

@@ -103,7 +103,7 @@ export class ViewSource extends ViewCache {
   async changes(mostMs: number): Promise<boolean> {
     this.assertOpen();
     // Servers push no views to clients, and any one address may lead to a dead machine (H1).
-    for (const address of this.contacts.relays) void this.requests.from(address);
+    for (const address of this.contacts.relays) void this.requests.insist(address);
     this.stream.hurry();
     return new Promise((resolve) => {
       const present = this.view;

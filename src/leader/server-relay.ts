@@ -105,7 +105,7 @@ class RelayedStream {
     server.isPolled = () => true;
     server.once('open', () => {
       isOpen = true;
-      server.expectLife();
+      server.pinger.expectLife();
       call.accept?.();
       call.resume();
     });

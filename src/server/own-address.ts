@@ -1,9 +1,10 @@
 import { createSocket } from 'node:dgram';
-import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
+import { isIPv6 } from 'node:net';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
+import { resolveName } from '../transport/names.js';
 import type { Logger } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 
@@ -76,8 +77,8 @@ async function hostTowards(leaders: readonly string[], log: Logger): Promise<str
  */
 async function localHost(leader: string): Promise<string> {
   const [name, port] = parseAddress(leader, null);
-  const { address, family } = await lookup(name);
-  const socket = createSocket(family === 6 ? 'udp6' : 'udp4');
+  const [address = name] = await resolveName(name);
+  const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4');
   try {
     socket.connect(port, address);
     await once(socket, 'connect');

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer';
 import { connect, type Socket } from 'node:net';
 
 import { endpointOf } from './address.js';
+import { lookup } from './names.js';
 
 /** Least room for a read: twice the last read, within these limits. */
 const ROOM_BYTES = { least: 4 * 1024, most: 64 * 1024 } as const;
@@ -32,6 +33,7 @@ export function connectPlain(host: string, port: number): Socket {
   };
   const socket = connect({
     ...endpointOf(host, port),
+    lookup,
     noDelay: true,
     onread: { buffer, callback },
   });

@@ -5,6 +5,7 @@ import https from 'node:https';
 
 import type { StoreProblem } from '../runtime/error-code.js';
 import type { KvsError } from '../runtime/kvs-error.js';
+import { lookup } from '../transport/names.js';
 import { type Access, findAccess, type KubernetesOptions } from './kubernetes-access.js';
 import type { StoredValue, ViewStore } from './port.js';
 import { connectionError, insecure, Routes, storeError, unavailable } from './remote.js';
@@ -56,7 +57,7 @@ export class KubernetesViewStore implements ViewStore {
     private readonly mustAuthenticate: boolean,
   ) {
     const { Agent } = access.server.startsWith('https:') ? https : http;
-    const create = (): http.Agent => new Agent({ keepAlive: true, maxFreeSockets: 1 });
+    const create = (): http.Agent => new Agent({ keepAlive: true, maxFreeSockets: 1, lookup });
     this.agents = new Routes(name, Array.from({ length: ROUTES }, create));
     this.access = Promise.resolve(access);
   }

@@ -506,3 +506,12 @@ test('a recorded abort ends a setr, although its repetition is unanswered', asyn
   const setr = Operation.of({ ...write, kind: OperationKind.SetR, key: '', value: null, writes });
   expect((await ask(routerOf(address).router, setr)).code).toBe(Code.ConditionNotMet);
 });
+
+test('a load balancer that chooses a dead server again and again gets further connections', async () => {
+  const live = await serverOf((_, answer) => answer(resultOf(Code.Ok)));
+  const relay = await Relay.to((count) => (count < 4 ? 'stall' : live));
+  undo.push(() => relay.close());
+  const router = new Router(routerOf(live).views, [relay.address]);
+  undo.push(() => router.close());
+  expect((await ask(router, within(write, 20_000))).code).toBe(Code.Ok);
+});

@@ -5,7 +5,7 @@ import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Monitor, Wanted } from '../../transport/discovery/leader-finder.js';
 import { CallError, STATUS } from '../../transport/grpc/call-error.js';
-import type { Callable } from '../../transport/grpc/channel.js';
+import type { Callable, CallOptions } from '../../transport/grpc/channel.js';
 import {
   type GetStatusResponse,
   LeaderServiceService,
@@ -24,6 +24,8 @@ const LEAST_MS = 200;
 const LOOK_MS = 500;
 /** Pause before a command is sent again while a standby may take over. */
 const BACKOFF_MS = { least: 50, most: 100 } as const;
+/** Time in which a process must accept a command, and what each silent attempt adds to it. */
+const ACCEPT_MS = { first: 750, more: 250 } as const;
 
 const NO_LEADER = 'the view leader does not answer';
 const SEE_LOG = 'see the log of the view leader';
@@ -89,13 +91,14 @@ export class LeaderCommands {
     const deadline = clock.now() + timeoutMs;
     const leftMs = (): number => deadline - clock.now();
     let asked: string[] = [];
+    let acceptMs: number = ACCEPT_MS.first;
     const answered = await retryUntil(deadline - LEAST_MS, BACKOFF_MS, async () => {
       this.cache.assertOpen();
       // A standby is asked after half of the time at the latest.
       const address = await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1));
       this.cache.assertOpen();
       if (address === null) throw this.notFound();
-      const answer = await this.send(address, method, request, leftMs());
+      const answer = await this.send(address, method, request, { timeoutMs: leftMs(), acceptMs });
       if (!(answer instanceof CallError)) return answer;
       finder.onFailure(address, answer);
       const denial = answer.denial() ?? this.identity.foreignIn(answer, address);
@@ -110,7 +113,8 @@ export class LeaderCommands {
       if (!isRead && answer.mayHaveEffect) throw unanswered(cause);
       const isRefused = answer.status === STATUS.RESOURCE_EXHAUSTED;
       asked = [address];
-      if (finder.isShared && !isRefused) return null;
+      if (answer.isSilent) acceptMs += ACCEPT_MS.more;
+      if (answer.isSilent || (finder.isShared && !isRefused)) return null;
       throw this.contacts.unreachable(NO_LEADER, asked);
     });
     if (answered === null) throw this.contacts.unreachable(NO_LEADER, asked);
@@ -122,7 +126,7 @@ export class LeaderCommands {
     address: string,
     method: Callable<Request, Answer>,
     request: Request,
-    timeoutMs: number,
+    times: CallOptions,
   ): Promise<Answer | CallError> {
     return new Promise((resolve) => {
       const { finder } = this.contacts;
@@ -140,7 +144,7 @@ export class LeaderCommands {
         monitor?.stop();
         resolve(outcome);
       };
-      const call = finder.channelTo(address).unary(method, request, { clusterId, timeoutMs }, done);
+      const call = finder.channelTo(address).unary(method, request, { clusterId, ...times }, done);
     });
   }
 

@@ -15,11 +15,13 @@ import { causeOf, standbyOf, unfounded } from '../causes.js';
 import { addressesUp } from '../server-routes.js';
 import type { Contacts } from './contacts.js';
 import type { ClusterIdentity } from './identity.js';
-import { anyOf } from './races.js';
+import { anyOf, isLaterThan } from './races.js';
 import type { ViewCache } from './view-cache.js';
 
 /** Time for the answer to a request for a view. */
 export const CALL_MS = 1000;
+/** After this time without an answer, `insist` sends its second request. */
+const LATE_MS = 250;
 const BACKOFF_MS = { least: 25, most: 100 } as const;
 
 interface ViewAnswer {
@@ -47,6 +49,13 @@ export class ViewRequests {
         ? [this.fromServer(address)]
         : [this.fromLeader(address), this.fromServer(address, true)];
     return anyOf(records.flatMap(ask));
+  }
+
+  /** Like `from`, and again if it is late, because a proxy may have chosen a dead server. */
+  async insist(given: string): Promise<void> {
+    const { view } = this.cache;
+    const isLate = await isLaterThan(this.from(given), LATE_MS);
+    if (isLate && this.cache.view === view && !this.cache.closed) await this.from(given);
   }
 
   /** Requests the view from one address of each list, in turn. Resolves with the first answer. */

@@ -65,7 +65,7 @@ export class ViewStream {
     return new Promise((resolve) => {
       const call = finder.channelTo(address).stream(
         LeaderServiceService.watchView,
-        { clusterId },
+        { clusterId, isPinged: true },
         {
           onMessage: (response) => this.onUpdate(address, response),
           onEnd: (error) => {
@@ -75,7 +75,6 @@ export class ViewStream {
         },
       );
       call.write({});
-      call.end();
       const monitor = finder.monitor(address, () => call.cancel());
       this.monitor = monitor;
       this.stopFollowing = () => call.cancel();

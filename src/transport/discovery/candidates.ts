@@ -1,18 +1,16 @@
-import { lookup } from 'node:dns/promises';
 import { isIP } from 'node:net';
 
 import { formatAddress, isLoopback, parseAddress } from '../address.js';
+import { resolveName } from '../names.js';
 import { clock } from '../../runtime/clock.js';
 
 /** Most addresses that are kept from one name, and from the answers of view leaders. */
 const MOST_ADDRESSES = 32;
+/** Age from which a use of records causes the next lookup, ms. */
+const RECORDS_MS = 1000;
 
 /** Returns the IP addresses of a host. */
 export type Resolve = (host: string) => Promise<readonly string[]>;
-
-async function resolveBySystem(host: string): Promise<string[]> {
-  return (await lookup(host, { all: true })).map(({ address }) => address);
-}
 
 /** An address that the user gave. */
 interface Given {
@@ -35,7 +33,7 @@ export class Candidates {
     addresses: readonly string[],
     /** Called when a lookup has ended, or addresses were learned. */
     private readonly onChange: () => void,
-    private readonly resolve: Resolve = resolveBySystem,
+    private readonly resolve: Resolve = resolveName,
   ) {
     for (const address of addresses) {
       const [host] = parseAddress(address, null);
@@ -79,6 +77,7 @@ export class Candidates {
     const given = this.given.get(address);
     if (given === undefined) return [address];
     if (given.records.length === 0) await (given.lookup ??= this.lookUp(address, given));
+    else this.refresh(RECORDS_MS);
     return given.records;
   }
 
@@ -101,7 +100,6 @@ export class Candidates {
 
   private async lookUp(address: string, given: Given): Promise<void> {
     const [host, port] = parseAddress(address, null);
-    // The former records stay, because the DNS server may have been on the machine that is gone.
     const hosts = await this.resolve(host).catch(() => []);
     const records = hosts.slice(0, MOST_ADDRESSES).map((one) => formatAddress(one, port));
     if (records.length > 0) given.records = records;

@@ -30,7 +30,7 @@ export const STATUS = Object.fromEntries(
 
 /** Field of a request that names the cluster for which it is meant (I1). It is optional. */
 export const CLUSTER_FIELD = 'kvs-cluster';
-/** Field with which a server accepts a stream of operations. No other program sends it. */
+/** Field with which a server accepts a call before its request. No other program sends it. */
 export const ACCEPTED_FIELD = 'kvs-accepted';
 /** Field that carries the name of a refusal. */
 export const CODE_FIELD = 'kvs-code';
@@ -66,6 +66,8 @@ export class CallError extends Error {
   override readonly name = 'CallError';
   /** True if the request has left this process, which decides the outcome (D4). */
   isSent = false;
+  /** True if the call was given up because its route gave no sign of life. Another one may. */
+  isSilent = false;
 
   constructor(
     /** One of `STATUS`. */

@@ -25,6 +25,13 @@ export interface CallOptions {
    * a `LibraryChannel` sees such parts.
    */
   readonly flowingMs?: number;
+  /**
+   * The request of a unary call is sent only after a kvs process has accepted the call, which it
+   * must do in this time. So a dead route leaves no unknown outcome. Only for a `LibraryChannel`.
+   */
+  readonly acceptMs?: number;
+  /** True if a `LibraryChannel` pings the kvs process within this stream. Do not `end` it. */
+  readonly isPinged?: boolean;
   /** The cluster that the server must belong to (I1). Default: any. */
   readonly clusterId?: string;
   readonly fields?: readonly HeaderField[];
@@ -58,7 +65,7 @@ export interface ChannelOptions {
   readonly credentials?: Credentials;
   /** `HOST:PORT` whose host the certificate must have. Default: the address. */
   readonly name?: string;
-  /** While calls are open, a server that is silent for this time is pinged. Default: 1000 ms. */
+  /** A server that is silent for this time is pinged; see `isPinged`. Default: 1000 ms. */
   readonly pingMs?: number;
 }
 

@@ -1,6 +1,5 @@
 // The two extension points of grpc-js with which a channel controls its sockets. By itself, grpc-js
 // cannot abort an attempt to connect, keeps its first certificates, and reports errors as text.
-import { lookup } from 'node:dns/promises';
 import type { Socket } from 'node:net';
 
 import {
@@ -13,6 +12,7 @@ import {
 } from '@grpc/grpc-js';
 
 import { endpointOf, isSocketPath } from '../address.js';
+import { resolveName } from '../names.js';
 
 const SCHEME = 'kvs';
 const OPTION = 'kvs.dialer';
@@ -58,8 +58,8 @@ class DialedResolver implements experimental.Resolver {
     const report = (result: experimental.StatusOr<experimental.Endpoint[]>): void => {
       if (!signal.aborted) this.listener(result, {}, null, '');
     };
-    const records = isSocketPath(host) ? [{ address: host }] : lookup(host, { all: true });
-    const withSignal = ({ address }: { address: string }) => ({
+    const records = isSocketPath(host) ? [host] : resolveName(host);
+    const withSignal = (address: string) => ({
       ...endpointOf(address, port),
       // After a failure, grpc-js tries again even if the channel is closed by then. `net.connect`
       // would connect in spite of an aborted signal, and nothing would close that socket.

@@ -3,22 +3,46 @@ import { Buffer } from 'node:buffer';
 import { clock, type Timer } from '../../runtime/clock.js';
 import type { ClientOwner } from '../http2/client-connection.js';
 import { Reason } from '../http2/frame.js';
-import type { HeaderField, HeaderFields } from '../http2/hpack.js';
+import { type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { OnWritten, Stream } from '../http2/stream.js';
 import { MESSAGE_BYTES } from '../limits.js';
-import { CallError, STATUS } from './call-error.js';
-import type { Call, Callable, CallCallbacks, CallOptions } from './channel.js';
+import { ACCEPTED_FIELD, CallError, STATUS } from './call-error.js';
+import {
+  ANSWER_MS,
+  type Call,
+  type Callable,
+  type CallCallbacks,
+  type CallOptions,
+} from './channel.js';
 import { frameFor } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
 import { endIn, timeoutFields } from './request-fields.js';
+import { Pinger, WANTS_SIGNS } from './signs-of-life.js';
 
 const EMPTY = Buffer.alloc(0);
+
+/** What a call uses of its channel. */
+export interface CallRoute {
+  readonly pingMs: number;
+  /** Time that the connection took to open, ms. */
+  readonly openingMs: number;
+  /** Sends the head of the request with these fields. */
+  open(fields: readonly HeaderField[]): Stream;
+  /** Called for each part of the answer. */
+  onHeard(): void;
+}
 
 /** One call of a `LibraryChannel`, of any kind of method. */
 export class LibraryCall<Request, Response> implements ClientOwner, Call<Request> {
   private stream: Stream | null = null;
   private reader: MessageReader | null = null;
-  /** What was written before the stream began. */
+  private route: CallRoute | null = null;
+  private pinger: Pinger | null = null;
+  private acceptTimer: Timer | null = null;
+  /** True once the request may leave, and once its end has. */
+  private isSending = false;
+  private isEnded = false;
+  /** What was written before the request could leave. */
   private readonly early: ((stream: Stream) => void)[] = [];
   private readonly deadlineMs: number;
   private timer: Timer | null = null;
@@ -32,7 +56,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     private readonly options: CallOptions,
     private readonly callbacks: CallCallbacks<Response>,
     /** Called as soon as the call needs its connection no more. */
-    private readonly onOver: () => void,
+    private readonly onOver: (end: CallError) => void,
   ) {
     const { timeoutMs = Infinity } = options;
     this.deadlineMs = clock.now() + timeoutMs;
@@ -50,19 +74,48 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     this.timer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
   }
 
-  /** Called by the channel when it has a connection. `open` sends the head with these fields. */
-  begin(open: (fields: readonly HeaderField[]) => Stream): void {
+  /** Called by the channel when it has a connection. */
+  begin(route: CallRoute): void {
     const leftMs = Math.ceil(this.deadlineMs - clock.now());
     if (leftMs <= 0) this.timeOut();
     if (this.isOver) return;
-    const stream = open([...(this.options.fields ?? []), ...timeoutFields(leftMs)]);
+    const { acceptMs, isPinged = false, fields = [] } = this.options;
+    const signs = isPinged || acceptMs !== undefined ? [WANTS_SIGNS] : [];
+    const stream = route.open([...fields, ...signs, ...timeoutFields(leftMs)]);
+    this.route = route;
     this.stream = stream;
     this.reader = new MessageReader(
       (bytes) => this.receive(bytes),
       (why) => this.fail(STATUS.RESOURCE_EXHAUSTED, why),
       stream.memory,
     );
-    for (const step of this.early.splice(0)) step(stream);
+    if (isPinged) this.startPings(stream, route.pingMs);
+    if (acceptMs === undefined) this.sendEarly();
+    else this.awaitHead(acceptMs + 2 * route.openingMs);
+  }
+
+  private startPings(stream: Stream, pingMs: number): void {
+    this.pinger = new Pinger(
+      { pingMs, answerMs: ANSWER_MS },
+      {
+        send: (ping) => void stream.write(frameFor(ping, 0)),
+        isPolled: () => true,
+        onDead: (why) => this.giveUp(why),
+      },
+    );
+    this.pinger.expectLife();
+  }
+
+  private awaitHead(waitMs: number): void {
+    const look = (): void => {
+      if (!this.isSending) this.giveUp('no answer in time');
+    };
+    this.acceptTimer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
+  }
+
+  private sendEarly(): void {
+    this.isSending = true;
+    for (const step of this.early.splice(0)) step(this.stream!);
   }
 
   write(request: Request, written?: OnWritten): void {
@@ -80,7 +133,10 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
   }
 
   end(): void {
-    this.withStream((stream) => stream.end(EMPTY));
+    this.withStream((stream) => {
+      this.isEnded = true;
+      stream.end(EMPTY);
+    });
   }
 
   cancel(why = 'the call was cancelled'): void {
@@ -90,13 +146,18 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
 
   onData(chunk: Buffer, start: number, end: number, last: boolean): void {
     this.isFlowing = true;
+    this.route?.onHeard();
+    this.pinger?.hear(end - start, clock.now());
     this.reader?.read(chunk, start, end);
     if (last) this.fail(STATUS.UNKNOWN, 'the server closed the stream');
   }
 
   onFields(fields: HeaderFields, last: boolean): void {
     const end = endIn(fields, last);
+    this.route?.onHeard();
     if (end !== null) this.finish(end);
+    else if (valueOf(fields, ACCEPTED_FIELD) !== undefined) this.sendEarly();
+    else if (!this.isSending) this.fail(STATUS.UNIMPLEMENTED, 'the call is not served here');
   }
 
   onRefused(): void {
@@ -109,11 +170,12 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
 
   private withStream(step: (stream: Stream) => void): void {
     if (this.isOver) return;
-    if (this.stream === null) this.early.push(step);
-    else step(this.stream);
+    if (this.isSending) step(this.stream!);
+    else this.early.push(step);
   }
 
   private receive(bytes: Buffer): void {
+    if (this.pinger?.takes(bytes) === true) return;
     let message: Response;
     try {
       message = this.method.responseDeserialize(bytes);
@@ -130,20 +192,28 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     this.fail(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
   }
 
+  private giveUp(why: string): void {
+    const error = new CallError(STATUS.UNAVAILABLE, why);
+    error.isSilent = true;
+    this.finish(error);
+  }
+
   private fail(status: number, why: string): void {
     if (!this.isOver) this.finish(new CallError(status, why));
   }
 
-  private finish(end: CallError, isSent = this.stream !== null): void {
+  private finish(end: CallError, isSent = this.isSending): void {
     if (this.isOver) return;
     this.isOver = true;
     end.isSent = isSent;
     clock.clear(this.timer);
+    clock.clear(this.acceptTimer);
+    this.pinger?.stop();
     this.reader?.stop();
-    // A server that has ended its answer has closed the stream.
-    if (this.stream?.isRead === true) this.stream.finish();
+    // The stream is closed when both sides have ended.
+    if (this.isEnded && this.stream?.isRead === true) this.stream.finish();
     else this.stream?.reset(Reason.Cancel);
     clock.setImmediate(() => this.callbacks.onEnd(end.status === STATUS.OK ? null : end));
-    this.onOver();
+    this.onOver(end);
   }
 }

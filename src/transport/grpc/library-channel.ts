@@ -1,4 +1,4 @@
-import { clock, type Timer } from '../../runtime/clock.js';
+import { clock } from '../../runtime/clock.js';
 import { parseAddress } from '../address.js';
 import { ClientConnection } from '../http2/client-connection.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
@@ -34,8 +34,9 @@ export class LibraryChannel extends Channel {
   private readonly begun = new Set<OpenCall>();
   /** Calls that were not sent yet, each with the function that sends it. */
   private readonly waiting = new Map<OpenCall, () => void>();
-  private watchdog: Timer | null = null;
-  private pingedMs = -Infinity;
+  private openingMs = 0;
+  /** When the first call began since any answer arrived; Infinity if none did. */
+  private askedMs = Infinity;
 
   /** Throws if the address is not `HOST:PORT`. */
   constructor(
@@ -48,9 +49,17 @@ export class LibraryChannel extends Channel {
     const socket = credentials.connect(...parseAddress(address, null), parseAddress(name, null)[0]);
     let isAccepted = false;
     socket.once('connect', () => (isAccepted = true));
+    const beganMs = clock.now();
+    // A pending connection keeps the process alive, and repeats its packets ever more rarely.
+    const look = (): void => {
+      if (this.isUnused && !this.isReady) this.close('no answer in time');
+    };
+    const pending = clock.setInterval(look, ANSWER_MS).unref();
+    this.whenSettled(() => clock.clear(pending));
     this.connection = new ClientConnection(socket, false, {
       onBegun: () => {
         this.isReady = true;
+        this.openingMs = clock.now() - beganMs;
         this.settle();
         this.sendWaiting();
       },
@@ -64,11 +73,9 @@ export class LibraryChannel extends Channel {
         this.isReady = false;
         this.refuseCalls(isCut ? NO_TLS : why);
         for (const call of this.begun) call.onGone(why);
-        this.stopWatchdog();
         this.settle();
       },
     });
-    this.startWatchdog();
   }
 
   stream<Request, Response>(
@@ -77,7 +84,9 @@ export class LibraryChannel extends Channel {
     callbacks: CallCallbacks<Response>,
   ): Call<Request> {
     const { address, connection, credentials } = this;
-    const call = new LibraryCall(method, options, callbacks, () => {
+    const call = new LibraryCall(method, options, callbacks, ({ isSilent }) => {
+      // Open calls continue, because a proxy may have given them to other processes.
+      if (isSilent || clock.now() - this.askedMs >= ANSWER_MS) this.problem ||= 'no answer in time';
       this.waiting.delete(call);
       if (this.begun.delete(call)) this.sendSoon();
       this.closeIfUnused();
@@ -88,11 +97,16 @@ export class LibraryChannel extends Channel {
     }
     const target = { address, path: method.path, clusterId: options.clusterId ?? '' };
     this.waiting.set(call, () => {
-      call.begin((fields) => connection.begin(requestBlock(target, credentials, fields), call));
+      this.askedMs = Math.min(this.askedMs, clock.now());
+      call.begin({
+        pingMs: this.pingMs,
+        openingMs: this.openingMs,
+        open: (fields) => connection.begin(requestBlock(target, credentials, fields), call),
+        onHeard: () => (this.askedMs = Infinity),
+      });
     });
     // Later, so that a request that cannot be encoded is never begun.
     this.sendSoon();
-    this.startWatchdog();
     return call;
   }
 
@@ -121,34 +135,5 @@ export class LibraryChannel extends Channel {
 
   protected get isUnused(): boolean {
     return this.begun.size + this.waiting.size === 0;
-  }
-
-  private startWatchdog(): void {
-    this.watchdog ??= clock.setInterval(() => this.look(), this.pingMs / 4).unref();
-  }
-
-  private stopWatchdog(): void {
-    clock.clear(this.watchdog);
-    this.watchdog = null;
-  }
-
-  /** Sends pings, because the system does not close a connection that was cut silently. */
-  private look(): void {
-    const now = clock.now();
-    const { connection, pingedMs } = this;
-    if (!this.isReady) {
-      // A pending connection keeps the process alive, and repeats its packets ever more rarely.
-      if (this.isUnused && now - connection.heardMs >= ANSWER_MS) this.close('no answer in time');
-    } else if (connection.heardMs < pingedMs) {
-      if (now - pingedMs < ANSWER_MS) return;
-      // The answer may have arrived already if only the event loop is late.
-      clock.setImmediate(() => {
-        if (connection.heardMs < pingedMs) this.close('no answer to a ping');
-      });
-    } else if (this.isUnused) this.stopWatchdog();
-    else if (now - connection.heardMs >= this.pingMs) {
-      this.pingedMs = now;
-      connection.ping();
-    }
   }
 }

@@ -7,7 +7,7 @@ import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { refusalOf } from '../checked.js';
-import type { HeaderFields } from '../http2/hpack.js';
+import { type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
 import type { CallStream, StreamOwner, OnWritten } from '../http2/stream.js';
 import { CALL_BYTES, NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
@@ -19,6 +19,7 @@ import { ENCODINGS, inflate } from './inflate.js';
 import { MessageReader } from './message-reader.js';
 import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { PartedMessage, sendParts } from './parted-message.js';
+import { SIGNS_FIELD, SignsOfLife } from './signs-of-life.js';
 import { ACCEPTED_BLOCK, HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 interface Received {
@@ -64,6 +65,8 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private readonly encoding: string;
   readonly needsLeader: boolean;
   private readonly reader: MessageReader;
+  /** Null unless the client has asked for them. */
+  private readonly signs: SignsOfLife | null;
   private paused = false;
   private isInflating = false;
   /** Messages that arrived while the handler or the decompression was busy. */
@@ -94,6 +97,8 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
     this.needsLeader = needsLeader(fields);
+    const wantsSigns = valueOf(fields, SIGNS_FIELD) !== undefined;
+    this.signs = wantsSigns ? new SignsOfLife((sign) => this.sendSign(sign)) : null;
     this.reader = new MessageReader(
       (bytes, isCompressed) => this.onMessage(bytes, isCompressed),
       (why) => this.fail({ code: status.RESOURCE_EXHAUSTED, details: why }),
@@ -216,6 +221,12 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     return this.stream.write(frame, () => (this.unsentBytes -= frame.length));
   }
 
+  private sendSign(sign: Buffer): void {
+    if (this.isOver || this.queued !== null) return;
+    this.begin();
+    this.stream.write(frameFor(sign, 0));
+  }
+
   /** See `FrameCall.accept`. */
   accept(): void {
     this.begin(ACCEPTED_BLOCK);
@@ -248,6 +259,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
 
   private finish(trailers: Buffer): void {
     this.isOver = true;
+    this.signs?.setDelaying(false);
     this.reader.stop();
     this.dropReceived();
     this.stream.end(trailers);
@@ -255,16 +267,18 @@ export class StreamCall extends EventEmitter implements StreamOwner {
 
   /**
    * Delivers nothing until `resume`. Unless `isHeld`, messages of our own clients are still read
-   * and kept, so that their pings are answered.
+   * and kept, and they receive signs of life.
    */
   pause(isHeld = true): void {
     this.paused = true;
+    this.signs?.setDelaying(!isHeld && !this.isOver);
     this.stream.pause(isHeld || this.receivedBytes > MOST_RECEIVED);
   }
 
   resume(): void {
     if (!this.paused) return;
     this.paused = false;
+    this.signs?.setDelaying(false);
     this.stream.resume();
     this.deliver();
   }
@@ -281,6 +295,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   onData(chunk: Buffer, start: number, end: number, last: boolean): void {
     if (this.isOver) return;
     this.reader.read(chunk, start, end);
+    if (this.reader.isInside) this.signs?.onPart();
     if (!last || this.isOver) return;
     if (this.reader.isInside) {
       this.fail({ code: status.INTERNAL, details: 'the last message is not whole' });
@@ -310,6 +325,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   onGone(): void {
     const wasOver = this.isOver;
     this.isOver = true;
+    this.signs?.setDelaying(false);
     this.reader.stop();
     this.dropReceived();
     this.stream.finish();
@@ -369,7 +385,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     if (this.method.definition.requestStream) this.emit('end');
     else if (this.request === null) {
       this.fail({ code: status.INTERNAL, details: 'the request has no message' });
-    } else if (this.mayContinue()) this.start();
+    } else if (this.signs === null && this.mayContinue()) this.start();
   }
 
   private decompress(bytes: Buffer): void {
@@ -414,7 +430,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
 
   private emitMessage(bytes: Buffer): void {
     const { definition, read } = this.method;
-    if (!this.mayContinue()) return;
+    if (!this.mayContinue() || this.signs?.takes(bytes) === true) return;
     if (!definition.requestStream && !this.mayKeep(bytes.length)) return;
     let message: unknown;
     try {
@@ -430,6 +446,11 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       return;
     }
     if (definition.requestStream) this.emit('data', message);
-    else this.request = message;
+    else if (this.signs === null) this.request = message;
+    else if (this.request === null) {
+      // The client keeps its side open for pings.
+      this.request = message;
+      this.start();
+    }
   }
 }

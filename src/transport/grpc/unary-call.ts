@@ -6,7 +6,7 @@ import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { refusalOf } from '../checked.js';
 import { HEAD_BYTES } from '../http2/frame.js';
-import type { HeaderFields } from '../http2/hpack.js';
+import { type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
 import type { CallStream, OnWritten, StreamOwner } from '../http2/stream.js';
 import { CALL_BYTES, MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
@@ -19,7 +19,8 @@ import { ENCODINGS, inflate } from './inflate.js';
 import { PREFIX_BYTES, writePrefix } from './message-reader.js';
 import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { type PartedMessage, sendParts } from './parted-message.js';
-import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
+import { SIGNS_FIELD } from './signs-of-life.js';
+import { ACCEPTED_BLOCK, HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 const EMPTY = Buffer.alloc(0);
 /** Longer than any operation, which takes at most a minute, ms. */
@@ -42,6 +43,7 @@ export class UnaryCall implements StreamOwner {
   private body: Buffer = EMPTY;
   private size = 0;
   private isServed = false;
+  private hasHead = false;
   /** True once `answerInParts` was called. It ends the call, whatever the handler returns. */
   private isParted = false;
   /** Runs while the client has used up its quota. */
@@ -60,7 +62,8 @@ export class UnaryCall implements StreamOwner {
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
     this.needsLeader = needsLeader(fields);
-    this.count(stream.id === 1 ? OBJECT_BYTES : CALL_BYTES);
+    if (!this.count(stream.id === 1 ? OBJECT_BYTES : CALL_BYTES)) return;
+    if (valueOf(fields, SIGNS_FIELD) !== undefined) this.begin(ACCEPTED_BLOCK);
   }
 
   get memory(): MemoryShare {
@@ -226,17 +229,15 @@ export class UnaryCall implements StreamOwner {
   /** Answers the call. `written` is called when it has ended, with or without success. */
   async answerInParts(message: PartedMessage, written: OnWritten): Promise<void> {
     const { stream, method, sender } = this;
-    let hasHead = false;
     const beforeWrite = (bytes: number): void => {
       if (method.refusal(sender) !== null) throw serviceError(Code.OutcomeUnknown, IS_OVER);
       this.quota?.take(0, bytes);
-      if (!hasHead) stream.head(HEAD_BLOCK);
-      hasHead = true;
+      this.begin();
     };
     this.isParted = true;
     const error = await sendParts(stream, message, { beforeWrite });
     this.giveBack();
-    stream.end(error === null ? OK_BLOCK : statusBlock(error, !hasHead));
+    stream.end(error === null ? OK_BLOCK : statusBlock(error, !this.hasHead));
     written(error && new Error(error.details));
   }
 
@@ -254,9 +255,14 @@ export class UnaryCall implements StreamOwner {
     const frame = Buffer.allocUnsafe(HEAD_BYTES + PREFIX_BYTES + message.length);
     writePrefix(frame, HEAD_BYTES, message.length);
     message.copy(frame, HEAD_BYTES + PREFIX_BYTES);
-    stream.head(HEAD_BLOCK);
+    this.begin();
     stream.write(frame);
     stream.end(OK_BLOCK);
+  }
+
+  private begin(head = HEAD_BLOCK): void {
+    if (!this.hasHead) this.stream.head(head);
+    this.hasHead = true;
   }
 
   private fail(what: string, error: unknown): void {
@@ -266,6 +272,6 @@ export class UnaryCall implements StreamOwner {
 
   private refuse(error: Partial<ServiceError>): void {
     this.giveBack();
-    this.stream.end(statusBlock(error, true));
+    this.stream.end(statusBlock(error, !this.hasHead));
   }
 }

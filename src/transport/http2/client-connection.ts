@@ -1,14 +1,11 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
-import { clock, runFakeTicks } from '../../runtime/clock.js';
+import { runFakeTicks } from '../../runtime/clock.js';
 import { Http2Connection } from './connection.js';
 import {
   DEFAULT_WINDOW_BYTES,
-  Flag,
-  frameOf,
   FrameType,
-  HEAD_BYTES,
   LARGEST_FRAME_BYTES,
   LARGEST_WINDOW_BYTES,
   PREFACE,
@@ -45,18 +42,12 @@ const HELLO = {
 } as const;
 /** Limit of the data that waits because the server does not accept it. */
 const UNSENT_BYTES = 256 * 1024 * 1024;
-const PING_BYTES = 8;
 
 export interface ConnectionCallbacks {
   /** The server's settings have arrived. */
   onBegun(): void;
   /** The server takes no further requests. It still answers those that it has begun. */
   onGoAway?(): void;
-  /**
-   * A ping was answered. `queuedMs`: its round trip if other bytes arrived meanwhile, so that it
-   * may have waited behind data; otherwise 0.
-   */
-  onPong?(queuedMs: number): void;
   onClosed(why: string): void;
 }
 
@@ -70,12 +61,6 @@ export interface ClientOwner extends StreamOwner {
 
 /** The client's end of a connection. Its socket does not keep the process alive. */
 export class ClientConnection extends Http2Connection {
-  private receivedBytes = 0;
-  private openPings = 0;
-  /** When the oldest open ping was sent, and `receivedBytes` at that time. */
-  private pingedMs = 0;
-  private pingedBytes = 0;
-
   /** `isDirect`: the connection has one stream, and no flow control but TCP's. */
   constructor(
     socket: Socket,
@@ -104,37 +89,12 @@ export class ClientConnection extends Http2Connection {
     return stream;
   }
 
-  get isPinging(): boolean {
-    return this.openPings > 0;
-  }
-
-  ping(): void {
-    if (this.openPings++ === 0) {
-      this.pingedMs = clock.now();
-      this.pingedBytes = this.receivedBytes;
-    }
-    this.writeFrame(frameOf(FrameType.Ping, 0, 0, Buffer.alloc(PING_BYTES)));
-  }
-
-  protected override receive(chunk: Buffer): void {
-    this.receivedBytes += chunk.length;
-    super.receive(chunk);
-  }
-
-  private onPong(): void {
-    if (this.openPings === 0) return;
-    this.openPings -= 1;
-    const isAlone = this.receivedBytes - this.pingedBytes <= HEAD_BYTES + PING_BYTES;
-    this.callbacks.onPong?.(isAlone ? 0 : this.heardMs - this.pingedMs);
-  }
-
   override writeFrame(frame: Buffer, written?: OnWritten): boolean {
     runFakeTicks();
     return super.writeFrame(frame, written);
   }
 
   override frame(type: number, flags: number, id: number, payload: Buffer): void {
-    if (type === FrameType.Ping && (flags & Flag.Ack) !== 0) this.onPong();
     if (type === FrameType.GoAway) this.callbacks.onGoAway?.();
     const owner = type === FrameType.ResetStream ? this.ownerOf(id) : undefined;
     if (owner !== undefined && payload.readUInt32BE() === Reason.Refused) owner.onRefused?.();

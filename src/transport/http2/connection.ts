@@ -32,8 +32,6 @@ const SENDING_BYTES = 1024 * 1024;
 const CLOGGED_BYTES = 4 * SENDING_BYTES;
 /** The peer's window of the connection is opened again after this number of bytes. */
 const CREDIT_BYTES = 256 * 1024;
-/** While a frame of our own client arrives slowly, the window is also opened at this interval. */
-const CREDIT_MS = 200;
 /** Time that a peer has to read why its connection ends. */
 const LINGER_MS = 1000;
 /** One connection is read for at most 5 ms at once; the clock is read every 4 frames. */
@@ -73,7 +71,6 @@ export abstract class Http2Connection implements FrameSink {
   private sendWindow = DEFAULT_WINDOW_BYTES;
   /** Bytes received since the peer's window of the connection was last opened. */
   private uncredited = 0;
-  private creditedMs = -Infinity;
   protected readonly decoder = new HpackDecoder();
   /** Streams with something to send that the peer or the socket does not accept. */
   private readonly blocked = new Set<Stream>();
@@ -133,9 +130,6 @@ export abstract class Http2Connection implements FrameSink {
   private read(chunk: Buffer): void {
     this.sinceMs = clock.now();
     const at = this.reader.read(chunk);
-    if (this.isDirect && this.reader.isInside && this.sinceMs - this.creditedMs >= CREDIT_MS) {
-      this.openWindow();
-    }
     // Done once for all window updates that arrived together.
     if (this.hasWindow) this.flushBlocked();
     this.hasWindow = false;
@@ -382,24 +376,16 @@ export abstract class Http2Connection implements FrameSink {
 
   // What the peer sends
 
-  /**
-   * Opens the peer's window of the connection. On a slow link that also shows one of our own
-   * clients, whose frames are large, that its data arrives: a ping would wait behind it.
-   */
+  /** Opens the peer's window of the connection. */
   private credit(size: number): void {
     this.uncredited += size;
-    if (this.uncredited > CREDIT_BYTES) this.openWindow();
-  }
-
-  private openWindow(): void {
-    if (this.uncredited === 0) return;
-    this.creditedMs = this.sinceMs;
+    if (this.uncredited <= CREDIT_BYTES) return;
     this.writeFrame(windowUpdate(0, this.uncredited));
     this.uncredited = 0;
   }
 
   beginData(id: number, size: number): void {
-    if (!this.isDirect) this.credit(size);
+    this.credit(size);
     const stream = this.streams.get(id);
     this.current = null;
     if (stream === undefined) this.checkEnded(id);
@@ -410,7 +396,6 @@ export abstract class Http2Connection implements FrameSink {
   }
 
   data(chunk: Buffer, start: number, end: number, last: boolean): void {
-    if (this.isDirect) this.credit(end - start);
     const stream = this.current;
     if (stream === null || stream.isReset) return;
     if (stream.expected >= 0) {

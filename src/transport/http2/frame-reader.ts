@@ -84,11 +84,6 @@ export class FrameReader {
     return chunk.length;
   }
 
-  /** True if a part of a frame has arrived, and the rest has not. */
-  get isInside(): boolean {
-    return this.headAt > 0;
-  }
-
   /** Ignores all that follows. */
   stop(): void {
     this.isStopped = true;

@@ -8,6 +8,7 @@ import {
 
 import { clock, type Timer } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
+import { lookup } from '../names.js';
 import { connectPlain } from '../plain-socket.js';
 import { CertificateFiles, type Pem } from './certificate-files.js';
 import { type Chain, chainOf } from './chain.js';
@@ -124,6 +125,7 @@ export class TlsCredentials implements Credentials {
       secureContext: this.contexts.get(content),
       host,
       port,
+      lookup,
       socket: over,
       ALPNProtocols: ['h2'],
       // The certificate must have the name, or the address if there is none.

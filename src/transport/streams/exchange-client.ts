@@ -76,12 +76,16 @@ export class ExchangeClient {
   failures = 0;
   /** When the last of them ended, monotonic ms. */
   failedMs = -Infinity;
+  /** True if each connection may lead to another server, as through a load balancer. */
+  mayBeBalanced = false;
   /** When a server of the cluster last refused this client, which shows that it can be reached. */
   private refusedMs = -Infinity;
   private probeMs = 0;
   private waiter: Timer | null = null;
   /** The connection, or the attempt to make one. */
   private stream: ClientCall | null = null;
+  /** A second attempt beside a silent one, for which a load balancer may choose a live server. */
+  private spare: ClientCall | null = null;
   private outflow: Outflow | null = null;
   private readonly out = new ProtobufWriter();
   private readonly waiting = new WindowMap<Asker>();
@@ -121,18 +125,18 @@ export class ExchangeClient {
 
   /** When bytes last arrived from a server of the cluster, monotonic ms. */
   get heardMs(): number {
-    return this.isOpen ? this.stream!.heardMs : this.refusedMs;
+    return this.isOpen ? this.stream!.pinger.heardMs : this.refusedMs;
   }
 
-  /** See `ClientCall.isBacklogged`. */
+  /** See `Pinger.isBacklogged`. */
   isBacklogged(now: number): boolean {
-    return this.isOpen && this.stream!.isBacklogged(now);
+    return this.isOpen && this.stream!.pinger.isBacklogged(now);
   }
 
   /** Pings the server, or else connects, unless the last attempt has just failed. */
   probe(): void {
-    if (this.isOpen) this.stream!.ping();
-    else if (this.stream === null && clock.now() >= this.probeMs) this.connect();
+    if (this.isOpen) this.stream!.pinger.ping();
+    else if (clock.now() >= this.probeMs) this.connect();
   }
 
   /** Part of the stream's limits that its operations take. From 1 on, further ones wait. */
@@ -155,6 +159,7 @@ export class ExchangeClient {
   close(): void {
     this.closed = true;
     this.stream?.cancel();
+    this.spare?.cancel();
     this.breakAll({ why: 'the link was closed' });
   }
 
@@ -183,10 +188,10 @@ export class ExchangeClient {
       const isLarge = this.out.at >= LARGE_BYTES;
       outflow.writeFrom(this.out);
       // Its answer shows when the frame has arrived.
-      if (isLarge) this.stream?.ping();
+      if (isLarge) this.stream?.pinger.ping();
     }
     this.sorted = this.queue.length;
-    if (this.queue.length > 0) this.stream?.expectLife();
+    if (this.queue.length > 0) this.stream?.pinger.expectLife();
   }
 
   /** Waits in steps, so that the time in which the event loop is blocked does not count. */
@@ -227,7 +232,18 @@ export class ExchangeClient {
    * Connects if needed. Nothing is written before, so an operation that cannot leave has no effect.
    */
   private connect(): void {
-    if (this.stream !== null || this.closed) return;
+    if (this.closed) return;
+    this.stream ??= this.attempt();
+    const newest = this.spare ?? this.stream;
+    if (!this.mayBeBalanced || newest.isLookingUp) return;
+    if (clock.now() - newest.beganMs < WAIT_MS.server) return;
+    // The first attempt continues, because its server or the link may only be slow.
+    newest.demote();
+    this.spare?.cancel();
+    this.spare = this.attempt();
+  }
+
+  private attempt(): ClientCall {
     const { address, credentials, clusterId } = this;
     // A busy server accepts connections late, and each new attempt goes to the end of that queue.
     const handshakeMs = Math.min(MOST_HANDSHAKE_MS, this.patience.connectMs * 2 ** this.failures);
@@ -235,7 +251,6 @@ export class ExchangeClient {
     const { path } = KeyValueServiceService.exchange;
     const stream = new ClientCall(address, path, patience, credentials, clusterId);
     stream.awaitsHead = true;
-    this.stream = stream;
     const take = (result: Result, id: number): void => {
       const asker = this.waiting.get(id);
       if (asker === undefined) return;
@@ -246,7 +261,8 @@ export class ExchangeClient {
     const broken = (why: string, code = STATUS.UNAVAILABLE, refusal = ''): void => {
       if (this.stream !== stream) return;
       const wasOpen = this.isOpen;
-      this.stream = null;
+      this.stream = this.spare?.isOver === false ? this.spare : null;
+      this.spare = null;
       this.outflow = null;
       // Another program may send that status, too.
       const isDenied = code === STATUS.UNAUTHENTICATED && refusal !== '';
@@ -268,6 +284,9 @@ export class ExchangeClient {
       });
     };
     stream.once('open', () => {
+      for (const other of [this.stream, this.spare]) if (other !== stream) other?.cancel();
+      this.stream = stream;
+      this.spare = null;
       this.failures = 0;
       const frames: FrameStream = {
         write: (all, written, headroom) => stream.writeAll(all, written, headroom),
@@ -294,6 +313,7 @@ export class ExchangeClient {
     stream.on('silent', () => {
       for (const asker of this.longPolls) asker.onSilent?.(address);
     });
+    return stream;
   }
 
   private get longPolls(): Asker[] {

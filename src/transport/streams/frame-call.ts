@@ -14,7 +14,7 @@ export interface FrameCall extends FrameStream {
   /** Sends the head of the answer, which shows the client that the call is accepted. */
   accept?(): void;
   end(): unknown;
-  /** Delivers nothing until `resume`. `isHeld`: pings of our own clients are not answered. */
+  /** Delivers nothing until `resume`. `isHeld`: the client receives no signs of life. */
   pause(isHeld?: boolean): unknown;
   resume(): unknown;
   isPaused(): boolean;

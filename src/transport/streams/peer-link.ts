@@ -92,14 +92,14 @@ export class PeerLink {
       if (now - this.aloneMs >= PATIENCE_MS || this.isTooMuch()) this.gathered = [];
       return;
     }
-    this.stream?.pingWithWrite();
+    this.stream?.pinger.pingWithWrite();
     let start = 0;
     while (start < gathered.length && outflow.room) {
       start = this.writeFrame(outflow, start);
     }
     this.gathered = start === gathered.length ? [] : gathered.slice(start);
     if (this.gathered.length === 0) return;
-    this.stream?.expectLife();
+    this.stream?.pinger.expectLife();
     if (this.isTooMuch()) this.gathered = [];
   }
 

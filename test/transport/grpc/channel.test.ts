@@ -144,7 +144,7 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     await until(() => isCancelled && end?.code === 'CANCELLED');
   });
 
-  test('a connection that is cut silently ends its calls', async () => {
+  test('a connection that is cut silently ends its streams', async () => {
     const relay = await Relay.to(await serve(ECHO));
     undo.push(() => relay.close());
     const channel = channelTo(relay.address, 4);
@@ -153,7 +153,12 @@ describe.each([LibraryChannel, GrpcJsChannel])('%p', (Kind) => {
     let nowMs = clock.now();
     const now = jest.spyOn(clock, 'now').mockImplementation(() => (nowMs += 100));
     undo.push(() => now.mockRestore());
-    expect(await ask(channel)).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: true });
+    const error = await new Promise((onEnd) => {
+      channel
+        .stream(MANY, { isPinged: true }, { onMessage: () => undefined, onEnd })
+        .write(Buffer.of(1));
+    });
+    expect(error).toMatchObject({ code: 'UNAVAILABLE', mayHaveEffect: true });
   });
 
   test.each([

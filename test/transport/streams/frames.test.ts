@@ -22,7 +22,7 @@ import {
   windowUpdate,
 } from '../../../src/transport/http2/frame.js';
 import { ACCEPTED_BLOCK } from '../../../src/transport/grpc/status-fields.js';
-import { ClientConnection } from '../../../src/transport/http2/client-connection.js';
+import { Pinger } from '../../../src/transport/grpc/signs-of-life.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
 import { Listener } from '../../../src/transport/listener.js';
@@ -248,7 +248,7 @@ describe('messages between servers', () => {
   test('take the pings with them, so that these need no wake-up of their own', async () => {
     const heard: Heard[] = [];
     const now = jest.spyOn(clock, 'now').mockReturnValue(1000);
-    const ping = jest.spyOn(ClientConnection.prototype, 'ping');
+    const ping = jest.spyOn(Pinger.prototype as unknown as { send(): void }, 'send');
     const link = new PeerLink(await listen(peers(heard)), SENDER, 5);
     undo.push(() => link.close(), ...[now, ping].map((spy) => () => spy.mockRestore()));
     const pingsAt = (ms: number): number => {
@@ -388,7 +388,7 @@ test('a link that may not send more finds out that its server is dead', async ()
     socket.write(frameOf(FrameType.Headers, Flag.EndHeaders, 1, ACCEPTED_BLOCK));
     socket.on('data', (chunk) => {
       received += chunk.length;
-      if (!isDead) socket.write(windowUpdate(0, 1));
+      if (!isDead) socket.write(frameOf(FrameType.Data, 0, 1, Buffer.alloc(5)));
     });
   });
   undo.push(() => server.close());

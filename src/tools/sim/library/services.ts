@@ -7,9 +7,11 @@ import { viewFor } from '../../../core/view/visibility.js';
 import { CODE_FIELD, LEADER_FIELD, STANDBY, STATUS } from '../../../transport/grpc/call-error.js';
 import { frameFor } from '../../../transport/grpc/frame-for.js';
 import { MessageReader } from '../../../transport/grpc/message-reader.js';
+import { SIGNS_FIELD, SignsOfLife } from '../../../transport/grpc/signs-of-life.js';
 import { ACCEPTED_BLOCK, HEAD_BLOCK } from '../../../transport/grpc/status-fields.js';
-import { encodeFields, type HeaderField } from '../../../transport/http2/hpack.js';
+import { encodeFields, type HeaderField, valueOf } from '../../../transport/http2/hpack.js';
 import { Memory } from '../../../transport/http2/memory.js';
+import type { RequestHead } from '../../../transport/http2/request-head.js';
 import { ServerConnection } from '../../../transport/http2/server-connection.js';
 import type { Stream, StreamOwner } from '../../../transport/http2/stream.js';
 import { viewToWire, viewUpdateToWire } from '../../../wire/convert-view.js';
@@ -40,18 +42,24 @@ class ServedCall implements StreamOwner {
   onMessage: (message: Buffer) => void = () => undefined;
   onGone: () => void = () => undefined;
   private readonly reader: MessageReader;
+  private readonly signs = new SignsOfLife((sign) => this.write(sign));
   private hasHead = false;
 
   constructor(
     private readonly loop: EventLoop,
     private readonly stream: Stream,
+    private readonly wantsSigns: boolean,
   ) {
     const refuse = (why: string): void => this.end(STATUS.RESOURCE_EXHAUSTED, why);
-    this.reader = new MessageReader((message) => this.onMessage(message), refuse, stream.memory);
+    const take = (message: Buffer): void => {
+      if (!this.signs.takes(message)) this.onMessage(message);
+    };
+    this.reader = new MessageReader(take, refuse, stream.memory);
   }
 
   onData(chunk: Buffer, start: number, end: number): void {
     this.reader.read(chunk, start, end);
+    if (this.wantsSigns && this.reader.isInside) this.signs.onPart();
   }
 
   begin(head = HEAD_BLOCK): void {
@@ -83,8 +91,8 @@ function listening(
   serve: (path: string, call: ServedCall) => void,
 ): Listening {
   const loop = new EventLoop(clock, runner);
-  const onStream = (stream: Stream, { path }: { path: string }): StreamOwner => {
-    const call = new ServedCall(loop, stream);
+  const onStream = (stream: Stream, { path, fields }: RequestHead): StreamOwner => {
+    const call = new ServedCall(loop, stream, valueOf(fields, SIGNS_FIELD) !== undefined);
     serve(path, call);
     return call;
   };
