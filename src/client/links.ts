@@ -23,7 +23,7 @@ export class Links {
 
   constructor(
     private readonly credentials: Credentials,
-    /** The addresses that the user gave. Unlike an advertised one, each may stand for many servers. */
+    /** The addresses that the user gave. Each may stand for many servers. */
     private readonly given: readonly string[] = [],
   ) {}
 

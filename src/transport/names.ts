@@ -51,7 +51,8 @@ export const lookup: LookupFunction = (host, { all }, done) => {
     if (all === true) done(null, found);
     else done(null, found[0]!.address, found[0]!.family);
   };
-  resolveName(host).then(report, (error: Error) => done(error, ''));
+  const fail = (error: Error): void => done(error, '');
+  resolveName(host).then(report, fail);
 };
 
 function lookUp(host: string, name: Name): Promise<readonly string[]> {

@@ -83,11 +83,14 @@ describe.each(Object.entries(PROXIES))('behind %s', (program, { options, setting
     return address;
   }
 
-  testIfThere.each(['gateways', 'addresses'])(
-    'as one of the %s, calls, a watch, a lock and commands outlast a frozen server',
-    async (option) => {
+  testIfThere.each([
+    ['gateways', 2],
+    ['addresses', 3],
+  ])(
+    'with %s, calls, a watch, a lock and commands outlast the freeze of one of %d servers',
+    async (option, count) => {
       const { servers } = await startCluster(3);
-      const relays = await Promise.all(servers.map((one) => relayTo(one.listen)));
+      const relays = await Promise.all(servers.slice(0, count).map((one) => relayTo(one.listen)));
       const proxy = await proxyTo(...relays.map(({ address }) => address));
       const onlyProxy = jest
         .spyOn(PLAIN, 'connect')

@@ -5,7 +5,7 @@ import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Monitor, Wanted } from '../../transport/discovery/leader-finder.js';
 import { CallError, STATUS } from '../../transport/grpc/call-error.js';
-import type { Callable, CallOptions } from '../../transport/grpc/channel.js';
+import type { Callable } from '../../transport/grpc/channel.js';
 import {
   type GetStatusResponse,
   LeaderServiceService,
@@ -25,7 +25,7 @@ const LOOK_MS = 500;
 /** Pause before a command is sent again while a standby may take over. */
 const BACKOFF_MS = { least: 50, most: 100 } as const;
 /** Time in which a process must accept a command, and what each silent attempt adds to it. */
-const ACCEPT_MS = { first: 750, more: 250 } as const;
+const ACCEPT_MS = { first: 750, more: 500 } as const;
 
 const NO_LEADER = 'the view leader does not answer';
 const SEE_LOG = 'see the log of the view leader';
@@ -92,10 +92,11 @@ export class LeaderCommands {
     const leftMs = (): number => deadline - clock.now();
     let asked: string[] = [];
     let acceptMs: number = ACCEPT_MS.first;
+    let again: string | null = null;
     const answered = await retryUntil(deadline - LEAST_MS, BACKOFF_MS, async () => {
       this.cache.assertOpen();
       // A standby is asked after half of the time at the latest.
-      const address = await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1));
+      const address = again ?? (await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1)));
       this.cache.assertOpen();
       if (address === null) throw this.notFound();
       const answer = await this.send(address, method, request, { timeoutMs: leftMs(), acceptMs });
@@ -113,6 +114,8 @@ export class LeaderCommands {
       if (!isRead && answer.mayHaveEffect) throw unanswered(cause);
       const isRefused = answer.status === STATUS.RESOURCE_EXHAUSTED;
       asked = [address];
+      // Two attempts without a probe between them reach two servers of a proxy that takes turns.
+      again = answer.isSilent && again === null ? address : null;
       if (answer.isSilent) acceptMs += ACCEPT_MS.more;
       if (answer.isSilent || (finder.isShared && !isRefused)) return null;
       throw this.contacts.unreachable(NO_LEADER, asked);
@@ -126,14 +129,15 @@ export class LeaderCommands {
     address: string,
     method: Callable<Request, Answer>,
     request: Request,
-    times: CallOptions,
+    times: { readonly timeoutMs: number; readonly acceptMs: number },
   ): Promise<Answer | CallError> {
     return new Promise((resolve) => {
       const { finder } = this.contacts;
       const { clusterId } = this.cache;
       let monitor: Monitor | undefined;
+      const acceptedMs = clock.now() + times.acceptMs;
       const look = clock.setInterval(() => {
-        if (this.cache.closed) return;
+        if (this.cache.closed || clock.now() < acceptedMs) return;
         monitor ??= finder.monitor(address, () =>
           call.cancel('another view leader has taken over'),
         );

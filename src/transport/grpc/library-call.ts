@@ -61,6 +61,7 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     const { timeoutMs = Infinity } = options;
     this.deadlineMs = clock.now() + timeoutMs;
     if (timeoutMs < Infinity) this.wait(timeoutMs, (options.flowingMs ?? 0) - timeoutMs);
+    if (options.acceptMs !== undefined) this.awaitHead(options.acceptMs);
   }
 
   /** `spareMs`: the further time for an answer that is arriving. */
@@ -106,11 +107,14 @@ export class LibraryCall<Request, Response> implements ClientOwner, Call<Request
     this.pinger.expectLife();
   }
 
+  /** The time runs for the connection, and again from the head of the request. */
   private awaitHead(waitMs: number): void {
     const look = (): void => {
-      if (!this.isSending) this.giveUp('no answer in time');
+      if (!this.isSending && this.acceptTimer === timer) this.giveUp('no answer in time');
     };
-    this.acceptTimer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
+    const timer = clock.setTimeout(() => clock.setImmediate(look), waitMs).unref();
+    clock.clear(this.acceptTimer);
+    this.acceptTimer = timer;
   }
 
   private sendEarly(): void {

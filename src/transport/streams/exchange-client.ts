@@ -65,6 +65,11 @@ const PROBE_MS = { least: 25, most: 1000 } as const;
  * Then they are given back, so that they can take another route, and the attempt continues.
  */
 const WAIT_MS = { machine: 250, server: 750, step: 50, shareOfTimeout: 1 / 4 } as const;
+/**
+ * Interval of spare attempts. Two fit between two requests for the view, so a proxy that takes its
+ * servers in turn cannot give all of them to the same one.
+ */
+const SPARE_MS = 450;
 
 /**
  * The sending end of `KeyValueService.Exchange` to one server. Operations of one turn of the event
@@ -201,6 +206,7 @@ export class ExchangeClient {
       const { stream, queue } = this;
       this.waiter = null;
       if (stream === null || this.isOpen || queue.length === 0) return;
+      this.connect();
       const ownMs = Math.max(2 * step, queue[0]!.timeoutMs * shareOfTimeout);
       if (waitedMs < Math.min(ownMs, stream.isConnecting ? machine : server)) {
         this.waiter = this.giveBackLater(waitedMs + step);
@@ -236,7 +242,7 @@ export class ExchangeClient {
     this.stream ??= this.attempt();
     const newest = this.spare ?? this.stream;
     if (!this.mayBeBalanced || newest.isLookingUp) return;
-    if (clock.now() - newest.beganMs < WAIT_MS.server) return;
+    if (clock.now() - newest.beganMs < SPARE_MS) return;
     // The first attempt continues, because its server or the link may only be slow.
     newest.demote();
     this.spare?.cancel();

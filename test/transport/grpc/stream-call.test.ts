@@ -153,7 +153,7 @@ describe('a server that is asked for too much', () => {
     expect(sizes.map(([, size]) => size)).toEqual([16_384, 16_384, 16_384, 60_005 - 3 * 16_384]);
   });
 
-  test('tells a client that sends much that it arrives', async () => {
+  test('opens the windows of a client that sends much', async () => {
     const { push, written } = called();
     push(headers(1));
     await until(() => written.length === 1);
@@ -161,7 +161,7 @@ describe('a server that is asked for too much', () => {
     push(data(1, large.subarray(0, 600_000)));
     await until(() => written.length === 2);
     expect(written[1]!.toString('hex')).toMatch(
-      /^0000040800(?:0{7}1)\w{8}0000040800(?:0{8})\w{8}$/,
+      /^0000040800(?:0{8})\w{8}0000040800(?:0{7}1)\w{8}$/,
     );
   });
 });
