@@ -1,9 +1,18 @@
 // The health of a cluster, as `kvs-client status` and the console report it.
 import type { Ordinal } from '../core/common/ids.js';
 import { poolsOf } from '../core/view/key-location.js';
+import { howToStart } from '../core/view/launch.js';
 import { withAddresses } from '../core/view/server-addresses.js';
-import { isDrained, isUp, type Member, MemberState, type View } from '../core/view/view.js';
+import {
+  isDrained,
+  isUp,
+  type Member,
+  MemberState,
+  stageOf,
+  type View,
+} from '../core/view/view.js';
 import { plural } from '../runtime/units.js';
+import { memberToWire } from '../wire/convert-view.js';
 import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { Trial } from './trial.js';
 
@@ -21,9 +30,8 @@ export interface HealthFindings {
 /** Counts the servers that are up, and those that are down against the operator's will. */
 export function serversOf(answer: GetStatusResponse): Pick<HealthFindings, 'up' | 'down'> {
   const states = answer.members.map(({ member, isUnreachable, isSilent }) => {
-    const state = isUnreachable || isSilent ? 'down' : stateName(member?.state);
-    // The server was removed as planned, so it is not reported as down.
-    return state === 'down' && isDrained(member) ? 'drained' : state;
+    if (isUnreachable || isSilent) return isDrained(member) ? 'drained' : 'down';
+    return member?.state === MemberState.Up ? 'up' : stageOf(member);
   });
   const up = states.filter((state) => state === 'up').length;
   const down = states.filter((state) => state === 'down').length;
@@ -61,7 +69,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     backupMs: parameters.backupMs ?? 0,
     members: Array.from(view.members.values(), (member) => ({
       ...unknown,
-      member,
+      member: memberToWire(member),
       buckets: rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length,
       primaries: rows.filter(({ replicas }) => replicas[0] === member.ordinal).length,
       isUnreachable: false,
@@ -77,10 +85,10 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     leaders: [],
     store: undefined,
     brake: '',
-    warnings:
-      silent.size === 0
-        ? []
-        : [withAddresses(`no answer from server ${Array.from(silent).join(', ')}`, view.members)],
+    warnings: Array.from(silent, (server) => {
+      const start = howToStart(view.members.get(server)?.launch);
+      return withAddresses(`no answer from server ${server}; ${start}`, view.members);
+    }),
   };
 }
 
@@ -88,7 +96,9 @@ export function warningsOf(findings: HealthFindings): string[] {
   const { answer, trial, leaderProblem } = findings;
   const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
   // The problem of a store ends with its own advice.
-  const advice = answer.store?.problem ? '' : '; start the view leader again';
+  const advice = answer.store?.problem
+    ? ''
+    : '; start the view leader again, with the options and the data directory that it had';
   const leader = `${leaderProblem}; ${effect}no server can join, or take over from another one`;
   return [
     ...(leaderProblem === '' ? [] : [leader + advice]),
@@ -99,7 +109,7 @@ export function warningsOf(findings: HealthFindings): string[] {
   ];
 }
 
-export function isWell(findings: HealthFindings): boolean {
+export function isOk(findings: HealthFindings): boolean {
   return hasAll(findings) && warningsOf(findings).length === 0;
 }
 
@@ -143,7 +153,7 @@ export function healthOf(findings: HealthFindings): {
   if (closed > 0) return { level, text: `${plural(closed, 'bucket')} unavailable` };
   const readOnly = withoutWrites(findings);
   if (readOnly > 0) return { level, text: `${plural(readOnly, 'bucket')} without writes` };
-  if (isWell(findings)) return { level: 'good', text: 'well' };
+  if (isOk(findings)) return { level: 'good', text: 'ok' };
   const lack = hasAll(findings) ? 'warnings' : 'fewer servers or copies than wanted';
   return { level: 'warning', text: `serving, with ${lack}` };
 }
@@ -154,17 +164,8 @@ export function memberStateOf({ member, isSilent, isUnreachable }: MemberStatus)
   return isSilent || member === undefined ? 'silent' : stateInView(member);
 }
 
-/** Returns `stateName`, or that the server is drained or draining. */
-export function stateInView(
-  member: { readonly state: number } & Pick<Member, 'drained' | 'emptied' | 'slowness'>,
-): string {
-  const { state, drained, slowness } = member;
-  if (!drained && state === MemberState.Up && slowness?.endedAtMs === 0) return 'slow';
-  if (!drained || state !== MemberState.Up) return stateName(state);
-  return isDrained(member) ? 'drained' : 'draining';
-}
-
-function stateName(state: number | undefined): string {
-  const names = { [MemberState.Up]: 'up', [MemberState.Down]: 'down' } as const;
-  return names[state as keyof typeof names] ?? 'replaced';
+/** Returns the stage of the server, or that it is slow. */
+export function stateInView(member: Member | NonNullable<MemberStatus['member']>): string {
+  const stage = stageOf(member);
+  return stage === 'up' && member.slowness?.endedAtMs === 0 ? 'slow' : stage;
 }

@@ -1,7 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { Shares } from '../core/common/shares.js';
 import { isSlow } from '../core/view/slow-members.js';
-import { isDrained, isUp, MemberState, type View } from '../core/view/view.js';
+import { isDrained, isExpected, isUp, type View } from '../core/view/view.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
 import type { DiskWatch } from '../runtime/disk-watch.js';
 import {
@@ -115,7 +115,7 @@ export class LeaderMetrics {
 function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View): void {
   // A server that is drained may be stopped.
   const members = (status?.members ?? []).filter(({ member }) => {
-    return member.state !== MemberState.Replaced && !isDrained(member);
+    return isExpected(member) && !isDrained(member);
   });
   const byServer = (valueOf: (one: MemberStatus) => number | boolean): Series =>
     members.map((one) => [{ server: one.member.address, id: one.member.id }, Number(valueOf(one))]);
@@ -128,6 +128,11 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
     'kvs_server_slow',
     '1 while the server counts as slow, so that writes avoid it',
     byServer(({ member }) => isSlow(view, member.ordinal)),
+  );
+  page.gauge(
+    'kvs_server_clock_skew_seconds',
+    'How far the wall clock of the server is ahead of the view leader; 0 within 2 s',
+    byServer(({ skewMs }) => skewMs / 1000),
   );
   page.gauge(
     'kvs_server_records',
@@ -180,7 +185,7 @@ export function addNamespaces(page: MetricsPage, all: LeaderStatus['namespaces']
 
 function addMove(page: MetricsPage, status: LeaderStatus | null): void {
   const move = status?.viewChange ?? null;
-  const isActive = move?.phase === 'counting' || move?.phase === 'moving';
+  const isActive = ['blocked', 'counting', 'moving'].includes(move?.phase ?? '');
   const left = (planned: number, done: number): number =>
     isActive ? Math.max(0, planned - done) : 0;
   page.gauge('kvs_move_active', '1 while replicas are to be copied', move && Number(isActive));

@@ -2,9 +2,10 @@ import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ErrorCode } from '../runtime/error-code.js';
-import type { ClockReading, ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
+import { commandText } from '../core/common/advice.js';
+import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
-import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
+import { ADDRESS_REFUSED, ENDING_REFUSALS, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
 import { backoffMs } from '../runtime/backoff.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
@@ -105,7 +106,7 @@ export class LeaderLink {
     private readonly describe: () => RegisterRequest,
     private readonly log: Logger,
     private readonly onRegistered: (registration: Registration) => void,
-    private readonly onUpdate: (update: ViewUpdate | ClockReading) => void,
+    private readonly onUpdate: (update: ViewUpdate) => void,
     private readonly onRefused: (refusal: RegistrationRefused) => void,
   ) {
     this.absence = new LoggedProblem(log);
@@ -235,7 +236,7 @@ export class LeaderLink {
 
   private onFailure(error: CallError, failures: number): void {
     const code = error.refusal || UNNAMED;
-    if (isFinal(error) && (!this.registered || code === GIVEN_UP)) {
+    if (isFinal(error) && (!this.registered || ENDING_REFUSALS.includes(code))) {
       this.endAttempts();
       this.onRefused(new RegistrationRefused(error.errorCode, error.details));
       return;
@@ -256,8 +257,9 @@ export class LeaderLink {
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
       const effect = this.members > 0 ? '; until it is back, no server can fail over or join' : '';
-      absence.report('info', what);
-      absence.report('warn', what + effect, WARN_MS);
+      const hint = code === UNNAMED && !this.registered ? listenHint(this.addresses) : '';
+      absence.report('info', what + hint);
+      absence.report('warn', what + effect + hint, WARN_MS);
     }
     const isGone = error.status === STATUS.UNAVAILABLE || error.status === STATUS.DEADLINE_EXCEEDED;
     const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
@@ -300,7 +302,6 @@ export class LeaderLink {
       if (ended) return;
       const { message } = response;
       if (message?.$case === 'notice') this.log.warn(message.value.message);
-      if (message?.$case === 'clock') this.onUpdate(message.value);
       if (message?.$case === 'refused') again(message.value.message);
       if (message?.$case !== 'update') return;
       let update: ViewUpdate;
@@ -329,6 +330,12 @@ export class LeaderLink {
       again(why);
     });
   }
+}
+
+/** A view leader that runs, too, is out of reach of other machines unless it has `--listen`. */
+function listenHint([address = '']: readonly string[]): string {
+  const start = commandText('kvs-viewleader --listen', address);
+  return `; correct --leader, or start it with that address (its default is 127.0.0.1): ${start}`;
 }
 
 /** Returns the longest pause between two attempts to register. */

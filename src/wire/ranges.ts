@@ -6,6 +6,7 @@ import { KEPT_TTL, NO_TTL } from '../core/common/operation.js';
 import { MOST_NAMESPACES } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { MOST_USAGES } from '../core/common/shares.js';
+import { LAUNCH_LIMITS } from '../core/view/launch.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import { MOST_SLOW_AFTER_MS, MOST_STRIKES } from '../core/view/slow-members.js';
 import type { ENUMS, FIELDS, REQUESTS } from './gen/fields.js';
@@ -148,6 +149,10 @@ const VIEW = {
     shard: whole(0, LIMITS.servers),
     givenUp: EPOCH,
     certificate: NAME,
+  },
+  Launch: {
+    dataDir: size(0, LAUNCH_LIMITS.bytes),
+    options: many(LAUNCH_LIMITS.options, size(0, LAUNCH_LIMITS.bytes)),
   },
   Emptied: { lastWrite: NUMBER },
   Build: { name: ID, oldestProtocol: PROTOCOL, newestProtocol: PROTOCOL },
@@ -401,7 +406,7 @@ const LEADER = {
     begun: LOGS,
     unverified: LOGS,
     unreleased: LOGS,
-    unproven: LOGS,
+    keptForDamage: LOGS,
     handsOverTo: SERVERS,
     lastCausalWrite: NUMBER,
     copies: EACH_BUCKET,
@@ -409,7 +414,7 @@ const LEADER = {
     usages: many(MOST_USAGES),
     lateMs: whole(0, 2 ** 32 - 1),
     highestVersion: NUMBER,
-    sentMs: TIME,
+    wallMs: TIME,
   },
   CommitStall: { buckets: many(MOST_BUCKETS, BUCKET), awaited: SERVERS, ms: NUMBER },
   DiskUse: { dataBytes: NUMBER, logBytes: NUMBER, freeBytes: NUMBER },
@@ -559,7 +564,7 @@ const PEERS = {
     clockMs: NUMBER,
   },
   Beacon: { epoch: EPOCH, sentMs: TIME },
-  BeaconAnswer: { epoch: EPOCH, sentMs: TIME, wallMs: TIME, machine: SMALL },
+  BeaconAnswer: { epoch: EPOCH, sentMs: TIME },
   Pulse: { sentMs: TIME },
   PulseAnswer: { sentMs: TIME },
   SizeReport: { sizes: many(MOST_SIZES) },
@@ -641,7 +646,7 @@ const PEERS = {
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, fingerprint: SMALL },
-  Release: { since: EPOCH, buckets: HALVES, unproven: HALVES },
+  Release: { since: EPOCH, buckets: HALVES, damaged: HALVES },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {
     ...STAMP,
@@ -669,9 +674,7 @@ const PEERS = {
     used: NUMBER,
     keyLow: SMALL,
     keyHigh: SMALL,
-    cutoffs: many(32),
   },
-  Cutoff: { time: NUMBER, numbers: MEMBERS },
   UnderWay: { bucket: BUCKET, number: NUMBER },
   CausalBehind: { bucket: BUCKET },
   CausalDigest: { ...ROUND, ...RANGE, leaves: many(LEAVES, NUMBER) },

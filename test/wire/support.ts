@@ -324,7 +324,6 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     starts,
     used: whole,
     key: fc.tuple(small, small),
-    cutoffs: some(fc.record({ time: clock, numbers: vector })),
   }),
   causalBehind: of('causalBehind', { bucket: small }),
   causalDigest: of('causalDigest', { ...range, leaves: some(whole) }),
@@ -356,7 +355,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     records: causalRecords,
   }),
   releaseRequest: of('releaseRequest', { since: small, buckets: some(small) }),
-  release: of('release', { since: small, buckets: some(small), unproven: some(small) }),
+  release: of('release', { since: small, buckets: some(small), damaged: some(small) }),
   digestReport: of('digestReport', { bucket: small, sequence: whole, digest: text }),
   prepare: fc
     .tuple(small, whole, small, whole, whole, fc.boolean(), some(entry))
@@ -389,8 +388,6 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     sentMs,
     isFull: flag,
     isShort: flag,
-    wallMs: epoch,
-    machine: within(RANGES.BeaconAnswer.machine),
   }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),

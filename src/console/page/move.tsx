@@ -6,9 +6,11 @@ import { call, useAction } from './api.js';
 import { causesOf } from './epochs.js';
 import { capitalized, clockTime, colorOf, duration, withNumbers } from './format.js';
 import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
+import { isOut } from './ring.js';
 
 const PHASES: Readonly<Record<string, string>> = {
   waiting: 'Planning',
+  blocked: 'Waiting',
   counting: 'Counting',
   moving: 'Moving',
   dropping: 'Deleting old copies',
@@ -41,11 +43,12 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   const { paused, phase, cancelled, waitsFor, number } = move;
   const runs = isMoving(cluster);
   const toggle = () => action.run(() => call('pause', { paused: !paused }).then(reload));
-  const waits = phase === 'moving' && waitsFor !== '';
+  const waits = phase === 'blocked' || (phase === 'moving' && waitsFor !== '');
   const moving = runs && cancelled ? 'Moving back' : (PHASES[phase] ?? 'Idle');
   const state = paused ? 'Paused' : waits ? 'Waiting' : moving;
   // While joins are gathered, the counts are still those of the former change.
   const hasCounts = number > 0 && phase !== 'waiting';
+  const hasWork = phase !== 'blocked' && move.replicasPlanned + move.recordsPlanned > 0;
   return (
     <Card
       title={
@@ -66,10 +69,12 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
       <Refused refusal={action.refusal} />
       {!runs && <Note>All data is where the placement policy wants it.</Note>}
       {hasCounts && <Why cluster={cluster} causes={causesOf(number, epochs)} />}
-      {hasCounts && (runs ? <Progress move={move} /> : <Result move={move} />)}
+      {hasCounts && runs && hasWork && <Progress move={move} />}
+      {hasCounts && !runs && <Result move={move} />}
       {runs && waitsFor !== '' && (
         <p class="waits">
-          <strong>The move waits.</strong> {capitalized(withNumbers(waitsFor, cluster.servers))}
+          <strong>The move waits.</strong>{' '}
+          {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll('`', '')}
         </p>
       )}
       {!isBrief && <Receivers cluster={cluster} />}
@@ -168,7 +173,7 @@ function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
 
 /** The copies of buckets in each zone, as one bar with a part for each server. */
 function Balance({ cluster: { servers } }: { cluster: ClusterReport }) {
-  const holders = servers.filter(({ state, buckets }) => buckets > 0 || state !== 'replaced');
+  const holders = servers.filter(({ state, buckets }) => buckets > 0 || !isOut(state));
   const zones = Array.from(new Set(holders.map(({ zone }) => zone)), (zone) => {
     const own = holders.filter((server) => server.zone === zone);
     return { zone, own, copies: own.reduce((sum, { buckets }) => sum + buckets, 0) };

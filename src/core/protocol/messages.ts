@@ -1,4 +1,3 @@
-import type { Cutoff } from './causal-change.js';
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
 import type { CommitStall } from './commit-stall.js';
@@ -112,17 +111,10 @@ export interface Beacon {
   readonly isProbe: boolean;
 }
 
-/** The wall clock of a process when it answered a request: see `ServerClocks`. */
-export interface ClockReading {
-  /** When the request was sent, by the monotonic clock of its sender, ms. */
-  readonly sentMs: number;
-  readonly wallMs: number;
-  /** See `machineId`. */
-  readonly machine: number;
-}
-
-export interface BeaconAnswer extends ClockReading {
+export interface BeaconAnswer {
   readonly type: 'beaconAnswer';
+  /** That of the beacon. */
+  readonly sentMs: number;
   readonly epoch: Epoch;
   /** The sender's disk has no room for more data. */
   readonly isFull: boolean;
@@ -198,8 +190,6 @@ export interface CausalMeta {
   /** Number and clock of the last causal write that the server had accepted, in any bucket. */
   readonly number: number;
   readonly clock: number;
-  /** The cutoffs of the server. Only bucket 0 has them. */
-  readonly cutoffs: readonly Cutoff[];
   /** See `CausalBucket`. */
   readonly horizon: number;
   readonly whole: boolean;
@@ -231,7 +221,6 @@ export interface ReplicaMeta {
   /** See `ReplicaState`. Absent once the replica is in sync. Not sent. */
   readonly backfill?: {
     readonly cursor: Key | null;
-    readonly hasLost: boolean;
     readonly received: { readonly records: number; readonly bytes: number };
   };
   readonly dedup: readonly DedupRow[];
@@ -318,10 +307,7 @@ export interface CopyPage {
   readonly end: Key;
   /** The records in that part that the learner lacks. */
   readonly records: readonly StoredRecord[];
-  /**
-   * For each hash of the request: 1 if the sender has that record in the part, else 0. For each key
-   * of the request: 1 if it has an intact record that it cannot prove to be the current one.
-   */
+  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   readonly matches: Uint8Array;
   /** Number of the sender's intact records in the part (V4). */
   readonly total: number;
@@ -343,8 +329,8 @@ export interface ReleaseRequest {
 /** Answers a `ReleaseRequest` for the buckets of which the sender needs no record. */
 export interface Release extends Omit<ReleaseRequest, 'type'> {
   readonly type: 'release';
-  /** Buckets that stay, because the receiver's record of a lost key may be the current one. */
-  readonly unproven: readonly BucketId[];
+  /** Buckets that stay, because the sender has lost records in them. */
+  readonly damaged: readonly BucketId[];
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */
@@ -576,8 +562,8 @@ export class Heartbeat {
   readonly handsOverTo: readonly Ordinal[] = [];
   /** See `CausalServer.lastWrite`. */
   readonly lastCausalWrite: number = 0;
-  /** See `CopyRelease.unproven`. */
-  readonly unproven: readonly LogId[] = [];
+  /** See `CopyRelease.keptForDamage`. */
+  readonly keptForDamage: readonly LogId[] = [];
   /** Differences in buckets whose primary the server is. */
   readonly differences: readonly Difference[] = [];
   /** Sizes of the same buckets; empty in most heartbeats. */
@@ -604,8 +590,8 @@ export class Heartbeat {
   readonly lateMs: number = 0;
   /** Highest version in the logs that it holds. */
   readonly highestVersion: Version = 0;
-  /** Requests a `ClockReading`: the monotonic clock of the server, ms. Mostly null. */
-  readonly sentMs: number | null = null;
+  /** Its wall clock, ms since 1970; 0: unknown. */
+  readonly wallMs: number = 0;
   /** Null until it is measured. */
   readonly disk: DiskUse | null = null;
 

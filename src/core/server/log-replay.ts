@@ -3,8 +3,7 @@ import { type KeySpace, ReplicaState } from '../replication/replica-state.js';
 import { successorOf } from '../replication/successors.js';
 import type { RecoveredCausal } from '../causal/causal-server.js';
 import { CausalBucket, latest } from '../causal/bucket.js';
-import { type CausalChange, type Cutoff, SKIPPED } from '../protocol/causal-change.js';
-import { withCutoff } from '../causal/cutoffs.js';
+import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import { holdersOf, mayBeFormer } from '../causal/gossip.js';
 import { Marks } from '../causal/marks.js';
 import { strongHalf } from '../protocol/causal-record.js';
@@ -13,7 +12,6 @@ import type { Entry } from '../protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
-import { applyUnread, type DueRead } from './due-read.js';
 import { applyDelta, type View, type ViewDelta } from '../view/view.js';
 
 /** State that a server recovers when it starts. */
@@ -25,7 +23,7 @@ export interface Recovered {
   readonly gone: readonly LogId[];
   readonly causal: RecoveredCausal;
   /** The read that is due for each bucket and causal half. */
-  readonly unread: ReadonlyMap<BucketId, DueRead>;
+  readonly unread: ReadonlyMap<BucketId, Unread['due']>;
 }
 
 /**
@@ -70,7 +68,7 @@ export class LogReplay {
   private readonly commitPoints = new Map<LogId, Sequence>();
   private readonly logs = new Map<LogId, ReplicaState>();
   private readonly causal = new Map<BucketId, CausalBucket>();
-  private readonly unread = new Map<BucketId, DueRead>();
+  private readonly unread = new Map<BucketId, Unread['due']>();
   /** The store, for records at `position`: what is replaced later stays as it is. */
   private readonly guarded: StateStore;
   private position = 0;
@@ -84,7 +82,6 @@ export class LogReplay {
   /** Number of the last causal write, and latest clock of any. */
   private number = 0;
   private clock = 0;
-  private cutoffs: readonly Cutoff[] = [];
   private readonly marks: Marks;
 
   constructor(
@@ -124,7 +121,6 @@ export class LogReplay {
         const bucket: number = id;
         this.number = Math.max(this.number, causal.number);
         this.clock = Math.max(this.clock, causal.clock);
-        this.cutoffs = causal.cutoffs.reduce(withCutoff, this.cutoffs);
         this.causalBucket(strongHalf(bucket)).load(causal, store);
         continue;
       }
@@ -242,12 +238,12 @@ export class LogReplay {
       // Never accept an older ballot than that of the last entry.
       state.promised = state.newestBallot;
     }
-    const { view, logs, unread, number, clock, cutoffs } = this;
+    const { view, logs, unread, number, clock } = this;
     if (view !== null) {
       this.noteWhoLeft(view);
       this.marks.keepIn(this.causal, view);
     }
-    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock, cutoffs } };
+    return { view, logs, gone, unread, causal: { buckets: this.causal, number, clock } };
   }
 
   private replayCausal(id: BucketId, change: CausalChange): void {
@@ -256,7 +252,6 @@ export class LogReplay {
       return;
     }
     this.clock = latest(this.clock, change);
-    this.cutoffs = change.cutoffs.reduce(withCutoff, this.cutoffs);
     this.number = Math.max(this.number, change.known.get(SKIPPED) ?? 0);
     for (const { writer, number } of change.records) {
       if (writer === this.self && number > this.number) this.number = number;
@@ -339,5 +334,13 @@ export class LogReplay {
     const known = Math.max(this.commitPoints.get(state.id) ?? 0, commitPoint);
     this.commitPoints.set(state.id, known);
     while (state.commitPoint < Math.min(known, state.last)) state.commitNext(this.guarded);
+  }
+}
+
+/** Applies a log record. A running server and the replay of its log both use it. */
+export function applyUnread(all: Map<BucketId, Unread['due']>, { halves, due }: Unread): void {
+  for (const half of halves) {
+    if (due === 'none') all.delete(half);
+    else all.set(half, due);
   }
 }

@@ -15,12 +15,13 @@ import {
   type Reconfigure,
   type ViewUpdate,
 } from '../protocol/messages.js';
-import { machineId } from '../protocol/server-clocks.js';
+import { ClockSkews } from './clock-skews.js';
 import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
 import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
 import type { ConnectFailure, LeaderOutbox } from './outbox.js';
 import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
+import { removePredecessors } from './predecessors.js';
 import { Reachability } from './reachability.js';
 import {
   buildRefusal,
@@ -35,13 +36,14 @@ import { ShardCommands } from './shard-commands.js';
 import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
-  learnersOf,
   isSuccessor,
+  learnersOf,
   type LogRow,
   type Member,
   MemberState,
   NO_VIEW,
   protocolOf,
+  stageOf,
   type View,
   type ViewDelta,
   type ViewParameters,
@@ -81,8 +83,6 @@ export interface LeaderSettings extends DetectorSettings, FloorSettings {
   readonly handoverWindowMs: number;
   /** Time after the start before a cluster is founded, ms: see `FoundingGuard`. Default: 0. */
   readonly foundingDelayMs?: number;
-  /** Name of the machine. Default: ''. */
-  readonly machine?: string;
 }
 
 /** The servers as they are, for a preview of other settings. */
@@ -105,12 +105,13 @@ export class ViewLeader {
   private readonly detector: FailureDetector;
   private readonly deaths: Deaths;
   private readonly reports = new Map<Ordinal, Heartbeat>();
-  /** `Heartbeat.sentMs` by server. The flush answers, because it has the present wall clock. */
-  private readonly clockRequests = new Map<Ordinal, number>();
+  private readonly skews = new ClockSkews();
   private readonly starts = new Map<Ordinal, number>();
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
   private readonly sizes = new ReportedSizes();
+  /** Servers whose heartbeat stream has ended since they registered. */
+  private readonly hungUp = new Set<Ordinal>();
   private readonly leaving = new Set<Ordinal>();
   /** Servers that a broken link leaves as the only replica of a log at their next heartbeat. */
   private readonly remaining = new Set<Ordinal>();
@@ -229,6 +230,7 @@ export class ViewLeader {
       weight,
       incarnation,
       ...(build && { build }),
+      ...(request.launch && { launch: request.launch }),
     };
     const bound = certificate ?? known?.certificate ?? '';
     let slowness = known?.slowness;
@@ -238,6 +240,7 @@ export class ViewLeader {
     const hasCrashed =
       this.starts.has(ordinal) && known?.incarnation !== incarnation && !this.leaving.has(ordinal);
     this.leaving.delete(ordinal);
+    this.hungUp.delete(ordinal);
     this.deaths.heard(ordinal, now);
     if (!isLost) this.detector.heard(ordinal, now);
     // Reports from before its restart do not count any more.
@@ -281,6 +284,7 @@ export class ViewLeader {
 
   /** A heartbeat stream of the server ended. Call `flush` soon, which checks its port. */
   onStreamEnded(server: Ordinal, now: number): void {
+    this.hungUp.add(server);
     // A port that refused connections while heartbeats arrived proves nothing.
     if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true);
   }
@@ -301,6 +305,12 @@ export class ViewLeader {
     this.reachability.tried(to, why, now, failure === 'certificate');
     const held = this.slow.takeHeld(to);
     if (held && why === '') this.onPaceReport({ ...held, reached: [...held.reached, to] }, now);
+  }
+
+  /** Returns `Registrant.start` of the server's process, if that sends heartbeats. */
+  heardStart(server: Ordinal, now: number): number | undefined {
+    const isHeard = !this.hungUp.has(server) && this.reachability.isAlive(server, now);
+    return isHeard ? this.starts.get(server) : undefined;
   }
 
   /** Time since the last heartbeat of the server with this id, ms. */
@@ -380,11 +390,6 @@ export class ViewLeader {
   flush(now: number, wallMs: number, outbox: LeaderOutbox): void {
     this.wallOffsetMs = wallMs - now;
     this.flushedMs = now;
-    for (const [server, sentMs] of this.clockRequests) {
-      const machine = machineId(this.settings.machine ?? '');
-      outbox.send(server, { type: 'clock', sentMs, wallMs, machine });
-    }
-    this.clockRequests.clear();
     for (const { ordinal, address } of [...this.deaths.due(now), ...this.reachability.due(now)]) {
       outbox.tryConnect(ordinal, address);
     }
@@ -412,13 +417,17 @@ export class ViewLeader {
       reports: this.reports,
       defersDrops: this.planner.regrouping.defersDrops,
       census: this.census,
+      skews: this.skews,
       namespaces: namespaceSizes(this.draft.view, ({ number }) => this.sizes.of(number)),
       copiesChangedAt: this.draft.copiesChangedAt,
       wallMs: now + this.wallOffsetMs,
       change: this.change,
-      silentMs: (ordinal) =>
-        Math.min(this.detector.silentMs(ordinal, now), this.reachability.silentMs(ordinal, now)),
+      silentMs: (ordinal) => this.absentMs(ordinal, now),
       isLive: this.isLive,
+      isHeard: (ordinal) => this.starts.has(ordinal) || this.reports.has(ordinal),
+      replacedInMs: (ordinal) => this.replacedInMs(ordinal, now),
+      degradedInMs: (log) => this.floors.degradedInMs(log, now),
+      tryRemoval: (id) => this.operator.remove(id, false, true),
       isUnreachable: (ordinal) => this.reachability.lost.has(ordinal),
       unreachable: this.reachability.warnings(now),
       usages: this.outerUsages(),
@@ -435,15 +444,14 @@ export class ViewLeader {
 
   private onHeartbeat(from: Ordinal, beat: Heartbeat, now: number, outbox: LeaderOutbox): void {
     const member = this.draft.member(from);
-    const isKnown = member?.incarnation === beat.incarnation && member.givenUp === 0;
-    if (member === undefined || !isKnown) {
+    if (member?.incarnation !== beat.incarnation || stageOf(member) === 'removed') {
       const message = 'this view leader does not know this start of the server';
       outbox.send(from, { type: 'refusal', code: 'REGISTER_AGAIN', message });
       return;
     }
     const before = this.reports.get(from);
     this.reports.set(from, beat);
-    if (beat.sentMs !== null) this.clockRequests.set(from, beat.sentMs);
+    if (beat.wallMs > 0) this.skews.note(from, beat.wallMs - now - this.wallOffsetMs, now);
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat.lateMs, now);
     for (const count of beat.census) this.census.set(count.bucket, count);
@@ -550,12 +558,11 @@ export class ViewLeader {
    * with a learner that has followed the same primary: see `LogCheck`.
    */
   private recoverWithLearner(log: LogId, server: Ordinal, now: number): void {
-    const { draft, reports, detector } = this;
+    const { draft, reports } = this;
     const row = draft.row(log);
     if (row === undefined || row.replicas.length < 2 || !this.isLive(server)) return;
     const isAway = (one: Ordinal): boolean =>
-      !draft.isUp(one) &&
-      Math.min(detector.silentMs(one, now), this.reachability.silentMs(one, now)) >= ABSENT_MS;
+      !draft.isUp(one) && this.absentMs(one, now) >= ABSENT_MS;
     if (row.replicas.filter((one) => !isAway(one)).join() !== String(server)) return;
     const ballotAt = (one: Ordinal): number | undefined =>
       reports.get(one)?.copies.find((copy) => copy.log === log && !isUnfinished(copy))?.ballot;
@@ -606,6 +613,12 @@ export class ViewLeader {
     this.settleLinks(now);
     const overdue = this.floors.overdue(now, (server) => this.detector.downForMs(server, now));
     this.replace(new Set([...replaced, ...overdue]), now);
+    removePredecessors(draft, (one) => this.absentMs(one, now) >= this.settings.replaceAfterMs);
+  }
+
+  /** Time since the last heartbeat of the server, at most since the start of this view leader. */
+  private absentMs(server: Ordinal, now: number): number {
+    return Math.min(this.detector.silentMs(server, now), this.reachability.silentMs(server, now));
   }
 
   /** Says how a server has failed. `isDead`: its port refuses connections. */
@@ -633,16 +646,32 @@ export class ViewLeader {
     });
   }
 
+  /** Returns a test of whether a server that is up could take copies in the place of another. */
+  private replaceability(): (server: Ordinal) => boolean {
+    const { draft } = this;
+    const [all, rows] = [draft.candidates(), draft.rows()];
+    return (server) => {
+      const others = draft.parameters.policy === 'shards' ? this.shards.substitutesOf(server) : all;
+      const up = others.map(({ ordinal }) => ordinal).filter(draft.isUp);
+      return isReplaceable(rows, server, new Set(up));
+    };
+  }
+
+  /** Time until `detect` replaces the server; Infinity if it would not as things are. */
+  private replacedInMs(server: Ordinal, now: number): number {
+    const isDown = this.draft.member(server)?.state === MemberState.Down;
+    if (!isDown || this.brake !== '' || !this.replaceability()(server)) return Infinity;
+    const downMs = this.detector.downForMs(server, now);
+    const { settings, floors } = this;
+    return Math.min(settings.replaceAfterMs - downMs, floors.overdueInMs(server, downMs, now));
+  }
+
   private replace(servers: ReadonlySet<Ordinal>, now: number): void {
     if (servers.size === 0) return;
     const { draft } = this;
-    const all = draft.candidates();
-    const hasShards = draft.parameters.policy === 'shards';
-    const rows = draft.rows();
+    const canReplace = this.replaceability();
     for (const server of servers) {
-      const others = hasShards ? this.shards.substitutesOf(server) : all;
-      const up = others.map(({ ordinal }) => ordinal).filter(draft.isUp);
-      if (!isReplaceable(rows, server, new Set(up))) continue;
+      if (!canReplace(server)) continue;
       if (draft.holders().has(server)) draft.markFault();
       this.setState(server, MemberState.Replaced, `server ${server} is replaced`);
       this.planner.planAt(now);
@@ -746,7 +775,9 @@ export class ViewLeader {
     if (draft.isFull(server)) return true;
     const report = this.reports.get(server);
     if (report === undefined || draft.view.logs.get(row.log) !== row) return false;
-    return report.epoch >= draft.epochOf(row.log) && !report.unreleased.includes(row.log);
+    if (report.epoch < draft.epochOf(row.log)) return false;
+    // Lost records keep the copy on its disk, but must not keep the move from ending (M1).
+    return !report.unreleased.includes(row.log) || report.keptForDamage.includes(row.log);
   }
 
   private planSoon(now: number): void {

@@ -45,14 +45,14 @@ describe('a drain (D5)', () => {
     const [causal, strong] = [draining(), draining(Mode.Strong)];
     for (const harness of [causal, strong]) harness.kill(4);
     expect(outcome(strong)).toBe('drained');
-    expect(outcome(causal)).toMatch(/is down.*--accept-data-loss/);
+    expect(outcome(causal)).toMatch(/is down.*server remove 4/);
     expect(outcome(successor(causal))).toMatch(/is down/);
     expect(causal.operator.remove('id 4', false)).toHaveProperty('mayHaveCausalWrites');
   });
 
   test('does not end because a server with the last intact copy of a record goes down (M2)', () => {
     const harness = draining(Mode.Strong);
-    harness.unproven = (server) => (server === 4 ? [...harness.view.logs.keys()] : []);
+    harness.keptForDamage = (server) => (server === 4 ? [...harness.view.logs.keys()] : []);
     harness.pass(500);
     harness.kill(4);
     expect(outcome(harness)).toMatch(/is down.*last intact copy/);
@@ -80,7 +80,7 @@ describe('a drain (D5)', () => {
     expect(outcome(harness)).toBe('drained');
     harness.operator.drain('id 4', true);
     harness.finish();
-    expect(harness.operator.remove('id 4', false)).not.toHaveProperty('mayHaveCausalWrites');
+    expect(harness.operator.remove('id 4', false, true)).not.toHaveProperty('mayHaveCausalWrites');
     harness.register(4, { incarnation: 3 });
     harness.finish();
     expect(harness.view.members.get(4)).not.toHaveProperty('emptied');

@@ -26,6 +26,7 @@ import {
   Build,
   ConsistencyMode,
   HistoryLimits,
+  Launch,
   LogSize,
   Member,
   MemberState,
@@ -62,6 +63,7 @@ export interface RegisterRequest {
   machine: string;
   /** Absent: the server speaks only protocol version 1. */
   build?: Build | undefined;
+  launch?: Launch | undefined;
 }
 
 export interface RegisterResponse {
@@ -490,10 +492,8 @@ export interface Heartbeat {
   lateMs: number;
   /** Highest version in the logs that the server holds. */
   highestVersion: number;
-  /** Requests a ClockReading: the server's monotonic clock, returned as it is. */
-  sentMs?:
-    | number
-    | undefined;
+  /** The server's wall clock, in milliseconds since 1970. */
+  wallMs: number;
   /** Shares of the server's resources that users have nearly used up. */
   usages: Usage[];
   disk:
@@ -509,8 +509,8 @@ export interface Heartbeat {
   repairing: boolean;
   /** Logs that are to leave the server, and whose replicas may still need records from it. */
   unreleased: number[];
-  /** Unreleased logs that stay until their lost keys are written or deleted. */
-  unproven: number[];
+  /** Unreleased logs that wait for nothing but the replacement of lost records. */
+  keptForDamage: number[];
   /** During a drain: the holders that may lack causal writes which this server has. */
   handsOverTo: number[];
   /** No causal write of the server has a higher number. */
@@ -629,22 +629,10 @@ export interface Reconfigure {
 
 /** The view leader sends no update to a server that has the newest view. */
 export interface HeartbeatResponse {
-  message:
-    | { $case: "update"; value: ViewUpdate }
-    | { $case: "refused"; value: Refused }
-    | { $case: "notice"; value: Notice }
-    | { $case: "clock"; value: ClockReading }
-    | undefined;
-}
-
-/** The view leader's wall clock. Values expire only by a time that several clocks confirm. */
-export interface ClockReading {
-  /** That of the heartbeat. */
-  sentMs: number;
-  /** Milliseconds since 1970. */
-  wallMs: number;
-  /** Hash of the name of the machine, whose processes share a clock. */
-  machine: number;
+  message: { $case: "update"; value: ViewUpdate } | { $case: "refused"; value: Refused } | {
+    $case: "notice";
+    value: Notice;
+  } | undefined;
 }
 
 /** A message that the server writes to its log for the operator. */
@@ -785,8 +773,12 @@ export interface MemberStatus {
   recordsGot: number;
   /** The server sends heartbeats, but neither the view leader nor other servers can connect to it. */
   isUnreachable: boolean;
-  /** The server is up in the view, but has sent no heartbeat for --down-after. */
+  /** The server is up in the view, but has sent no heartbeat for --down-after, or none yet. */
   isSilent: boolean;
+  /** It is silent, but the view leader has just started, and it still has time to register. */
+  mayRegister?:
+    | boolean
+    | undefined;
   /** Absent until the server has reported it. */
   disk:
     | DiskUse
@@ -801,8 +793,8 @@ export interface MemberStatus {
 
 export interface ViewChangeStatus {
   /**
-   * "idle", "waiting" (joins are gathered), "counting", "moving" or "dropping" (servers delete
-   * their former copies).
+   * "idle", "waiting" (joins are gathered), "blocked" (every copy needs a server that is down),
+   * "counting", "moving" or "dropping" (servers delete their former copies).
    */
   phase: string;
   /** Replicas to place, and how many are placed, since the change began. */
@@ -829,6 +821,14 @@ export interface ViewChangeStatus {
   secondsLeft: number;
 }
 
+/** A view change that has ended. See ViewChangeStatus for the fields. */
+export interface FinishedMove {
+  replicasMoved: number;
+  replicasLeast: number;
+  recordsMoved: number;
+  elapsedMs: number;
+}
+
 export interface GetStatusResponse {
   clusterId: string;
   epoch: number;
@@ -846,6 +846,10 @@ export interface GetStatusResponse {
   stalled: number;
   viewChange:
     | ViewChangeStatus
+    | undefined;
+  /** The last change that placed replicas. A server that only catches up places none. */
+  lastMove?:
+    | FinishedMove
     | undefined;
   /** Reason why the view leader changes nothing although servers are missing; normally empty. */
   brake: string;
@@ -911,6 +915,7 @@ function createBaseRegisterRequest(): RegisterRequest {
     start: 0,
     machine: "",
     build: undefined,
+    launch: undefined,
   };
 }
 
@@ -948,6 +953,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     }
     if (message.build !== undefined) {
       Build.encode(message.build, writer.uint32(90).fork()).join();
+    }
+    if (message.launch !== undefined) {
+      Launch.encode(message.launch, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -1053,6 +1061,14 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
             message.build = Build.decode(reader, reader.uint32());
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.launch = Launch.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1081,6 +1097,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     message.start = object.start ?? 0;
     message.machine = object.machine ?? "";
     message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
+    message.launch = (object.launch !== undefined && object.launch !== null)
+      ? Launch.fromPartial(object.launch)
+      : undefined;
     return message;
   },
 };
@@ -5098,14 +5117,14 @@ function createBaseHeartbeat(): Heartbeat {
     busy: false,
     lateMs: 0,
     highestVersion: 0,
-    sentMs: undefined,
+    wallMs: 0,
     usages: [],
     disk: undefined,
     sizes: [],
     stall: undefined,
     repairing: false,
     unreleased: [],
-    unproven: [],
+    keptForDamage: [],
     handsOverTo: [],
     lastCausalWrite: 0,
   };
@@ -5193,8 +5212,8 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     if (message.highestVersion !== 0) {
       writer.uint32(264).uint64(message.highestVersion);
     }
-    if (message.sentMs !== undefined) {
-      writer.uint32(433).double(message.sentMs);
+    if (message.wallMs !== 0) {
+      writer.uint32(433).double(message.wallMs);
     }
     for (const v of message.usages) {
       Usage.encode(v!, writer.uint32(242).fork()).join();
@@ -5218,9 +5237,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       }
       writer.join();
     }
-    if (message.unproven.length !== 0) {
+    if (message.keptForDamage.length !== 0) {
       writer.uint32(426).fork();
-      for (const v of message.unproven) {
+      for (const v of message.keptForDamage) {
         writer.uint32(v);
       }
       writer.join();
@@ -5466,7 +5485,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
               break;
             }
 
-            message.sentMs = reader.double();
+            message.wallMs = reader.double();
             continue;
           }
           case 30: {
@@ -5529,7 +5548,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
           }
           case 53: {
             if (tag === 424) {
-              message.unproven.push(reader.uint32());
+              message.keptForDamage.push(reader.uint32());
 
               continue;
             }
@@ -5537,7 +5556,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             if (tag === 426) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
-                message.unproven.push(reader.uint32());
+                message.keptForDamage.push(reader.uint32());
               }
 
               continue;
@@ -5608,7 +5627,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.busy = object.busy ?? false;
     message.lateMs = object.lateMs ?? 0;
     message.highestVersion = object.highestVersion ?? 0;
-    message.sentMs = object.sentMs ?? undefined;
+    message.wallMs = object.wallMs ?? 0;
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.sizes = object.sizes?.map((e) => LogSize.fromPartial(e)) || [];
@@ -5617,7 +5636,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
       : undefined;
     message.repairing = object.repairing ?? false;
     message.unreleased = object.unreleased?.map((e) => e) || [];
-    message.unproven = object.unproven?.map((e) => e) || [];
+    message.keptForDamage = object.keptForDamage?.map((e) => e) || [];
     message.handsOverTo = object.handsOverTo?.map((e) => e) || [];
     message.lastCausalWrite = object.lastCausalWrite ?? 0;
     return message;
@@ -6547,9 +6566,6 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
       case "notice":
         Notice.encode(message.message.value, writer.uint32(202).fork()).join();
         break;
-      case "clock":
-        ClockReading.encode(message.message.value, writer.uint32(210).fork()).join();
-        break;
     }
     return writer;
   },
@@ -6591,14 +6607,6 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
             message.message = { $case: "notice", value: Notice.decode(reader, reader.uint32()) };
             continue;
           }
-          case 26: {
-            if (tag !== 210) {
-              break;
-            }
-
-            message.message = { $case: "clock", value: ClockReading.decode(reader, reader.uint32()) };
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6635,92 +6643,7 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
         }
         break;
       }
-      case "clock": {
-        if (object.message?.value !== undefined && object.message?.value !== null) {
-          message.message = { $case: "clock", value: ClockReading.fromPartial(object.message.value) };
-        }
-        break;
-      }
     }
-    return message;
-  },
-};
-
-function createBaseClockReading(): ClockReading {
-  return { sentMs: 0, wallMs: 0, machine: 0 };
-}
-
-export const ClockReading: MessageFns<ClockReading> = {
-  encode(message: ClockReading, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.sentMs !== 0) {
-      writer.uint32(9).double(message.sentMs);
-    }
-    if (message.wallMs !== 0) {
-      writer.uint32(17).double(message.wallMs);
-    }
-    if (message.machine !== 0) {
-      writer.uint32(24).uint32(message.machine);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): ClockReading {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseClockReading();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 9) {
-              break;
-            }
-
-            message.sentMs = reader.double();
-            continue;
-          }
-          case 2: {
-            if (tag !== 17) {
-              break;
-            }
-
-            message.wallMs = reader.double();
-            continue;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.machine = reader.uint32();
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<ClockReading>): ClockReading {
-    return ClockReading.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<ClockReading>): ClockReading {
-    const message = createBaseClockReading();
-    message.sentMs = object.sentMs ?? 0;
-    message.wallMs = object.wallMs ?? 0;
-    message.machine = object.machine ?? 0;
     return message;
   },
 };
@@ -7803,6 +7726,7 @@ function createBaseMemberStatus(): MemberStatus {
     recordsGot: 0,
     isUnreachable: false,
     isSilent: false,
+    mayRegister: undefined,
     disk: undefined,
     unheardSecondaries: [],
     isRepairing: false,
@@ -7853,6 +7777,9 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     }
     if (message.isSilent !== false) {
       writer.uint32(320).bool(message.isSilent);
+    }
+    if (message.mayRegister !== undefined) {
+      writer.uint32(400).bool(message.mayRegister);
     }
     if (message.disk !== undefined) {
       DiskUse.encode(message.disk, writer.uint32(330).fork()).join();
@@ -7998,6 +7925,14 @@ export const MemberStatus: MessageFns<MemberStatus> = {
             message.isSilent = reader.bool();
             continue;
           }
+          case 50: {
+            if (tag !== 400) {
+              break;
+            }
+
+            message.mayRegister = reader.bool();
+            continue;
+          }
           case 41: {
             if (tag !== 330) {
               break;
@@ -8073,6 +8008,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.recordsGot = object.recordsGot ?? 0;
     message.isUnreachable = object.isUnreachable ?? false;
     message.isSilent = object.isSilent ?? false;
+    message.mayRegister = object.mayRegister ?? undefined;
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     message.unheardSecondaries = object.unheardSecondaries?.map((e) => e) || [];
     message.isRepairing = object.isRepairing ?? false;
@@ -8320,6 +8256,97 @@ export const ViewChangeStatus: MessageFns<ViewChangeStatus> = {
   },
 };
 
+function createBaseFinishedMove(): FinishedMove {
+  return { replicasMoved: 0, replicasLeast: 0, recordsMoved: 0, elapsedMs: 0 };
+}
+
+export const FinishedMove: MessageFns<FinishedMove> = {
+  encode(message: FinishedMove, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.replicasMoved !== 0) {
+      writer.uint32(8).uint32(message.replicasMoved);
+    }
+    if (message.replicasLeast !== 0) {
+      writer.uint32(16).uint32(message.replicasLeast);
+    }
+    if (message.recordsMoved !== 0) {
+      writer.uint32(24).uint64(message.recordsMoved);
+    }
+    if (message.elapsedMs !== 0) {
+      writer.uint32(32).uint64(message.elapsedMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinishedMove {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinishedMove();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.replicasMoved = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.replicasLeast = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.recordsMoved = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.elapsedMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<FinishedMove>): FinishedMove {
+    return FinishedMove.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FinishedMove>): FinishedMove {
+    const message = createBaseFinishedMove();
+    message.replicasMoved = object.replicasMoved ?? 0;
+    message.replicasLeast = object.replicasLeast ?? 0;
+    message.recordsMoved = object.recordsMoved ?? 0;
+    message.elapsedMs = object.elapsedMs ?? 0;
+    return message;
+  },
+};
+
 function createBaseGetStatusResponse(): GetStatusResponse {
   return {
     clusterId: "",
@@ -8333,6 +8360,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     unavailable: 0,
     stalled: 0,
     viewChange: undefined,
+    lastMove: undefined,
     brake: "",
     warnings: [],
     poolReplicas: [],
@@ -8379,6 +8407,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.viewChange !== undefined) {
       ViewChangeStatus.encode(message.viewChange, writer.uint32(82).fork()).join();
+    }
+    if (message.lastMove !== undefined) {
+      FinishedMove.encode(message.lastMove, writer.uint32(122).fork()).join();
     }
     if (message.brake !== "") {
       writer.uint32(90).string(message.brake);
@@ -8515,6 +8546,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.viewChange = ViewChangeStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.lastMove = FinishedMove.decode(reader, reader.uint32());
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -8626,6 +8665,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.stalled = object.stalled ?? 0;
     message.viewChange = (object.viewChange !== undefined && object.viewChange !== null)
       ? ViewChangeStatus.fromPartial(object.viewChange)
+      : undefined;
+    message.lastMove = (object.lastMove !== undefined && object.lastMove !== null)
+      ? FinishedMove.fromPartial(object.lastMove)
       : undefined;
     message.brake = object.brake ?? "";
     message.warnings = object.warnings?.map((e) => e) || [];
