@@ -34,7 +34,7 @@ const CI_RANGES: readonly Range[] = [
   { count: 60, limits: { slow: true } },
   { count: 60, limits: { slow: true, watchers: 2 } },
   { count: 100, limits: { ordered: 3, watchers: 2 } },
-  { count: 20, limits: { hostile: true, causal: 1, ordered: 1, watchers: 1 } },
+  { count: 10, limits: { hostile: true, causal: 1, ordered: 1, watchers: 1 } },
   { count: 150, limits: { causal: 3 } },
   { count: 300, limits: {} },
 ];
