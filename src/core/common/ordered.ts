@@ -265,7 +265,7 @@ export interface RestoredLease extends LeaseGrant {
   readonly owner: string;
   /** True if a step has granted it. */
   readonly endsWithKeys: boolean;
-  /** With `endsWithKeys`: the time until it ends, ms. Default: `ttlMs`. */
+  /** Time until it ends unless it is renewed, ms. Default: `ttlMs`. */
   readonly leftMs?: number | undefined;
 }
 

@@ -14,7 +14,7 @@ import {
 import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { AHEAD_MS, isAhead } from '../view/version-floor.js';
-import { withDeadline } from './leases/checkpoints.js';
+import { withCheckpoint, withDeadline } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
   backupRow,
@@ -199,12 +199,11 @@ export class Restores {
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
     const written = part.leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
-      const row = { ...(rows.leaseOf(space, lease) ?? ENDED_LEASE), ...granted };
-      // Other leases begin again when the restore has ended.
-      const timed = row.endsWithKeys
-        ? withDeadline(row, this.host.wallMs, leftMs)
-        : { ...row, endMs: 0, hasDeadline: false };
-      return { key: leaseRow(lease), value: packLease(timed) };
+      const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
+      let row = { ...held, ...granted, endMs: 0, hasDeadline: false };
+      if (row.endsWithKeys) row = withDeadline(row, this.host.wallMs, leftMs);
+      else if (leftMs !== undefined) row = withCheckpoint(this.log, row, leftMs);
+      return { key: leaseRow(lease), value: packLease(row) };
     });
     let state = rows.stateOf(space, false);
     if (!state.hasDeadlines && part.leases.some(({ endsWithKeys }) => endsWithKeys)) {

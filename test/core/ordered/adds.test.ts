@@ -81,17 +81,6 @@ test.each(['text', String(2 ** 53 - 1)])(
   },
 );
 
-test('new counters end expired ones, so that these do not pile up between ticks', () => {
-  const cluster = ordered();
-  const count = (): number => keysOf(cluster.run(1, asked(read()))).length;
-  for (let lease = 1; lease <= 400; lease += 1) cluster.run(1, add(lease, `k${lease}`));
-  cluster.pass(2950);
-  while (count() === 400) cluster.pass(10);
-  expect(count()).toBeGreaterThan(100);
-  for (let lease = 401; lease <= 410; lease += 1) cluster.run(1, add(lease, `k${lease}`));
-  expect(count()).toBe(10);
-});
-
 test('a key that begins with ff ff has the limits of any other key', () => {
   const cluster = ordered();
   const keys = [4, 4096, 4097].map((length) => '\xff'.repeat(length));

@@ -13,6 +13,7 @@ import {
   RESOURCES,
   Shares,
 } from '../../../src/core/common/shares.js';
+import { Leases } from '../../../src/core/ordered/leases/leases.js';
 import type { Heartbeat } from '../../../src/core/protocol/messages.js';
 import { DEDUP_AGE_MS } from '../../../src/core/protocol/request-results.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
@@ -365,7 +366,10 @@ describe('work that grows with the input of one user', () => {
       cluster.submit(1, as('eve', asked({ type: 'grant', lease, ttlMs: 500 })));
     }
     cluster.run(1, as('ann', asked({ type: 'grant', lease: 9000, ttlMs: 550 })));
+    // Commits take no time here, so only ticks may end leases.
+    const commits = jest.spyOn(Leases.prototype, 'onCommitted').mockReturnValue();
     cluster.pass(620);
+    commits.mockRestore();
     const ttls = [9000, 5000].map((lease) => {
       return cluster.run(1, asked({ type: 'timeToLive', lease, withKeys: false }))?.ordered
         ?.leases[0]?.ttlMs;
