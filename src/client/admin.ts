@@ -89,7 +89,7 @@ const REVOKED_TOKEN = defined(
   LEAVE_OUT,
   ['id'],
 );
-const STEERING = fields<api.Steering>({ paused: IS_SET, rateBytes: COUNT, cancel: IS_SET });
+const STEERING = fields<api.Steering>({ paused: IS_SET, cancel: IS_SET });
 const PREVIEWED = fields<api.PreviewedServers>({
   added: optional(whole(0, LIMITS.servers)),
   without: optional(listOf(NAME)),

@@ -350,21 +350,19 @@ async function drain(
 
 async function steer(
   driver: LeaderDriver,
-  { paused, rateBytes, cancel }: SteerRebalanceRequest,
+  { paused, cancel }: SteerRebalanceRequest,
   done: sendUnaryData<SteerRebalanceResponse>,
 ): Promise<void> {
   const steered = await driver.steer({
     cancel,
     ...(paused !== undefined && { paused }),
-    ...(rateBytes !== undefined && { rateBytes }),
   });
   if (!steered.ok) {
     done(commandError(steered));
     return;
   }
   const { epoch, parameters } = driver.view;
-  const { rebalancePaused, rebalanceRateBytes } = parameters;
-  done(null, { epoch, paused: rebalancePaused, rateBytes: rebalanceRateBytes });
+  done(null, { epoch, paused: parameters.rebalancePaused });
 }
 
 async function register(

@@ -72,18 +72,6 @@ export type AdminErrorCode =
   | 'ALWAYS_ADMIN'
   /** The request names things that exclude each other, such as `admin` and a prefix. */
   | 'AMBIGUOUS'
-  /** The token would have expired already. */
-  | 'BAD_EXPIRY'
-  /** The kind of namespace is unknown, or does not take one of the settings. */
-  | 'BAD_MODE'
-  /** The name cannot be that of a namespace or a user, or `default` was to be deleted. */
-  | 'BAD_NAME'
-  /** The prefix of a permission is too long. */
-  | 'BAD_PREFIX'
-  /** The number of copies is out of range. */
-  | 'BAD_REPLICAS'
-  /** The time to live exceeds 10 years. */
-  | 'BAD_TTL'
   /** The server has the only in-sync copy of a bucket. */
   | 'DATA_LOSS'
   /** The namespace exists with other settings. */

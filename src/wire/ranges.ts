@@ -466,7 +466,7 @@ const LEADER = {
   },
   ChangeNamespaceRequest: { name: NAME, maxBytes: NUMBER },
   DeleteNamespaceRequest: { name: NAME },
-  SteerRebalanceRequest: { rateBytes: NUMBER },
+  SteerRebalanceRequest: {},
   PreviewPlacementRequest: { added: whole(0, LIMITS.servers), without: SERVER_IDS },
   ListLeadersRequest: {
     id: ID_OR_NONE,

@@ -5,7 +5,6 @@ import { type Command, Option } from 'commander';
 
 import type { Bytes, KvsClient } from '../../client/index.js';
 import { badFile, Exit, type Failure, failureOf } from '../exit-code.js';
-import { exportHistory } from '../export-history.js';
 import type { Format } from '../files/file-kind.js';
 import { bytesField, count, plural, printable, size } from '../output.js';
 import { type Keys, keysIn } from '../keys.js';
@@ -52,14 +51,8 @@ export function addBulkCommands(program: Command, session: Session): void {
     .command('export')
     .description('print all records, in no particular order; `import` reads the output of -o json')
     .argument('[prefix]', 'only keys that begin with this text', '')
-    .option(
-      '--history',
-      'in an ordered namespace: print every transaction that is kept, then the keys that none ' +
-        'of them changed; to restore a history, use `backup`',
-    )
     .addHelpText('after', '\nExample:\n  $ kvs-client export navaid/ -o json > navaids.ndjson')
-    .action((prefix: string, { history = false }: { readonly history?: boolean }) =>
-      (history ? exportHistory : exportRecords)(session, session.key(prefix)),
+    .action((prefix: string) => exportRecords(session, session.key(prefix)),
     );
 }
 

@@ -13,7 +13,7 @@ import type {
   ViewChangeStatus,
 } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { gather, parseSize, wholeNumber } from '../options.js';
+import { gather, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
@@ -61,7 +61,7 @@ export function addRebalanceCommands(program: Command, session: Session): void {
 function addSteeringCommands(program: Command, session: Session): void {
   const rebalance = program
     .command('rebalance')
-    .description('show, limit or pause the data that moves between servers');
+    .description('show or pause the data that moves between servers');
   rebalance
     .command('status')
     .description('show what each server sends and receives, and what a move waits for')
@@ -78,28 +78,20 @@ function addSteeringCommands(program: Command, session: Session): void {
     .command('cancel')
     .description('undo the running view change: data that has moved moves back')
     .action(() => steer(session, { cancel: true }));
-  rebalance
-    .command('rate')
-    .description('limit what each server fetches per second; 0: as fast as clients allow')
-    .argument('<size>', 'such as 16MiB', parseSize)
-    .addHelpText('after', '\nExample:\n  $ kvs-client rebalance rate 16MiB')
-    .action((rateBytes: number) => steer(session, { rateBytes }));
 }
 
 async function steer(
   session: Session,
-  steering: { paused?: boolean; rateBytes?: number; cancel?: boolean },
+  steering: { paused?: boolean; cancel?: boolean },
 ): Promise<void> {
   await session.withClient(async (client) => {
     const before = steering.cancel === true ? await internals(client).status() : null;
     const cancelled = before?.viewChange?.phase === 'idle' ? '; nothing to cancel' : '; cancelled';
-    const { epoch, paused, rateBytes } = await client.admin.rebalance.steer(steering);
-    const rate =
-      rateBytes === 0 ? 'as fast as clients allow' : `${size(rateBytes)} per second and server`;
+    const { epoch, paused } = await client.admin.rebalance.steer(steering);
     const state = paused ? 'paused' : 'on';
     await session.output.result(
-      { epoch, paused, rate_bytes: rateBytes },
-      `rebalancing is ${state}, rate ${rate}${before === null ? '' : cancelled}`,
+      { epoch, paused },
+      `rebalancing is ${state}${before === null ? '' : cancelled}`,
     );
   });
 }

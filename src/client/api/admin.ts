@@ -177,7 +177,7 @@ export interface UserAdmin {
   revoke(name: string, permission: Permission, options?: CallOptions): Promise<Applied>;
   /**
    * Serves the user's requests to etcd's API from an ordered namespace instead of `etcd`. It grants
-   * no permission. Throws `NOT_FOUND`, or `BAD_MODE` if the namespace is not ordered.
+   * no permission. Throws `NOT_FOUND`, or `INVALID` if the namespace is not ordered.
    */
   bind(name: string, namespace: string, options?: CallOptions): Promise<Applied>;
   /** Serves the user's requests to etcd's API from the namespace `etcd` again. */
@@ -266,7 +266,7 @@ export interface Shard {
 
 /** The commands of `admin.rebalance`. */
 export interface RebalanceAdmin {
-  /** Pauses, resumes or cancels the move of data, or changes its rate. */
+  /** Pauses, resumes or cancels the move of data. */
   steer(steering: Steering, options?: CallOptions): Promise<Steered>;
   /** Returns what would move if servers joined or left. Changes nothing. */
   preview(servers: PreviewedServers, options?: CallOptions): Promise<Preview>;
@@ -276,8 +276,6 @@ export interface RebalanceAdmin {
 export interface Steering {
   /** True pauses the move, and false resumes it. */
   readonly paused?: boolean | undefined;
-  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
-  readonly rateBytes?: number | undefined;
   /** Returns to the placement before the running change. Moved data moves back. */
   readonly cancel?: boolean | undefined;
 }
@@ -286,8 +284,6 @@ export interface Steering {
 export interface Steered extends Applied {
   /** True if moves are paused now. */
   readonly paused: boolean;
-  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
-  readonly rateBytes: number;
 }
 
 /** The change that `RebalanceAdmin.preview` examines. */

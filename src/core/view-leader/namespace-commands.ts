@@ -45,23 +45,23 @@ export class NamespaceCommands {
   ): NamespaceAnswer {
     const { draft } = this;
     const badName = nameProblem(name);
-    if (badName !== '') return unchanged('BAD_NAME', badName);
+    if (badName !== '') return unchanged('INVALID', badName);
     if (mode !== Mode.Strong && mode !== Mode.Causal) {
-      return unchanged('BAD_MODE', 'the mode of a namespace is strong or causal');
+      return unchanged('INVALID', 'the mode of a namespace is strong or causal');
     }
     if (!(ttlMs >= 0 && ttlMs <= LIMITS.ttlMs)) {
-      return unchanged('BAD_TTL', 'values live for at most 10 years');
+      return unchanged('INVALID', 'values live for at most 10 years');
     }
     if (history !== null && (mode !== Mode.Strong || ttlMs > 0)) {
       const why =
         mode === Mode.Strong
           ? 'an ordered namespace takes no time to live, because its keys expire with leases'
           : 'an ordered namespace needs the mode strong';
-      return unchanged('BAD_MODE', why);
+      return unchanged('INVALID', why);
     }
     if (previous && (mode !== Mode.Strong || history !== null)) {
       const why = history === null ? 'a causal one cannot be watched' : 'an ordered one has them';
-      return unchanged('BAD_MODE', `only a hashed strong namespace logs previous values; ${why}`);
+      return unchanged('INVALID', `only a hashed strong namespace logs previous values; ${why}`);
     }
     const problem = this.objectionTo(replicas);
     if (problem !== null) return problem;
@@ -132,7 +132,7 @@ export class NamespaceCommands {
     if (present === null) return unchanged('NOT_FOUND', `there is no namespace ${name}`);
     if (present.number === 0) {
       return unchanged(
-        'BAD_NAME',
+        'INVALID',
         'the namespace default cannot be deleted; clear its keys instead',
       );
     }
@@ -169,7 +169,7 @@ export class NamespaceCommands {
   private objectionTo(replicas: number): OperatorRefusal | null {
     const { bucketCount, policy } = this.draft.parameters;
     if (!Number.isInteger(replicas) || replicas < 0 || replicas > LIMITS.replicas) {
-      return unchanged('BAD_REPLICAS', `a namespace has 1 to ${LIMITS.replicas} replicas`);
+      return unchanged('INVALID', `a namespace has 1 to ${LIMITS.replicas} replicas`);
     }
     if (replicas > 0 && policy === 'shards') {
       return unchanged(

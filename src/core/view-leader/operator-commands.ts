@@ -19,8 +19,6 @@ export type Steered = { readonly ok: true } | OperatorRefusal;
 /** What an operator may change in a running rebalance; what is absent stays. */
 export interface Steering {
   readonly paused?: boolean;
-  /** Bytes per second one server may fetch for a move; 0: as fast as clients allow. */
-  readonly rateBytes?: number;
   /** Returns to the table before the running view change. */
   readonly cancel?: boolean;
 }
@@ -147,24 +145,17 @@ export class OperatorCommands {
     return { ok: true, replicas: this.leader.change.missing() + this.leader.deferred() };
   }
 
-  steer({ paused, rateBytes, cancel = false }: Steering): Steered {
+  steer({ paused, cancel = false }: Steering): Steered {
     const { parameters } = this.draft;
     if (cancel && parameters.policy === 'shards') {
       const hint = 'ask for the former shards instead: shards reshard, or shards add-member';
       return cannot('NOT_WITH_SHARDS', `a change of shards is not taken back; ${hint}`);
     }
     const resumes = paused === false && parameters.rebalancePaused;
-    const changed = {
-      ...parameters,
-      rebalancePaused: paused ?? parameters.rebalancePaused,
-      rebalanceRateBytes: rateBytes ?? parameters.rebalanceRateBytes,
-    };
-    const said = [
-      paused === true && !parameters.rebalancePaused ? 'rebalance paused' : '',
-      resumes ? 'rebalance resumed' : '',
-      rateBytes === undefined ? '' : 'rebalance rate changed',
-    ].filter((text) => text !== '');
-    if (said.length > 0) this.draft.setParameters(changed, said.join('; '));
+    if (paused === !parameters.rebalancePaused) {
+      const reason = paused ? 'rebalance paused' : 'rebalance resumed';
+      this.draft.setParameters({ ...parameters, rebalancePaused: paused }, reason);
+    }
     if (cancel) this.cancel();
     // Plans again what was cancelled before.
     if (resumes) this.leader.plan();

@@ -89,7 +89,7 @@ export class UserCommands {
     const space = namespaceNamed(this.draft, namespace);
     if (space === undefined) return unchanged('NOT_FOUND', `there is no namespace ${namespace}`);
     if (space.history === undefined) {
-      return unchanged('BAD_MODE', `namespace ${namespace} is not ordered`);
+      return unchanged('INVALID', `namespace ${namespace} is not ordered`);
     }
     return this.change({ ...user, bound: namespace }, `${name} is bound to namespace ${namespace}`);
   }
@@ -108,7 +108,7 @@ export class UserCommands {
     if (user.tokens.some((one) => one.hash === hash)) return DONE;
     const token = { hash, expiresMs };
     if (isExpired(token, wallMs)) {
-      return unchanged('BAD_EXPIRY', 'the token would have expired already');
+      return unchanged('INVALID', 'the token would have expired already');
     }
     const valid = user.tokens.filter((one) => !isExpired(one, wallMs));
     if (valid.length >= LIMITS.tokens) {
@@ -188,7 +188,7 @@ export class UserCommands {
     if (!read && !write) return unchanged('NO_RIGHT', 'a permission is to read, to write or both');
     if (prefix.length > LIMITS.grantPrefixBytes) {
       const most = LIMITS.grantPrefixBytes;
-      return unchanged('BAD_PREFIX', `the prefix of a permission has at most ${most} bytes`);
+      return unchanged('INVALID', `the prefix of a permission has at most ${most} bytes`);
     }
     const space = namespaceNamed(this.draft, name);
     if (name !== '' && space === undefined) {
@@ -252,7 +252,7 @@ function isSame(left: Grant, right: Grant): boolean {
 
 function badName(name: string): OperatorRefusal {
   const accepted = `1 to ${LIMITS.userNameBytes} of A-Z, a-z, 0-9, '.', '_', '@' and '-'`;
-  return unchanged('BAD_NAME', `${JSON.stringify(name)} cannot name a user: ${accepted}`);
+  return unchanged('INVALID', `${JSON.stringify(name)} cannot name a user: ${accepted}`);
 }
 
 function alwaysAdmin(): OperatorRefusal {

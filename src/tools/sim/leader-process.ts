@@ -229,6 +229,10 @@ export class LeaderProcess implements ElectionOutbox {
     });
   }
 
+  setRate(rebalanceRateBytes: number): void {
+    this.insist(({ clusterSettings }) => clusterSettings.change({ rebalanceRateBytes }, false));
+  }
+
   steer(steering: Steering): void {
     this.insist(({ operator }) => operator.steer(steering));
   }

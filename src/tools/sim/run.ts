@@ -448,7 +448,7 @@ class Run {
     faults.end();
     this.healing = true;
     if (this.ordered !== null) {
-      world.leader.steer({ rateBytes: 0 });
+      world.leader.setRate(0);
       world.pageRecords = LARGE_PAGE;
     }
     this.awaitRightClock();

@@ -204,5 +204,5 @@ test('a quota can change, and creating the namespace again without one keeps it'
   expect(namespaces.setQuota('carts', 0)).not.toHaveProperty('namespace.maxBytes');
   expect(namespaces.setQuota('absent', 1)).toMatchObject({ code: 'NOT_FOUND' });
   expect(namespaces.setQuota('default', 1).ok).toBe(true);
-  expect(namespaces.delete('default')).toMatchObject({ code: 'BAD_NAME' });
+  expect(namespaces.delete('default')).toMatchObject({ code: 'INVALID' });
 });

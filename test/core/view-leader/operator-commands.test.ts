@@ -103,7 +103,8 @@ describe('a server that was given up', () => {
 describe('a rebalance', () => {
   test('that is paused says so; the rate that an operator set outlives the view leader', () => {
     const harness = founded(3);
-    harness.operator.steer({ paused: true, rateBytes: 5 });
+    harness.operator.steer({ paused: true });
+    harness.leader.clusterSettings.change({ rebalanceRateBytes: 5 }, false);
     harness.register(4);
     harness.pass(1000);
     const { viewChange } = harness.leader.status(harness.now);

@@ -89,12 +89,12 @@ describe('permissions', () => {
     const { leader } = founded(1);
     const { users } = leader;
     for (const name of ['', 'a b', 'ä', 'a'.repeat(65)]) {
-      expect(users.grant(name, access())).toMatchObject({ code: 'BAD_NAME' });
-      expect(users.createToken(name, HASH, 0, 0)).toMatchObject({ code: 'BAD_NAME' });
+      expect(users.grant(name, access())).toMatchObject({ code: 'INVALID' });
+      expect(users.createToken(name, HASH, 0, 0)).toMatchObject({ code: 'INVALID' });
     }
     expect(users.grant('ann', access({ read: false }))).toMatchObject({ code: 'NO_RIGHT' });
     const long = 'a'.repeat(LIMITS.grantPrefixBytes + 1);
-    expect(users.grant('ann', access({ prefix: long }))).toMatchObject({ code: 'BAD_PREFIX' });
+    expect(users.grant('ann', access({ prefix: long }))).toMatchObject({ code: 'INVALID' });
     for (let at = 0; at < LIMITS.grants; at += 1) {
       expect(users.grant('ann', access({ prefix: `${at}` }))).toEqual(DONE);
     }
@@ -162,7 +162,7 @@ describe('a token', () => {
     const ended = run(harness, (all) => all.revokeToken('ann', null));
     expect(ended.users.get('ann')).toMatchObject({ tokens: [], grants: [{ prefix: '' }] });
     expect(users.revokeToken('ann', null)).toMatchObject({ code: 'NOT_FOUND' });
-    expect(users.createToken('ann', HASH, 1000, 1000)).toMatchObject({ code: 'BAD_EXPIRY' });
+    expect(users.createToken('ann', HASH, 1000, 1000)).toMatchObject({ code: 'INVALID' });
   });
 
   test('is refused beyond the limit, toward which expired ones do not count', () => {
@@ -187,7 +187,7 @@ describe('a token', () => {
 test('a user is bound only to an ordered namespace, and stays so when that is deleted', () => {
   const { users, namespaces } = founded(1).leader;
   expect(users.bind('ann', 'store')).toMatchObject({ code: 'NOT_FOUND' });
-  expect(users.bind('ann', 'default')).toMatchObject({ code: 'BAD_MODE' });
+  expect(users.bind('ann', 'default')).toMatchObject({ code: 'INVALID' });
   namespaces.create('store', Mode.Strong, 0, 0, { ms: 1000, bytes: 1000 });
   expect(users.bind('ann', 'store')).toEqual(DONE);
   namespaces.delete('store');

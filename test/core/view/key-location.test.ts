@@ -97,8 +97,8 @@ describe('namespaces with a number of replicas of their own', () => {
   test('are refused where they cannot be', () => {
     const create = (harness: LeaderHarness, replicas: number): unknown =>
       harness.leader.namespaces.create('n', Strong, 0, replicas);
-    expect(create(founded(3), 17)).toMatchObject({ code: 'BAD_REPLICAS' });
-    expect(create(founded(3), 1.5)).toMatchObject({ code: 'BAD_REPLICAS' });
+    expect(create(founded(3), 17)).toMatchObject({ code: 'INVALID' });
+    expect(create(founded(3), 1.5)).toMatchObject({ code: 'INVALID' });
     const shards = new LeaderHarness(null, { policy: 'shards', shardCount: 1 });
     expect(create(shards, 2)).toMatchObject({ code: 'NOT_WITH_SHARDS' });
     const full = new LeaderHarness(null, { bucketCount: 20_000 });

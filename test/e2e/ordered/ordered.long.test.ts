@@ -259,7 +259,7 @@ test('a reader may read and watch its keys, and a writer may write them', async 
   expect(results).toMatchObject([[{ version: 2, value: Buffer.alloc(0) }]]);
 });
 
-test('a backup and an export have the history', async () => {
+test('a backup has the history', async () => {
   const { cluster, config, namespace } = await orderedIn(await startCluster(3));
   const lease = await config.lease(60_000, { id: -(2n ** 63n) });
   expect(await codeOf(config.lease(1000, { id: lease.id }))).toBe('LEASE_EXISTS');
@@ -274,25 +274,19 @@ test('a backup and an export have the history', async () => {
   });
   await config.delete('gone');
   await config.compact(3);
-  const exporting = ['--namespace', namespace, 'export', '--history', '-o', 'json'];
-  const { stdout } = await cluster.client(exporting);
-  const lines = String(stdout).trimEnd().split('\n');
-  const a = { key: 'a', value: 'new', previous: 'old', created: '3', writes: '2' };
-  expect(lines.map((line) => JSON.parse(line) as unknown)).toMatchObject([
-    { kind: 'change', version: '4', changes: [a, {}, {}] },
-    { kind: 'change', version: '5', changes: [{ type: 'delete', key: 'gone' }] },
-    { kind: 'unchanged', version: '2', changes: [{ key: 'service', lease: String(lease.id) }] },
-  ]);
   const file = join(temporaryDirectory(), 'all.kvs');
   expect(await cluster.client(['backup', file])).toMatchObject({ code: 0 });
   await lease.revoke();
 
   const other = await startCluster(1);
   expect(await other.client(['restore', file])).toMatchObject({ code: 0 });
-  expect(await other.client(exporting)).toMatchObject({ code: 0, stdout });
   const restored = (await clientOf(other)).namespace(namespace, { kind: 'ordered' });
   const first = await restored.watch({}, { after: 2 });
   expect((await first.next()).value?.changes).toMatchObject([{ value: Buffer.from('old') }]);
+  const replaced = { value: Buffer.from('new'), version: 4 };
+  expect((await first.next()).value?.changes).toMatchObject([replaced, {}, {}]);
+  const deleted = { key: Buffer.from('gone'), deleted: true };
+  expect((await first.next()).value?.changes).toMatchObject([deleted]);
   await first.return?.();
   const { held } = (await restored.inspectLease(lease.id, { withKeys: true }))!;
   expect(held).toEqual([Buffer.from('service')]);

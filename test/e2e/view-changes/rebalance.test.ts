@@ -46,7 +46,7 @@ describe('kvs-client', () => {
     const paused = await told('rebalance', 'status');
     expect(paused).toMatchObject({ phase: 'moving', paused: true, moved: 0, eta: null });
     expect(paused['waits_for']).toMatch(/paused: \d+ buckets stay/);
-    expect(await told('rebalance', 'rate', '0')).toMatchObject({ rate_bytes: 0 });
+    await told('settings', 'set', 'rebalance-rate=0');
     expect(await told('rebalance', 'resume')).toMatchObject({ paused: false });
     const done = await cluster.settled(4);
     expect(done.viewChange?.replicasMoved).toBe(share);

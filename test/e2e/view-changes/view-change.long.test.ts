@@ -46,7 +46,7 @@ describe('kvs-client view change', () => {
     expect(done).toMatchObject({ moved, least_possible, records });
     expect(await told('status')).toMatchObject({ servers: 4, view_change: { phase: 'idle' } });
 
-    expect(await told('rebalance', 'rate', '64KiB')).toMatchObject({ rate_bytes: 65_536 });
+    await told('settings', 'set', 'rebalance-rate=64KiB');
     const all = addresses.join(',');
     const { planned } = await told('view', 'change', '--servers', all, '--no-wait');
     expect(planned).toBeGreaterThanOrEqual(1024);
@@ -54,7 +54,7 @@ describe('kvs-client view change', () => {
       return viewChange?.phase === 'moving' && viewChange.replicasMoved > 0;
     });
     await told('rebalance', 'cancel');
-    await told('rebalance', 'rate', '0');
+    await told('settings', 'set', 'rebalance-rate=0');
     const back = await cluster.waitForStatus('the old table', 30_000, ({ viewChange }) => {
       return viewChange?.phase === 'idle';
     });

@@ -244,7 +244,7 @@ test('challenges between the writes of epochs lose none, and end no tenure', () 
     if (challenge.stamp !== record.stamp) {
       leaders.store.write(standby.node, { version, record: challenge }, String, String);
     }
-    leader.steer({ rateBytes: 1000 + round });
+    leader.setRate(1000 + round);
     weather.pass(100);
   }
   weather.pass(2000);
@@ -306,13 +306,13 @@ describe('a store that has lost epochs', () => {
       const { world } = weather;
       const { leaders } = world;
       const old = leaders.store.found;
-      world.leader.steer({ rateBytes: 1000 });
+      world.leader.setRate(1000);
       weather.pass(1000);
       const { view } = world;
       if (how.endsWith('dead')) for (const one of leaders.all) one.crash();
       leaders.store.restore(how === 'emptied' ? { version: null, record: NO_RECORD } : old);
       world.restartLeader();
-      world.leader.steer({ rateBytes: 2000 });
+      world.leader.setRate(2000);
       expect(weather.pass(5000).longest).toBeLessThan(100);
       expect(leaders.store.found.record.loss).not.toBe('');
       expect(leaders.all.map(({ tenure }) => tenure)).toEqual([null, null, null]);

@@ -203,7 +203,8 @@ const steerRebalance: Injector = (world, random) => {
     return 'cancel the rebalance';
   }
   const rateBytes = random.pick([0, 2_000, 50_000]);
-  world.leader.steer({ paused: true, rateBytes });
+  world.leader.steer({ paused: true });
+  world.leader.setRate(rateBytes);
   world.clock.after(forMs, () => world.leader.steer({ paused: false }));
   return `pause the rebalance for ${forMs} ms, then ${rateBytes} bytes a second`;
 };

@@ -118,7 +118,7 @@ async function restartProposedLearner(world: World, victim: Host): Promise<Lasti
 async function leaveBehind(world: World, victim: Host): Promise<LastingFault> {
   const { clock, network, leader, leaders, settings } = world;
   network.cut(leader.node, victim.node);
-  leader.steer({ rateBytes: 1_000_000 });
+  leader.setRate(1_000_000);
   await clock.pass(settings.leader.downAfterMs / 2);
   for (const process of leaders.all) process.crash();
   network.calm();
@@ -131,7 +131,7 @@ function makeEpochs({ leader, clock, settings }: World): () => void {
   let continues = true;
   const next = (rateBytes: number): void => {
     if (!continues) return;
-    leader.steer({ rateBytes });
+    leader.setRate(rateBytes);
     clock.after(settings.view.leaseMs, () => next(rateBytes + 1));
   };
   next(1_000_000);

@@ -45,7 +45,7 @@ export async function beginLeaderless(
     world.restartLeader();
     world.leader.drain(disk.id, true);
   };
-  leader.steer({ rateBytes: 0 });
+  leader.setRate(0);
   onBegin();
   // Counts all epochs, or only those in which logs end.
   const isAimed = random.chance(0.5);

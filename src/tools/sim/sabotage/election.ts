@@ -10,7 +10,7 @@ function withEpochs(fault: Injector): Injector {
   return (world, random, defer) => {
     const { leader, clock } = world;
     for (let at = 1; at <= 100; at += 1) {
-      clock.after(20 * at, () => leader.steer({ rateBytes: 1_000_000 + at }));
+      clock.after(20 * at, () => leader.setRate(1_000_000 + at));
     }
     return fault(world, random, defer);
   };
