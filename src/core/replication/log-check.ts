@@ -42,6 +42,8 @@ export interface LogEnd {
  *   received an outcome.
  * - A secondary fetches from its primary what is committed or may have been acknowledged. The
  *   primary discards the replica's former acknowledgements. It probes a learner.
+ * - The primary of an older view may be deposed. So until the view leader has registered it, a
+ *   secondary also waits for the other secondaries, which answer only if they have no newer row.
  *
  * If the entries are no longer in the other log, the replica leaves the set and is copied again.
  */
@@ -116,9 +118,9 @@ export class LogCheck {
     const [source, best] = this.best;
     // An answer that brings nothing new is not followed by a request, or requests would multiply.
     if (best.isTruncated || this.mayLackRecords) this.giveUp(source);
-    else if (best.run === null) {
+    else if (best.run === null || from !== source) {
       if (wasWaiting) this.ask();
-    } else if (from === source) {
+    } else {
       const before = this.after;
       this.take(source, best.run, best.last);
       if (this.isDone) return true;
@@ -150,7 +152,7 @@ export class LogCheck {
 
   private get asked(): Ordinal[] {
     const { host, row } = this;
-    if (!this.leads) return row.replicas.slice(0, 1);
+    if (!this.leads && (host.isKnown || this.isLearner)) return row.replicas.slice(0, 1);
     if (this.isAlone) {
       // The learners were replicas when this server died. Each may have all acknowledged writes.
       // One that is removed or replaced may stay in the target until the next plan.
@@ -211,10 +213,12 @@ export class LogCheck {
     this.sentMs = host.now;
     const { last, lastBallot } = endOf(state);
     for (const server of this.asked) {
+      const isFetching = !this.leads && this.tails.has(server);
+      // Each request makes the primary send its entries again.
+      if (isFetching && (this.isWaiting || server !== this.row.replicas[0])) continue;
       const after = server === source ? this.after : state.commitPoint;
       // A secondary needs the entries of its primary also if its own log seems more complete.
-      const isShort = !this.leads && this.tails.has(server) && !this.isWaiting;
-      const end = isShort ? { last: after, lastBallot: 0 } : { last, lastBallot };
+      const end = isFetching ? { last: after, lastBallot: 0 } : { last, lastBallot };
       host.send(server, {
         type: 'tailRequest',
         log: state.id,

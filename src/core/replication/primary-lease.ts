@@ -36,7 +36,7 @@ export class PrimaryLease {
 
   constructor(
     /** Start of this process. The grace of beacons answered before counts from here. */
-    private readonly startedMs: number,
+    readonly startedMs: number,
   ) {}
 
   /** Records that beacons are sent now. */

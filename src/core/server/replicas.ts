@@ -419,9 +419,11 @@ export class Replicas {
       return;
     }
     const replica = this.byLog.get(log);
+    // Another secondary needs only the confirmation that there is no newer row here.
+    const isSecondary = row.replicas.indexOf(from) > 0;
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
-    else if (row.replicas[0] !== from) return;
-    else if (replica === undefined || replica.state.isPartial)
+    else if (row.replicas[0] !== from && !isSecondary) return;
+    else if (isSecondary || replica === undefined || replica.state.isPartial)
       host.send(from, {
         type: 'tail',
         log,
@@ -458,6 +460,11 @@ export class Replicas {
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
     return Array.from(new Set(logs));
+  }
+
+  /** True while the check of a log is running, also that of a learner. */
+  get isComparing(): boolean {
+    return this.checking.size > 0;
   }
 
   private onVerified(replica: Replica): void {

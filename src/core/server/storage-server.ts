@@ -694,7 +694,7 @@ export class StorageServer implements ReplicationContext {
         }
         this.lease.beacon(from, message.epoch, this.now);
         if (message.isLate) this.throttle.onLate();
-        this.send(from, this.beacons.answerTo(message));
+        if (this.mayGrantLease(message.epoch)) this.send(from, this.beacons.answerTo(message));
         this.views.onEpoch(from, message.epoch);
         break;
       case 'beaconAnswer':
@@ -761,6 +761,17 @@ export class StorageServer implements ReplicationContext {
         this.views.onView(from, message);
         break;
     }
+  }
+
+  /**
+   * False while an answer to a beacon of this epoch could renew the lease of a primary that an older
+   * disk does not know to be deposed. After a grace, such a lease needs answers that all other
+   * replicas gave since this start, which prove the same as `LogCheck`: none has a newer row.
+   */
+  private mayGrantLease(epoch: Epoch): boolean {
+    const { view, lease, replicas } = this;
+    if (this.isKnown || this.now >= lease.startedMs + view.parameters.graceMs) return true;
+    return epoch <= view.epoch && !replicas.isComparing;
   }
 
   /** Records damage. The failed step has changed nothing, because it reads before it writes. */

@@ -205,6 +205,57 @@ describe('a server that starts again', () => {
   });
 });
 
+describe('a secondary that the view leader has not registered', () => {
+  const DEPOSING = viewOf(2, rowOf(2, [2, 3], ALL), ALL);
+
+  /** Server 2 succeeds server 1, writes, and starts from a disk on which it still follows it. */
+  function besideDeposed(): Cluster {
+    const cluster = three();
+    cluster.run(1, cluster.set('k', 'old'));
+    const older = [...cluster.node(2).log];
+    // The last answer of server 3 is still valid when server 2 is back.
+    cluster.lost = ({ from, to }) => from + to === 3;
+    cluster.pass(1000);
+    cluster.lost = ({ from, to }) => from === 1 || to === 1;
+    cluster.adopt(DEPOSING, [2, 3]);
+    cluster.pass(40);
+    expect(cluster.run(2, cluster.set('k', 'new'))?.code).toBe(Code.Ok);
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.node(2).log = older;
+    cluster.restart(2, 2);
+    return cluster;
+  }
+
+  test('does not count a comparison with a deposed primary', () => {
+    const cluster = besideDeposed();
+    cluster.pass(3000);
+    cluster.lost = () => false;
+    cluster.adopt(DEPOSING);
+    cluster.pass(3000);
+    expect(text(cluster.run(2, cluster.get('k')))).toBe('new');
+  });
+
+  test('does not renew the lease of a deposed primary', () => {
+    const cluster = besideDeposed();
+    const read = cluster.submit(1, cluster.get('k'));
+    cluster.pass(3000);
+    expect(text(cluster.results.get(read))).toBeNull();
+  });
+
+  test.each(['the other secondary', 'the view leader'])('acknowledges once %s answers', (who) => {
+    const cluster = three();
+    cluster.lost = ({ from, to }) => from + to === 5;
+    cluster.restart(2, 2);
+    const write = cluster.submit(1, cluster.set('k', 'v'));
+    cluster.pass(1000);
+    expect(cluster.results.get(write)).toBeUndefined();
+    if (who === 'the view leader') cluster.register();
+    else cluster.lost = () => false;
+    cluster.pass(3000);
+    expect(cluster.results.get(write)?.code).toBe(Code.Ok);
+  });
+});
+
 describe('a write', () => {
   test('is not acknowledged by fewer replicas than it needs', () => {
     const cluster = three();

@@ -3,7 +3,7 @@ import type { Key } from '../../../core/common/ids.js';
 import { causalHalf } from '../../../core/protocol/causal-record.js';
 import { CLIENT_FAULTS } from './client-faults.js';
 import { CLOCK_FAULTS, restartPrimary } from './clock-faults.js';
-import { cutPower, DISK_FAULTS } from './disk-faults.js';
+import { cutPower, DISK_FAULTS, restoreBesideDeposed } from './disk-faults.js';
 import { ELECTION_FAULTS } from './election-faults.js';
 import { EmptyLeader } from './empty-leader.js';
 import { cutGroups, type Injector } from './injector.js';
@@ -387,6 +387,7 @@ const COMBINED = [
   disturbRegrouping,
   ...ELECTION_FAULTS,
   retireServer,
+  restoreBesideDeposed,
 ];
 
 /** Every kind of fault that a run may draw. */
@@ -404,7 +405,7 @@ export const FAULT_KINDS: readonly string[] = [
 ].map((name) => `fault ${name}`);
 
 /** `whenOthersHoldAll` leaves these out once ordered clients or watchers have their namespaces. */
-export const LYING_DISK_KINDS = [...DISK_FAULTS, cutPower].map(({ name }) => `fault ${name}`);
+export const LYING_DISK_KINDS = [...DISK_FAULTS, cutPower, restoreBesideDeposed].map(({ name }) => `fault ${name}`);
 
 const RESTART_EVERY_MS = 400;
 

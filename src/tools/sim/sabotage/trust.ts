@@ -8,6 +8,7 @@ import {
   crashAfterCheck,
   cutPowerOfTwo,
   DISK_FAULTS,
+  restoreBesideDeposed,
   restoreLoneCopy,
 } from '../faults/disk-faults.js';
 import { changeView, crashOne } from '../faults/faults.js';
@@ -55,6 +56,23 @@ export const TRUST: readonly Sabotage[] = [
     settings: onePair,
     faults: [restoreLoneCopy],
     install: () => wrapGetter(StorageServer.prototype, 'isKnown', () => true),
+  },
+  {
+    name: 'trust-deposed-primary',
+    breaks: 'D2: a secondary with an older disk compares its log with a deposed primary only',
+    settings: replicated((drawn) => ({
+      servers: 3,
+      joinsLater: 0,
+      faultEveryMs: 4_000,
+      chaosMs: 15_000,
+      view: { ...onePair(drawn).view, replicaCount: 3 },
+      leader: onePair(drawn).leader,
+    })),
+    faults: [restoreBesideDeposed],
+    install: () =>
+      wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
+        self['leads'] ? original() : self.row.replicas.slice(0, 1),
+      ),
   },
   {
     name: 'take-out-one-by-one',
