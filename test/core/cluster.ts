@@ -148,6 +148,8 @@ export class Node implements Outbox {
   stuck = false;
   /** The log keeps no entries for others. */
   forgets = false;
+  /** Most entries that a read of the log returns. */
+  entriesPerRead = Infinity;
   /** Parts of snapshots, by the id and each of their buckets. */
   readonly kept = new Map<string, MapStore>();
   /** Work that ends when the test lets it: flushed, scanned, ingested. */
@@ -282,6 +284,7 @@ export class Node implements Outbox {
       const newest = new Map(allEntriesIn(this.log, log).map((one) => [one.sequence, one]));
       const entries: Entry[] = [];
       for (let at = from; newest.has(at); at += 1) entries.push(newest.get(at)!);
+      entries.splice(this.entriesPerRead);
       const isGone = this.forgets || (entries.length === 0 && newest.size > 0);
       return { type: 'logRead', token, entries: isGone ? null : entries };
     });

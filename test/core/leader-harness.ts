@@ -76,6 +76,8 @@ export class LeaderHarness implements LeaderOutbox {
   /** Likewise for `Heartbeat.unproven`. */
   unproven: (server: number) => number[] = () => [];
   readonly handsOverTo = new Map<number, number[]>();
+  /** Size of the records on each server. */
+  readonly bytes = new Map<number, number>();
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
   /** Logs that cannot begin, because a transaction in a former log is in doubt. */
@@ -163,6 +165,7 @@ export class LeaderHarness implements LeaderOutbox {
       copies: this.copies.get(server) ?? [],
       heard: this.heard.get(server) ?? [],
       isFull: this.full.has(server),
+      bytes: this.bytes.get(server) ?? 0,
       isBusy: this.busy.has(server),
       stall: this.stalls.get(server) ?? null,
       lateMs: this.lateMs.get(server) ?? 0,

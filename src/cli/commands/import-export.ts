@@ -52,8 +52,7 @@ export function addBulkCommands(program: Command, session: Session): void {
     .description('print all records, in no particular order; `import` reads the output of -o json')
     .argument('[prefix]', 'only keys that begin with this text', '')
     .addHelpText('after', '\nExample:\n  $ kvs-client export navaid/ -o json > navaids.ndjson')
-    .action((prefix: string) => exportRecords(session, session.key(prefix)),
-    );
+    .action((prefix: string) => exportRecords(session, session.key(prefix)));
 }
 
 async function importFile(session: Session, file: string, options: ImportOptions): Promise<void> {

@@ -1,11 +1,10 @@
+import { CHUNKS_WHILE_FULL } from '../common/full-disks.js';
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { CausalChange } from '../protocol/causal-change.js';
 import { recordWireBytes, type CausalRecord, isLost } from '../protocol/causal-record.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { CausalBucket } from './bucket.js';
 
-/** Budget of a full disk for values, and again for tombstones, in multiples of `chunkBytes`. */
-const CHUNKS_WHILE_FULL = 64;
 /** Estimated size of a tombstone without its key. */
 const TOMBSTONE_BYTES = 128;
 /** Pause after a comparison that left values out, before the next one with the same server. */

@@ -1,13 +1,19 @@
 import type { Ordinal } from './ids.js';
 
+/** What a full disk still takes from another server, in multiples of `chunkBytes`. */
+export const CHUNKS_WHILE_FULL = 64;
+
 /** Servers whose disks have no room for more data: this one, and those that answer its beacons. */
 export class FullDisks {
-  private readonly full = new Set<Ordinal>();
+  /** With the bytes that each was allowed since it became full. */
+  private readonly full = new Map<Ordinal, number>();
   private readonly short = new Set<Ordinal>();
+
+  constructor(private readonly host: { readonly settings: { readonly chunkBytes: number } }) {}
 
   /** `server` has reported the state of its own disk. */
   note(server: Ordinal, isFull: boolean, isShort = isFull): void {
-    if (isFull) this.full.add(server);
+    if (isFull) this.full.set(server, this.full.get(server) ?? 0);
     else this.full.delete(server);
     if (isShort) this.short.add(server);
     else this.short.delete(server);
@@ -20,6 +26,23 @@ export class FullDisks {
 
   isFull(server: Ordinal): boolean {
     return this.full.has(server);
+  }
+
+  /**
+   * True if the server may store data that it has missed, which is then counted. A full disk has a
+   * small budget, so that a server that only restarted can return. The last message may exceed it.
+   */
+  admits(server: Ordinal, bytes: number): boolean {
+    const spentBytes = this.full.get(server);
+    if (spentBytes === undefined || bytes === 0) return true;
+    if (this.isClosed(server)) return false;
+    this.full.set(server, spentBytes + bytes);
+    return true;
+  }
+
+  /** True if the disk is full, and the budget of `admits` is spent. */
+  isClosed(server: Ordinal): boolean {
+    return (this.full.get(server) ?? 0) >= CHUNKS_WHILE_FULL * this.host.settings.chunkBytes;
   }
 
   get isAnyFull(): boolean {

@@ -467,7 +467,9 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 
 /** Returns the values that a request may add to the namespace. */
 export function putsOf(request: OrderedRequest): Pick<KeyVersion, 'key' | 'value'>[] {
-  if (request.type === 'restore') return versionsOf(request);
+  if (request.type === 'restore') {
+    return [...versionsOf(request), ...request.leases.map(() => ({ key: '', value: NO_BYTES }))];
+  }
   if (request.type !== 'transact') return [];
   return writesIn(stepsIn(request));
 }

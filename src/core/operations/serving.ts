@@ -456,6 +456,7 @@ export class Serving {
   onCommitted(entry: Entry): void {
     const { kind, sequence } = entry;
     if (entry.client !== '') this.pending.remove(entry);
+    this.host.quotas.release(entry);
     this.newClients.onCommitted(entry.client);
     // These may delete a key. A count that is too high only costs a getr another round.
     const { Delete, Resolve, Commit } = EntryKind;
@@ -581,6 +582,8 @@ export class Serving {
     this.coordinator.end();
     this.ordered.end();
     this.feed.end();
+    const { prepared, commitPoint, last } = this.primary.state;
+    for (const entry of prepared.range(commitPoint + 1, last)) this.host.quotas.release(entry);
   }
 
   /**
@@ -611,6 +614,7 @@ export class Serving {
     entry.replaced = this.replaced.forEntry(kind, key, transaction);
     checkSize(entry);
     this.replaced.onLogged(entry);
+    this.host.quotas.onLogged(entry);
     if (client !== '') this.newClients.onLogged(client);
     if (request instanceof Operation && keepsValue(request)) {
       const { keptValues } = this;

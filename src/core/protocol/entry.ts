@@ -128,6 +128,12 @@ export function entryBytes({ key, value, transaction, replaced }: Entry): number
   return transaction === null ? bytes : bytes + sizeOf(transaction.writes);
 }
 
+/** Bytes of the keys and values that the entries store. Deletes count as 0. */
+export function addedBytes(entries: readonly Entry[]): number {
+  const writes = entries.flatMap((entry) => entry.transaction?.writes ?? [entry]);
+  return sizeOf(writes.filter(({ value }) => value !== null));
+}
+
 /** Most bytes that the encoding adds to the key and the value of a write or a replaced record. */
 const FRAMING_BYTES = 24;
 

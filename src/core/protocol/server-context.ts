@@ -1,4 +1,5 @@
 import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
+import type { Entry } from './entry.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
@@ -98,6 +99,9 @@ export interface ServerContext {
   readonly quotas: {
     /** Call before a new write is logged. Returns false if the write was refused, or waits. */
     admits(request: number, operation: Operation): boolean;
+    /** Reserves what a new entry of a primary stores, until `release`. */
+    onLogged(entry: Entry): void;
+    release(entry: Entry): void;
     /** Call when a write to the key is applied whose request another server has admitted. */
     onWritten(key: Key): void;
     isFull(namespace: number, part?: number): boolean;

@@ -1,5 +1,5 @@
 import { assert } from '../common/assert.js';
-import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
+import { addedBytes, type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
@@ -78,7 +78,8 @@ export class CatchUpSender {
     follower.sentMs = -Infinity;
     // A learner that is down would keep a permit from other transfers.
     if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
-    if (primary.isEnding) return;
+    follower.needsSpace &&= host.room.isClosed(follower.ordinal);
+    if (primary.isEnding || follower.needsSpace) return;
     follower.permit = host.throttle.begin();
     // Commits wait for a counted learner, and other catch-ups may hold all permits.
     if (!follower.permit && !follower.counted) return;
@@ -90,6 +91,15 @@ export class CatchUpSender {
       log: primary.state.id,
       ballot: primary.ballot,
     });
+  }
+
+  /**
+   * True if the learner's disk takes the entries, which the caller then sends. For a counted
+   * learner, the writes themselves are refused instead.
+   */
+  fits({ counted, ordinal }: FollowerProgress, run: EntryRun): boolean {
+    const { room } = this.host;
+    return counted || !room.isFull(ordinal) || room.admits(ordinal, addedBytes(run.entries));
   }
 
   /** Aborts the catch-up of this follower. */
@@ -363,14 +373,24 @@ export class CatchUpSender {
       }
       const { commitPoint } = primary.state;
       const committed = entries.filter((entry) => entry.sequence <= commitPoint);
-      if (committed.length === 0) return;
-      primary.sendEntries(follower, EntryRun.of(committed), false);
+      if (committed.length === 0 || !this.sendCommitted(follower, committed)) return;
       const at = tail.entries.findIndex(({ sequence }) => sequence === follower.next);
-      if (at >= 0) primary.sendEntries(follower, EntryRun.of(tail.entries.slice(at)), false);
+      if (at >= 0) this.sendCommitted(follower, tail.entries.slice(at));
       this.advance(follower);
     });
     if (isUnchecked) host.outbox.readLog(token, primary.state.id, next - 1, 1);
     else host.outbox.readLog(token, primary.state.id, next, LOG_READ_BYTES);
+  }
+
+  /** Returns false if the entries do not fit. The catch-up then waits for free space. */
+  private sendCommitted(follower: FollowerProgress, entries: Entry[]): boolean {
+    const run = EntryRun.of(entries);
+    const fits = this.fits(follower, run);
+    // Without the commit point, the learner could not truncate its log beyond its last entries.
+    this.primary.sendEntries(follower, fits ? run : null, false);
+    follower.needsSpace = !fits;
+    if (!fits) this.probe(follower);
+    return fits;
   }
 
   private beginSnapshot(follower: FollowerProgress, transfer: number): void {

@@ -49,6 +49,8 @@ export class FollowerProgress {
   reading = false;
   /** True when the log no longer has the entries that the follower lacks. */
   needsSnapshot = false;
+  /** True when the learner's disk is too full for its next entries. */
+  needsSpace = false;
   /** Transfer number under which the learner accepts a snapshot, or 0. */
   snapshotUnder = 0;
   transfer: Transfer | null = null;

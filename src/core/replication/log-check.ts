@@ -1,4 +1,5 @@
 import type { ReplicaState } from './replica-state.js';
+import { addedBytes } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import type { ReplicationContext } from './replication-context.js';
 import {
@@ -45,7 +46,8 @@ export interface LogEnd {
  * - The primary of an older view may be deposed. So until the view leader has registered it, a
  *   secondary also waits for the other secondaries, which answer only if they have no newer row.
  *
- * If the entries are no longer in the other log, the replica leaves the set and is copied again.
+ * If the entries are no longer in the other log, or do not fit on the disk, the replica leaves the
+ * set and is copied again.
  */
 export class LogCheck {
   private readonly tails = new Map<Ordinal, Tail>();
@@ -120,6 +122,8 @@ export class LogCheck {
     if (best.isTruncated || this.mayLackRecords) this.giveUp(source);
     else if (best.run === null || from !== source) {
       if (wasWaiting) this.ask();
+    } else if (this.leads && !this.host.room.admits(this.host.self, addedBytes(best.run.entries))) {
+      this.giveUp(source);
     } else {
       const before = this.after;
       this.take(source, best.run, best.last);
@@ -242,7 +246,7 @@ export class LogCheck {
     host.outbox.persist({ type: 'cut', log: state.id, sequence: last });
   }
 
-  /** Asks the view leader to remove this primary, because no log has the missing entries. */
+  /** Asks the view leader to remove this primary, because it cannot get the missing entries. */
   private giveUp(source: Ordinal): void {
     const { state, host, row } = this;
     if (!this.leads) return;
@@ -260,7 +264,7 @@ export function endOf(state: ReplicaState): LogEnd {
 
 /**
  * Answers the request of a restarted replica. `end` is the last entry that it must have.
- * `onTruncated` is called if our log no longer has the entries that it lacks.
+ * A primary passes `evict`, which is called if the replica cannot get the entries that it lacks.
  */
 export function answerTail(
   state: ReplicaState,
@@ -268,7 +272,7 @@ export function answerTail(
   request: TailRequest,
   end: LogEnd,
   host: ReplicationContext,
-  onTruncated: () => void = () => undefined,
+  evict?: () => void,
 ): void {
   const { last, lastBallot } = end;
   const { id, promised, clock } = state;
@@ -300,8 +304,11 @@ export function answerTail(
     if (completion.type !== 'logRead') return;
     const { entries } = completion;
     const wanted = entries?.filter(({ sequence }) => sequence <= last) ?? [];
-    if (entries === null) onTruncated();
-    answer(entries === null, wanted.length === 0 ? null : EntryRun.of(wanted));
+    const lacksSpace = evict !== undefined && !host.room.admits(from, addedBytes(wanted));
+    if (entries === null || lacksSpace) {
+      evict?.();
+      answer(true, null);
+    } else answer(false, wanted.length === 0 ? null : EntryRun.of(wanted));
   });
   host.outbox.readLog(token, id, after + 1, ANSWER_BYTES);
 }

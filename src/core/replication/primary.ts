@@ -500,6 +500,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (follower.unacknowledged >= this.host.settings.windowBytes) return;
       const { next } = follower;
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
+      // While the log takes only deletes, they free the disk of a learner, too.
+      if (!follower.counted && this.lackOfRoom === '' && !this.catchUp.fits(follower, run)) return;
       this.sendEntries(follower, run, run.last === state.last);
     }
     if (follower.next <= state.commitPoint) {

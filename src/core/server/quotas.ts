@@ -5,6 +5,7 @@ import { changesOf, ConditionKind, type Operation, sizeOf } from '../common/oper
 import { OperationKind } from '../common/operation-kinds.js';
 import { type OrderedRequest, putsOf } from '../common/ordered.js';
 import { sizeText } from '../common/size-text.js';
+import type { Entry } from '../protocol/entry.js';
 import type { LogSize, SizeReport } from '../protocol/messages.js';
 import { logsOf, MOST_SIZES, ReportedSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -39,16 +40,21 @@ class Quota {
   /** `ownBytes` at the last report, and whether the namespace was full then. */
   reportedBytes = 0;
   wasFull = false;
-  /** Upper estimate of what the admitted writes without an answer add. */
+  /** Upper estimate of what the admitted writes without an answer and the uncommitted entries add. */
   inFlightBytes = 0;
   /** True while writes wait. Later ones queue behind them. */
   hasQueue = false;
 
   /** `awaitedMs`: until then writes wait for logs without a report, monotonic ms. */
   constructor(public awaitedMs: number) {}
+
+  /** An ordered namespace has each value in its history, too. */
+  get copies(): number {
+    return this.namespace.history === undefined ? 1 : 2;
+  }
 }
 
-/** The part of `Quota.inFlightBytes` that a request has. */
+/** The part of `Quota.inFlightBytes` that a request or an entry has. */
 interface Reservation {
   readonly quota: Quota;
   readonly bytes: number;
@@ -63,7 +69,7 @@ interface Reservation {
 export class Quotas {
   private all = new Map<number, Quota>();
   private readonly sizes = new ReportedSizes();
-  private readonly reservations = new Map<number, Reservation>();
+  private readonly reservations = new Map<number | Entry, Reservation>();
   /** Quotas whose own size may have changed since they were last checked for a report. */
   private readonly written = new Set<Quota>();
   private hasQueues = false;
@@ -116,9 +122,7 @@ export class Quotas {
     if (operation.writes === null) {
       const quota = this.all.get(namespaceOf(operation.key));
       if (quota === undefined) return true;
-      // An ordered namespace has each value in its history, too.
-      const copies = quota.namespace.history === undefined ? 1 : 2;
-      return this.reserve(request, operation, quota, copies * growthOf(operation));
+      return this.reserve(request, operation, quota, quota.copies * growthOf(operation));
     }
     const growth = new Map<Quota, number>();
     for (const { key, value, condition } of changesOf(operation)) {
@@ -133,15 +137,27 @@ export class Quotas {
     return true;
   }
 
-  /** Call when a request is answered or forwarded. The store has its effect by then. */
-  release(request: number): void {
+  /**
+   * Reserves what an entry stores. Its request may not show that, as with an `expire` that stores
+   * the value again, and may time out before the entry is committed.
+   */
+  onLogged(entry: Entry): void {
+    if (this.all.size === 0) return;
+    for (const { key, value } of entry.transaction?.writes ?? [entry]) {
+      const quota = value === null ? undefined : this.all.get(namespaceOf(key));
+      if (quota !== undefined) this.hold(entry, quota, quota.copies * recordBytes(key, value));
+    }
+  }
+
+  /** Call when a request is answered or forwarded, or an entry is committed or its primary ends. */
+  release(holder: number | Entry): void {
     if (this.reservations.size === 0) return;
-    for (let one = this.reservations.get(request) ?? null; one !== null; one = one.next) {
+    for (let one = this.reservations.get(holder) ?? null; one !== null; one = one.next) {
       one.quota.inFlightBytes -= one.bytes;
       assert(one.quota.inFlightBytes >= 0, 'a reservation of a quota is released once');
       this.touch(one.quota);
     }
-    this.reservations.delete(request);
+    this.reservations.delete(holder);
   }
 
   onWritten(key: Key): void {
@@ -207,9 +223,13 @@ export class Quotas {
         return false;
       }
     }
-    quota.inFlightBytes += bytes;
-    this.reservations.set(request, { quota, bytes, next: this.reservations.get(request) ?? null });
+    this.hold(request, quota, bytes);
     return true;
+  }
+
+  private hold(holder: number | Entry, quota: Quota, bytes: number): void {
+    quota.inFlightBytes += bytes;
+    this.reservations.set(holder, { quota, bytes, next: this.reservations.get(holder) ?? null });
   }
 
   /** True just after a start or a new quota, while the size of a log is unknown. */
@@ -266,7 +286,7 @@ function recordBytes(key: Key, value: Uint8Array | null): number {
   return value === null ? 0 : key.length + value.length + RECORD_BYTES;
 }
 
-/** Estimates what a write other than a `setr` adds at most; 0 if a full namespace accepts it. */
+/** Estimates what a write other than a `setr` adds; 0 if a full namespace accepts it. */
 function growthOf({ kind, key, value, ordered }: Operation): number {
   if (ordered !== null) return orderedGrowthOf(ordered);
   if (kind !== OperationKind.Set && kind !== OperationKind.Add) return 0;

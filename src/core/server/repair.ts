@@ -1,6 +1,6 @@
 import { assert } from '../common/assert.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../common/ids.js';
-import type { StoredRecord } from '../common/operation.js';
+import { sizeOf, type StoredRecord } from '../common/operation.js';
 import { describeRecord } from '../ordered/rows.js';
 import type { CopyPage } from '../protocol/messages.js';
 import {
@@ -389,6 +389,8 @@ export class Repair {
     if (cursors === null) return false;
     const donors = this.others(this.rowOf(bucket)!.replicas);
     if (donors.length === 0 || state.isPartial) return true;
+    // A comparison writes every record of the bucket again.
+    if (host.room.isClosed(host.self)) return true;
     const left = donors.filter((one) => cursors.get(one) !== null);
     const donor = left[work.failures % left.length];
     if (donor !== undefined) {
@@ -409,6 +411,7 @@ export class Repair {
 
   private installPage({ work, donor, written }: Fetch, page: CopyPage): void {
     const { bucket } = work;
+    if (!this.host.room.admits(this.host.self, sizeOf(page.records))) return;
     let next = page.end === '' ? null : page.end;
     for (const record of page.records) {
       const { key } = record;

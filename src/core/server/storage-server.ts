@@ -117,7 +117,7 @@ export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
   readonly lease: PrimaryLease;
   readonly clocks: ServerClocks;
-  readonly room = new FullDisks();
+  readonly room: FullDisks = new FullDisks(this);
   readonly quotas = new Quotas(this);
   /** Set it to true while this process has no processor time left. */
   isBusy = false;

@@ -182,7 +182,8 @@ export class NextView {
     return this.full.has(server);
   }
 
-  private isClosed(server: Ordinal): boolean {
+  /** True if the server is full and in sync nowhere, so that it gets no buckets. */
+  isClosed(server: Ordinal): boolean {
     return this.full.has(server) && !this.rows().some(({ replicas }) => replicas.includes(server));
   }
 

@@ -18,6 +18,8 @@ import { MemberState, targetsIn, type ViewParameters } from '../view/view.js';
 /** In a large cluster, loads change often, and each look at them takes time. */
 const SHARE_EVERY_MS = 10_000;
 const WEIGH_EVERY_MS = 60_000;
+/** The copy of a full learner is given up when the present records take less than this part of it. */
+const SHRUNK_PART = 0.9;
 
 /** Asks the placement policy where data should be, and founds and regroups logs for that. */
 export class Planner {
@@ -120,14 +122,33 @@ export class Planner {
     if (isOther && holdsSame(table, present)) this.adopt();
   }
 
-  /** Moves large ordered namespaces to emptier servers, if the cluster is healthy and at rest. */
+  /**
+   * True if a full server that is in sync nowhere holds records that were deleted since. It cannot
+   * follow the log up to these deletes. A plan leaves it out, so it deletes its copy once that is
+   * released (M2), and gets a place again when it has free space.
+   */
+  private hasMissedDeletes(server: Ordinal, census: Census): boolean {
+    const { draft } = this;
+    if (!draft.isClosed(server) || !draft.isUp(server) || census.size < draft.buckets) return false;
+    const rows = draft.rows().filter(({ target }) => target.includes(server));
+    if (rows.some(({ replicas, floor }) => replicas.length < floor)) return false;
+    const bytes = rows
+      .flatMap(({ buckets }) => buckets)
+      .reduce((sum, bucket) => sum + (census.get(bucket)?.bytes ?? 0), 0);
+    return bytes < SHRUNK_PART * (this.reports.get(server)?.bytes ?? 0);
+  }
+
+  /** Frees full learners. In a healthy cluster at rest, moves ordered namespaces to emptier servers. */
   weigh(now: number, census: Census): void {
     if (now < this.weighDueMs) return;
     this.weighDueMs = now + WEIGH_EVERY_MS;
     const { draft } = this;
     const { policy, bucketCount, rebalancePaused } = draft.parameters;
-    if (policy !== 'ring' || rebalancePaused || draft.change.cancelled) return;
-    if (this.change.runs || this.isWaiting || census.size < draft.buckets) return;
+    if (rebalancePaused || draft.change.cancelled) return;
+    if (Array.from(draft.holders()).some((one) => this.hasMissedDeletes(one, census)))
+      this.planAt(now);
+    if (policy !== 'ring' || this.change.runs || this.isWaiting || census.size < draft.buckets)
+      return;
     const isHealthy = (one: Ordinal): boolean =>
       draft.isUp(one) && slownessOf(draft.member(one)!) === undefined;
     if (!Array.from(draft.holders()).every(isHealthy)) return;

@@ -804,13 +804,11 @@ export const FIELDS = {
   },
   SteerRebalanceRequest: {
     paused: [1, 'bool'],
-    rateBytes: [2, 'uint64'],
-    cancel: [3, 'bool'],
+    cancel: [2, 'bool'],
   },
   SteerRebalanceResponse: {
     epoch: [1, 'uint64'],
     paused: [2, 'bool'],
-    rateBytes: [3, 'uint64'],
   },
   ChangeSettingsRequest: {
     replicas: [1, 'uint32'],

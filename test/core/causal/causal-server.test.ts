@@ -71,7 +71,7 @@ describe('a tombstone', () => {
     const host = {
       view: viewOf(1, rowOf(1, [1, 2]), [1, 2]),
       store,
-      room: new FullDisks(),
+      room: new FullDisks({ settings: { chunkBytes: 1 } }),
       outbox: null as never,
       expect: () => 0,
     };

@@ -4,7 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
-import { only } from '../../../src/core/common/ordered.js';
+import { only, type Step } from '../../../src/core/common/ordered.js';
 import { ReportedSizes } from '../../../src/core/protocol/namespace-sizes.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import type { View } from '../../../src/core/view/view.js';
@@ -60,6 +60,30 @@ describe('a hashed namespace', () => {
       code: Code.QuotaExceeded,
       detail: expect.stringMatching(/^namespace default is full.* its quota is 9.8 KiB$/),
     });
+  });
+
+  test('counts uncommitted writes whose requests have timed out', () => {
+    const cluster = started();
+    cluster.lost = ({ message }) => message.type === 'prepareAck';
+    for (const key of KEYS.slice(0, 4)) {
+      cluster.submit(1, cluster.set(key, 'v'.repeat(QUOTA)));
+      cluster.pass(30_000);
+    }
+    cluster.lost = () => false;
+    cluster.pass(3000);
+    expect(storedBytes(cluster)).toBeLessThan(2 * QUOTA);
+  });
+
+  test('reserves nothing for the entries of a former primary', () => {
+    const cluster = started();
+    cluster.lost = ({ message }) => message.type === 'prepare';
+    cluster.run(1, cluster.set('a', 'v'.repeat(QUOTA)));
+    cluster.lost = () => false;
+    cluster.adopt(limited(viewOf(2, rowOf(2, [2, 1, 3]), SERVERS)));
+    cluster.pass(1000);
+    cluster.adopt(limited(viewOf(3, rowOf(3, SERVERS), SERVERS)));
+    expect(codesOf(cluster, [cluster.delete('a')])).toEqual(new Set([Code.Ok]));
+    expect(codesOf(cluster, [cluster.set('b', 'v')])).toEqual(new Set([Code.Ok]));
   });
 
   test('never refuses writes that replace values below the quota', () => {
@@ -192,6 +216,21 @@ test('the history of an ordered namespace counts, and deletes and a compaction f
   cluster.pass(1100);
   expect(codeOf(transaction([put('a', 'v')]))).toBe(Code.Ok);
   expect(cluster.node(1).machine.quotas.usedBytes(FIRST_ORDERED)).toBeLessThan(500);
+});
+
+test.each<[string, Step]>([
+  ['an expire', { type: 'expire', key: 'k' }],
+  ['a put', { type: 'put', key: 'k', value: new Uint8Array(0), lease: 0, keepsValue: true }],
+])('the ordered value that %s stores again counts before it is committed', (_, step) => {
+  const cluster = ordered();
+  const { machine } = cluster.node(1);
+  const maxBytes = 100 * QUOTA;
+  const space = { ...machine.view.namespaces.get(FIRST_ORDERED)!, maxBytes };
+  cluster.adopt({ ...machine.view, epoch: 3, namespaces: new Map([[FIRST_ORDERED, space]]) });
+  answerOf(cluster, 1, asked(transaction([put('k', 'v'.repeat(QUOTA))])));
+  const writes = KEYS.map(() => asked(transaction([step])));
+  expect(codesOf(cluster, writes)).toEqual(new Set([Code.Ok, Code.QuotaExceeded]));
+  expect(machine.quotas.usedBytes(FIRST_ORDERED)).toBeLessThan(1.01 * maxBytes + QUOTA);
 });
 
 test('a quota can change, and creating the namespace again without one keeps it', () => {

@@ -100,3 +100,38 @@ test.each(['hashed', 'ordered', 'causal'] as const)(
     expectAlive();
   },
 );
+
+test('a full server that is not in sync keeps its free space, and returns after deletes', async () => {
+  const disk = new SmallDisk(700 * MiB);
+  afterTest(() => disk.remove());
+  const cluster = newCluster(temporaryDirectory(), [], OPTIONS);
+  await cluster.start(2);
+  const server = await cluster.addServer(['--data-dir', join(disk.path, 'data')]);
+  await cluster.settled(3);
+  const client = await clientOf(cluster, 60_000);
+  const value = randomBytes(MiB);
+  const isTaken = (key: number): Promise<boolean> =>
+    client.set(`${key}`, value).then(
+      () => true,
+      () => false,
+    );
+  for (let key = 0; key < 150; key += 1) await client.set(`${key}`, value);
+  await cluster.settled(3);
+  // The server gives back its log and its reserve first.
+  let fullRounds = 0;
+  await waitFor('the free space to stay low', 120_000, () => {
+    fullRounds = disk.freeBytes > 101 * MiB ? 0 : fullRounds + 1;
+    disk.fill(100 * MiB);
+    return fullRounds > 200;
+  });
+  await server.stop('SIGTERM');
+  disk.fill(100 * MiB);
+  server.spawn();
+  await waitFor('writes to be taken', 60_000, () => isTaken(0));
+  for (let key = 150; key < 300; key += 1) await client.set(`${key}`, value);
+  expect(server.alive).toBe(true);
+  expect(disk.freeBytes).toBeGreaterThan(64 * MiB);
+  await client.clear({ all: true });
+  await waitFor('the space to return', 200_000, () => disk.freeBytes > 160 * MiB);
+  await cluster.settled(3);
+});

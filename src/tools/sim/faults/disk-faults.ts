@@ -213,25 +213,33 @@ export const restoreLoneCopy: Injector = (world) => {
  * A primary is cut off and deposed. Its successor serves, and then starts from an older disk while it
  * reaches only the deposed primary. The other secondaries are cut off for that time.
  */
-export const restoreBesideDeposed: Injector = (world, random, defer) => {
-  const onHappened = defer();
+export const restoreBesideDeposed: Injector = (world, random) => {
   const { clock, hosts, leaders, network, settings } = world;
   const [deposed, ...others] = soundReplicas(world);
   if (deposed === undefined || others.length < 2) return null;
   const copies = new Map(others.map(({ disk }) => [disk, disk.copy()]));
-  const nodes = [...leaders.all, ...hosts].map(({ node }) => node).filter((one) => one !== deposed.node);
+  const nodes = [...leaders.all, ...hosts]
+    .map(({ node }) => node)
+    .filter((one) => one !== deposed.node);
   const laterMs = 2 * (settings.leader.downAfterMs + settings.view.graceMs);
   // The view leader does not notice so short an absence, and the successor keeps its role.
   const apartMs = random.between(0.2, 0.5) * settings.leader.downAfterMs;
   cutGroups(world, [deposed.node], nodes, laterMs + apartMs, false);
   clock.after(laterMs, () => {
-    const [successor] = soundReplicas(world);
+    const [successor, ...rest] = soundReplicas(world);
     const copy = successor && copies.get(successor.disk);
     if (successor === undefined || copy === undefined) return;
+    // Only a replica of the former set can reveal the newer view.
+    if (!rest.some((host) => others.includes(host))) return;
     whenOthersHoldAll(world, successor, () => {
-      onHappened();
       const { node } = successor;
-      cutGroups(world, [node], nodes.filter((one) => one !== node), apartMs, false);
+      cutGroups(
+        world,
+        [node],
+        nodes.filter((one) => one !== node),
+        apartMs,
+        false,
+      );
       network.reconnect(node, deposed.node);
       network.reconnect(deposed.node, node);
       successor.crash();

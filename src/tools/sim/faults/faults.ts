@@ -405,7 +405,7 @@ export const FAULT_KINDS: readonly string[] = [
 ].map((name) => `fault ${name}`);
 
 /** `whenOthersHoldAll` leaves these out once ordered clients or watchers have their namespaces. */
-export const LYING_DISK_KINDS = [...DISK_FAULTS, cutPower, restoreBesideDeposed].map(({ name }) => `fault ${name}`);
+export const LYING_DISK_KINDS = [...DISK_FAULTS, cutPower].map(({ name }) => `fault ${name}`);
 
 const RESTART_EVERY_MS = 400;
 

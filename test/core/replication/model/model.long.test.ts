@@ -17,7 +17,16 @@ test('no start from an older disk loses a write or allows a stale read', () => {
 
 test('a secondary that does not confirm its row trusts a deposed primary', () => {
   expect(search({ ...OLDER_DISK, without: 'confirmed row' }).trace).toEqual([
-'epoch 1 is BC','B adopts epoch 1','C adopts epoch 1','C acknowledges ac','B commits ac','B restarts with a in epoch 0','B acknowledges a','B adopts epoch 1','C acknowledges ad','a committed entry is lost'
+    'epoch 1 is BC',
+    'B adopts epoch 1',
+    'C adopts epoch 1',
+    'C acknowledges ac',
+    'B commits ac',
+    'B restarts with a in epoch 0',
+    'B acknowledges a',
+    'B adopts epoch 1',
+    'C acknowledges ad',
+    'a committed entry is lost',
   ]);
 });
 

@@ -71,8 +71,22 @@ interface State {
 
 type Steps = Generator<readonly [description: string, next: State]>;
 
-const NO_ROLE: Role = { begin: 0, isServing: false, acknowledged: { A: 0, B: 0, C: 0 }, learner: null, answered: [], best: 'a' };
-const SECONDARY: Server = { ...NO_ROLE, epoch: 0, log: 'a', graceEpoch: 0, isVerified: true, isRowConfirmed: true };
+const NO_ROLE: Role = {
+  begin: 0,
+  isServing: false,
+  acknowledged: { A: 0, B: 0, C: 0 },
+  learner: null,
+  answered: [],
+  best: 'a',
+};
+const SECONDARY: Server = {
+  ...NO_ROLE,
+  epoch: 0,
+  log: 'a',
+  graceEpoch: 0,
+  isVerified: true,
+  isRowConfirmed: true,
+};
 const INITIAL: State = {
   rows: [{ replicas: NAMES, sent: 'a' }],
   servers: { A: { ...SECONDARY, begin: 1, isServing: true }, B: SECONDARY, C: SECONDARY },
@@ -102,7 +116,9 @@ function rowOf({ rows, servers }: State, name: Name): Row {
 
 /** The servers that the commits and the lease of a primary wait for. */
 function countedBy(state: State, name: Name): Name[] {
-  return rowOf(state, name).replicas.slice(1).concat(state.servers[name].learner ?? []);
+  return rowOf(state, name)
+    .replicas.slice(1)
+    .concat(state.servers[name].learner ?? []);
 }
 
 function changed(state: State, name: Name, change: Partial<Server>): State {
@@ -125,7 +141,8 @@ function* viewLeaderSteps(state: State, { epochs, hasOlderDisk }: Options): Step
   const { rows, servers, proposed } = state;
   if (rows.length === epochs) return;
   const present = rows.at(-1)!.replicas;
-  const hasReported = (one: Name) => present.includes(one) && servers[one].epoch === rows.length - 1;
+  const hasReported = (one: Name) =>
+    present.includes(one) && servers[one].epoch === rows.length - 1;
   for (const replicas of SETS) {
     if (!replicas.every((one) => present.includes(one) || one === proposed)) continue;
     if (replicas.length === 1 && (hasOlderDisk || !hasReported(replicas[0]!))) continue;
@@ -142,7 +159,10 @@ function* viewSteps(state: State, name: Name): Steps {
     yield [`${name} adopts epoch ${later}`, begins ? begun(next, name, log) : next];
   }
   // A registration brings the newest row, for which this holds as well.
-  if (!isRowConfirmed && rowOf(state, name).replicas.every((one) => state.servers[one].epoch <= epoch)) {
+  if (
+    !isRowConfirmed &&
+    rowOf(state, name).replicas.every((one) => state.servers[one].epoch <= epoch)
+  ) {
     yield [`${name} finds no newer row`, changed(state, name, { isRowConfirmed: true })];
   }
 }
@@ -157,7 +177,10 @@ function* comparisonSteps(state: State, name: Name, { without }: Options): Steps
   for (const from of missing) {
     const other = state.servers[from];
     if (other.epoch !== epoch) continue;
-    const change = { answered: [...answered, from].toSorted(), best: moreComplete(other.log, best) };
+    const change = {
+      answered: [...answered, from].toSorted(),
+      best: moreComplete(other.log, best),
+    };
     yield [`${name} reads ${other.log} from ${from}`, changed(state, name, change)];
   }
 }
@@ -181,7 +204,8 @@ function* commitSteps(state: State, name: Name): Steps {
 
 function* servingSteps(state: State, name: Name, { epochs, hasLearners, without }: Options): Steps {
   const { epoch, log, acknowledged, learner } = state.servers[name];
-  if (!state.hasWritten) yield [`${name} logs a write`, { ...appended(state, name), hasWritten: true }];
+  if (!state.hasWritten)
+    yield [`${name} logs a write`, { ...appended(state, name), hasWritten: true }];
   const mayPropose = epoch === state.rows.length - 1 && state.rows.length < epochs;
   if (!hasLearners || learner !== null || !mayPropose) return;
   for (const one of NAMES) {
@@ -203,14 +227,18 @@ function* followerSteps(state: State, name: Name, { hasLearners }: Options): Ste
   for (let end = 1; end <= sent.length; end += 1) {
     const [part, longer] = [sent.slice(0, end), sent.slice(0, end + 1)];
     // After a start, a follower first fetches what is inherited or committed.
-    const needsMore = !isVerified && (end < primary.begin - 1 || state.committed.startsWith(longer));
+    const needsMore =
+      !isVerified && (end < primary.begin - 1 || state.committed.startsWith(longer));
     // An acknowledgement covers all entries that match.
     if (longer !== part && (needsMore || log.startsWith(longer))) continue;
     const isHeld = log.startsWith(part);
     if (isVerified && isHeld && (!isLed || primary.acknowledged[name] >= end)) continue;
     const next = changed(state, name, { log: isHeld ? log : part, isVerified: true });
     const acknowledged = { ...primary.acknowledged, [name]: end };
-    yield [`${name} acknowledges ${part}`, isLed ? changed(next, replicas[0]!, { acknowledged }) : next];
+    yield [
+      `${name} acknowledges ${part}`,
+      isLed ? changed(next, replicas[0]!, { acknowledged }) : next,
+    ];
   }
 }
 
@@ -220,7 +248,8 @@ function* restartSteps(state: State, name: Name, { without }: Options): Steps {
   const rows = state.rows.map((row) => (row.replicas[0] === name ? { ...row, sent: '' } : row));
   let stopped: State = { ...state, rows, restarted: name };
   // The server answers no beacon for a grace, in which the earlier answers of the others run out.
-  for (const one of NAMES) stopped = changed(stopped, one, { graceEpoch: state.servers[one].epoch });
+  for (const one of NAMES)
+    stopped = changed(stopped, one, { graceEpoch: state.servers[one].epoch });
   const fresh = { ...NO_ROLE, isVerified: false, isRowConfirmed: without === 'confirmed row' };
   for (let end = 1; end <= server.log.length; end += 1) {
     const log = server.log.slice(0, end);
@@ -280,7 +309,10 @@ function keyOf({ rows, servers, ...rest }: State, { hasOlderDisk }: Options): st
   const mayGoBack = hasOlderDisk && rest.restarted === null;
   const oldest = mayGoBack ? 0 : Math.min(...NAMES.map((one) => servers[one].epoch));
   const ofServers = NAMES.map((name) => {
-    return Object.values({ ...servers[name], graceEpoch: Math.max(servers[name].graceEpoch, oldest) });
+    return Object.values({
+      ...servers[name],
+      graceEpoch: Math.max(servers[name].graceEpoch, oldest),
+    });
   });
   return JSON.stringify([rows.slice(oldest), ofServers, Object.values(rest)]);
 }
@@ -297,7 +329,8 @@ export function search(options: Options): { trace: string[]; milestones: string[
         if (seen.has(key)) continue;
         seen.add(key);
         const violation = violationIn(next);
-        if (violation !== null) return { trace: [...trace, description, violation], milestones: [] };
+        if (violation !== null)
+          return { trace: [...trace, description, violation], milestones: [] };
         for (const milestone of milestonesOf(next)) milestones.add(milestone);
         level.push({ state: next, trace: [...trace, description] });
       }

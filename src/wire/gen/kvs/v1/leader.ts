@@ -180,10 +180,6 @@ export interface SteerRebalanceRequest {
   paused?:
     | boolean
     | undefined;
-  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
-  rateBytes?:
-    | number
-    | undefined;
   /** Returns to the placement before the running view change. Data that has moved is moved back. */
   cancel: boolean;
 }
@@ -191,7 +187,6 @@ export interface SteerRebalanceRequest {
 export interface SteerRebalanceResponse {
   epoch: number;
   paused: boolean;
-  rateBytes: number;
 }
 
 /** Absent fields leave their settings unchanged. */
@@ -2178,7 +2173,7 @@ export const DeleteNamespaceResponse: MessageFns<DeleteNamespaceResponse> = {
 };
 
 function createBaseSteerRebalanceRequest(): SteerRebalanceRequest {
-  return { paused: undefined, rateBytes: undefined, cancel: false };
+  return { paused: undefined, cancel: false };
 }
 
 export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
@@ -2186,11 +2181,8 @@ export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
     if (message.paused !== undefined) {
       writer.uint32(8).bool(message.paused);
     }
-    if (message.rateBytes !== undefined) {
-      writer.uint32(16).uint64(message.rateBytes);
-    }
     if (message.cancel !== false) {
-      writer.uint32(24).bool(message.cancel);
+      writer.uint32(16).bool(message.cancel);
     }
     return writer;
   },
@@ -2221,14 +2213,6 @@ export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
               break;
             }
 
-            message.rateBytes = longToNumber(reader.uint64());
-            continue;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
             message.cancel = reader.bool();
             continue;
           }
@@ -2250,14 +2234,13 @@ export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
   fromPartial(object: DeepPartial<SteerRebalanceRequest>): SteerRebalanceRequest {
     const message = createBaseSteerRebalanceRequest();
     message.paused = object.paused ?? undefined;
-    message.rateBytes = object.rateBytes ?? undefined;
     message.cancel = object.cancel ?? false;
     return message;
   },
 };
 
 function createBaseSteerRebalanceResponse(): SteerRebalanceResponse {
-  return { epoch: 0, paused: false, rateBytes: 0 };
+  return { epoch: 0, paused: false };
 }
 
 export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
@@ -2267,9 +2250,6 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
     }
     if (message.paused !== false) {
       writer.uint32(16).bool(message.paused);
-    }
-    if (message.rateBytes !== 0) {
-      writer.uint32(24).uint64(message.rateBytes);
     }
     return writer;
   },
@@ -2303,14 +2283,6 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
             message.paused = reader.bool();
             continue;
           }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.rateBytes = longToNumber(reader.uint64());
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2330,7 +2302,6 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
     const message = createBaseSteerRebalanceResponse();
     message.epoch = object.epoch ?? 0;
     message.paused = object.paused ?? false;
-    message.rateBytes = object.rateBytes ?? 0;
     return message;
   },
 };
@@ -8998,7 +8969,7 @@ export const LeaderServiceService = {
       Buffer.from(DeleteNamespaceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteNamespaceResponse => DeleteNamespaceResponse.decode(value),
   },
-  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
+  /** Pauses, resumes or cancels a running rebalance. */
   steerRebalance: {
     path: "/kvs.v1.LeaderService/SteerRebalance" as const,
     requestStream: false as const,
@@ -9199,7 +9170,7 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   changeNamespace: handleUnaryCall<ChangeNamespaceRequest, ChangeNamespaceResponse>;
   /** Deletes a namespace and its records. */
   deleteNamespace: handleUnaryCall<DeleteNamespaceRequest, DeleteNamespaceResponse>;
-  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
+  /** Pauses, resumes or cancels a running rebalance. */
   steerRebalance: handleUnaryCall<SteerRebalanceRequest, SteerRebalanceResponse>;
   /** Changes settings of a running cluster. The view has the current settings. */
   changeSettings: handleUnaryCall<ChangeSettingsRequest, ChangeSettingsResponse>;
@@ -9424,7 +9395,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DeleteNamespaceResponse) => void,
   ): ClientUnaryCall;
-  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
+  /** Pauses, resumes or cancels a running rebalance. */
   steerRebalance(
     request: SteerRebalanceRequest,
     callback: (error: ServiceError | null, response: SteerRebalanceResponse) => void,
