@@ -26,9 +26,13 @@ function writeLarge(cluster: Cluster): void {
   cluster.pass(1000);
 }
 
-/** Lets each read of a log return one entry, as a real one is bounded in bytes. */
+/** Lets each read return one entry or record, as a real one is bounded in bytes. */
 function withShortReads(cluster: Cluster): Cluster {
-  for (const node of cluster.nodes.values()) node.entriesPerRead = 1;
+  for (const node of cluster.nodes.values()) {
+    const scan = node.scan.bind(node);
+    node.scan = (token, request) => scan(token, { ...request, records: 1 });
+    node.entriesPerRead = 1;
+  }
   return cluster;
 }
 
@@ -130,14 +134,14 @@ describe('while the disk of a server is full', () => {
   );
 
   test('the repair of a whole bucket waits for free space', () => {
-    const cluster = threeServers();
+    const cluster = withShortReads(threeServers());
     writeLarge(cluster);
     fill(cluster, 3);
     const { store, machine } = cluster.node(3);
     store.clear(0);
     machine.noteDamage(new DamagedBucket(0, 'rows have vanished'));
     cluster.pass(1000);
-    expect(store.counts(0).records).toBeLessThan(12);
+    expect(store.counts(0).records).toBe(8);
     fill(cluster, 3, false);
     expect(store.counts(0).records).toBe(16);
   });

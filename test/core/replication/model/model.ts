@@ -305,16 +305,33 @@ function* milestonesOf({ rows, committed, restarted, servers }: State): Generato
 }
 
 /** Leaves out the rows that no server can have again, so that equal futures share a key. */
-function keyOf({ rows, servers, ...rest }: State, { hasOlderDisk }: Options): string {
-  const mayGoBack = hasOlderDisk && rest.restarted === null;
-  const oldest = mayGoBack ? 0 : Math.min(...NAMES.map((one) => servers[one].epoch));
-  const ofServers = NAMES.map((name) => {
-    return Object.values({
-      ...servers[name],
-      graceEpoch: Math.max(servers[name].graceEpoch, oldest),
-    });
-  });
-  return JSON.stringify([rows.slice(oldest), ofServers, Object.values(rest)]);
+function keyOf(state: State, { hasOlderDisk }: Options): string {
+  const { rows, servers, proposed, restarted, committed } = state;
+  const mayGoBack = hasOlderDisk && restarted === null;
+  const oldest = mayGoBack ? 0 : Math.min(servers.A.epoch, servers.B.epoch, servers.C.epoch);
+  const parts = [
+    proposed,
+    restarted,
+    committed,
+    state.servedEpoch,
+    +state.hasWritten,
+    +state.hasForked,
+  ];
+  for (const { replicas, sent } of rows.slice(oldest)) parts.push(...replicas, sent);
+  for (const name of NAMES) {
+    const { epoch, log, graceEpoch, begin, isVerified, isRowConfirmed } = servers[name];
+    const {
+      isServing,
+      learner,
+      acknowledged: { A, B, C },
+      answered,
+      best,
+    } = servers[name];
+    parts.push(epoch, log, graceEpoch > oldest ? graceEpoch : oldest, begin, +isRowConfirmed);
+    if (begin > 0) parts.push(+isServing, learner, A, B, C);
+    if (!isVerified) parts.push(...answered, best);
+  }
+  return parts.join();
 }
 
 /** Searches breadth first. `trace` is a shortest way to a violation, or empty if there is none. */
