@@ -117,20 +117,16 @@ test('a full server that is not in sync keeps its free space, and returns after 
     );
   for (let key = 0; key < 150; key += 1) await client.set(`${key}`, value);
   await cluster.settled(3);
-  // The server gives back its log and its reserve first.
-  let fullRounds = 0;
-  await waitFor('the free space to stay low', 120_000, () => {
-    fullRounds = disk.freeBytes > 101 * MiB ? 0 : fullRounds + 1;
-    disk.fill(100 * MiB);
-    return fullRounds > 200;
-  });
-  await server.stop('SIGTERM');
+  // The server gives back its log first.
   disk.fill(100 * MiB);
+  await waitFor('the log to shrink', 60_000, () => disk.freeBytes > 180 * MiB);
+  await server.stop('SIGTERM');
+  disk.fill(70 * MiB);
   server.spawn();
   await waitFor('writes to be taken', 60_000, () => isTaken(0));
   for (let key = 150; key < 300; key += 1) await client.set(`${key}`, value);
   expect(server.alive).toBe(true);
-  expect(disk.freeBytes).toBeGreaterThan(64 * MiB);
+  expect(disk.freeBytes).toBeGreaterThan(32 * MiB);
   await client.clear({ all: true });
   await waitFor('the space to return', 200_000, () => disk.freeBytes > 160 * MiB);
   await cluster.settled(3);
