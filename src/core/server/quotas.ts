@@ -40,7 +40,7 @@ class Quota {
   /** `ownBytes` at the last report, and whether the namespace was full then. */
   reportedBytes = 0;
   wasFull = false;
-  /** Upper estimate of what the admitted writes without an answer and the uncommitted entries add. */
+  /** Upper estimate of what unanswered writes and uncommitted entries add. */
   inFlightBytes = 0;
   /** True while writes wait. Later ones queue behind them. */
   hasQueue = false;

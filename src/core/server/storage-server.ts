@@ -763,7 +763,7 @@ export class StorageServer implements ReplicationContext {
   }
 
   /**
-   * False while an answer to a beacon of this epoch could renew the lease of a primary that an older
+   * False while answering a beacon of this epoch could renew the lease of a primary that an older
    * disk does not know to be deposed. After a grace, such a lease needs answers that all other
    * replicas gave since this start, which prove the same as `LogCheck`: none has a newer row.
    */

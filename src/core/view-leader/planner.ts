@@ -18,7 +18,7 @@ import { MemberState, targetsIn, type ViewParameters } from '../view/view.js';
 /** In a large cluster, loads change often, and each look at them takes time. */
 const SHARE_EVERY_MS = 10_000;
 const WEIGH_EVERY_MS = 60_000;
-/** The copy of a full learner is given up when the present records take less than this part of it. */
+/** A full learner drops its copy when the present records take less than this part of it. */
 const SHRUNK_PART = 0.9;
 
 /** Asks the placement policy where data should be, and founds and regroups logs for that. */
@@ -138,7 +138,7 @@ export class Planner {
     return bytes < SHRUNK_PART * (this.reports.get(server)?.bytes ?? 0);
   }
 
-  /** Frees full learners. In a healthy cluster at rest, moves ordered namespaces to emptier servers. */
+  /** Frees full learners. In a healthy cluster at rest, evens out the bytes of the servers. */
   weigh(now: number, census: Census): void {
     if (now < this.weighDueMs) return;
     this.weighDueMs = now + WEIGH_EVERY_MS;

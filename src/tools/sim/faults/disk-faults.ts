@@ -210,7 +210,7 @@ export const restoreLoneCopy: Injector = (world) => {
 };
 
 /**
- * A primary is cut off and deposed. Its successor serves, and then starts from an older disk while it
+ * A primary is cut off and deposed. Its successor serves, and starts from an older disk while it
  * reaches only the deposed primary. The other secondaries are cut off for that time.
  */
 export const restoreBesideDeposed: Injector = (world, random) => {
@@ -247,7 +247,7 @@ export const restoreBesideDeposed: Injector = (world, random) => {
       clock.after(1, () => successor.start());
     });
   });
-  return `host ${deposed.node} cut off; ${laterMs} ms later its successor joins it with an older disk`;
+  return `host ${deposed.node} cut off; ${laterMs} ms later its successor gets an older disk`;
 };
 
 /** Disks that lose their tail, return as an old copy, or lose the state engine. */
