@@ -13,6 +13,9 @@ import { type ClusterUrl, parseUrl } from '../transport/address.js';
 import type { ClientIdentity } from '../transport/security/credentials.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
+import { shellLine } from '../core/common/advice.js';
+import { SOME_LEADER } from '../core/view/launch.js';
+import { withClusterFlags } from './advice.js';
 import { CommandError, Exit } from './exit-code.js';
 import { type Keys, keysIn } from './keys.js';
 import { Output, printable, type Terminal } from './output.js';
@@ -23,6 +26,9 @@ const DEFAULT_LEADER = '127.0.0.1:7400';
 const SOURCES = ['config', 'env', 'shell', 'cli'];
 /** The options that only a cluster has. */
 const OF_CLUSTERS = ['leader', 'server', 'certsDir', 'user', 'tokenFile'];
+
+/** Time for the start of the store of `--data-dir`, which reads all its tables, ms. */
+const STORE_START_MS = 600_000;
 
 /** The environment of a run of `kvs-client`, which tests replace. */
 export interface Surroundings {
@@ -94,6 +100,12 @@ export class Session {
     return new Output(this.program.name(), stdout, stderr, output === 'json', output === 'wide');
   }
 
+  /** Completes the commands in a text of the view leader with the way to this cluster. */
+  advice(text: string): string {
+    const option = shellLine([`--leader=${this.url?.addresses ?? DEFAULT_LEADER}`]);
+    return withClusterFlags(text, this.program).replaceAll(SOME_LEADER, () => option);
+  }
+
   get backupKeyFile(): string | undefined {
     return this.program.opts<{ backupKeyFile?: string }>().backupKeyFile;
   }
@@ -126,7 +138,7 @@ export class Session {
     const order = { dataDir: resolve(dataDir), memoryBytes, logLevel: 'silent' } as const;
     this.store = new Attachment(order, timeout);
     this.store.onFailure = (failure) => this.output.fail(failure);
-    await this.store.attach();
+    await this.store.attach(STORE_START_MS);
   }
 
   /** Ends the use of `--data-dir`. */

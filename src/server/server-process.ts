@@ -4,6 +4,7 @@ import { BUILD } from '../core/common/build.js';
 import { divideMemory } from '../core/common/cache-budget.js';
 import type { Ordinal } from '../core/common/ids.js';
 import { Shares } from '../core/common/shares.js';
+import type { Launch } from '../core/view/launch.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import { protocolOf, type View } from '../core/view/view.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
@@ -19,12 +20,14 @@ import { servePeer } from '../transport/streams/peer-link.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { KEY_VALUE_METHODS, PEER_METHODS, type PeerHandlers } from '../transport/methods.js';
+import { DUPLICATE } from '../core/view-leader/registration.js';
+import { duplicateOf, identify, IDENTIFY_MS } from '../transport/identify.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { Rule } from '../transport/security/rules.js';
-import { viewToWire } from '../wire/convert-view.js';
+import { launchToWire, viewToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
@@ -38,7 +41,7 @@ import { jsonGateway } from './etcd/json/gateway.js';
 import { ETCD_DEFAULTS, type EtcdSettings } from './etcd/settings.js';
 import { Gateway } from './gateway/gateway.js';
 import { leaderRelay, RELAYED } from './leader-relay.js';
-import { LeaderLink, type Registration, type RegistrationRefused } from './leader-link.js';
+import { LeaderLink, type Registration, RegistrationRefused } from './leader-link.js';
 import { activityOf, serverMetrics, type ServerState } from './metrics/server-metrics.js';
 import { PeerNetwork } from './peer-network.js';
 import { OwnAddress } from './own-address.js';
@@ -56,6 +59,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   /** Present if the view leader runs in the same process. */
   readonly console?: HttpPages['console'];
   readonly dataDir: string;
+  readonly launch?: Launch | undefined;
   readonly zone: string;
   readonly machine: string;
   readonly weight: number;
@@ -69,6 +73,10 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly ifDamaged?: 'refuse' | 'replace' | 'salvage';
   /** See `LogSettings.checksPath`. */
   readonly checksLogPath?: boolean;
+  /** See `ServerSettings.countsStops`. */
+  readonly countsStops?: boolean;
+  /** Factor of at most 1 for the sizes of files and buffers, on a small disk. Default: 1. */
+  readonly diskScale?: number;
   /** Absent: clients are not limited. */
   readonly clientLimits?: ClientLimitOptions;
   /** Absent: the defaults of etcd. */
@@ -236,10 +244,12 @@ export class ServerProcess {
 
   /**
    * A known member serves with its last view at once. A new one waits for the view leader, and so
-   * does one that has gone back to an older build, because the upgrade may have been finalized.
+   * does one that has gone back to an older build, because the upgrade may have been finalized. So
+   * does one at a new address, because it may be a clone of a server that runs (V7).
    */
   private async join(address: string): Promise<void> {
     const { identity, view } = this.storage;
+    await this.refuseClone(address);
     const recovered = await this.recover();
     const known = recovered.view ?? view;
     const { promise: joined, resolve: settle } = deferred<RegistrationRefused | null>();
@@ -260,6 +270,7 @@ export class ServerProcess {
         incarnation: identity.incarnation,
         start: this.startNumber,
         build: BUILD,
+        launch: this.options.launch && launchToWire(this.options.launch),
         clusterId: this.storage.identity.clusterId,
         ...this.viewKnown(known),
       }),
@@ -274,14 +285,13 @@ export class ServerProcess {
         };
         joining = join().catch(this.fail);
       },
-      (update) =>
-        'type' in update ? this.driver?.receiveView(update) : this.driver?.receiveClock(update),
+      (update) => this.driver?.receiveView(update),
       (refused) => {
         settle(refused);
         this.fail(refused);
       },
     );
-    if (identity.ordinal !== 0 && known !== null && !this.storage.hasGoneBack) {
+    if (known?.members.get(identity.ordinal)?.address === address && !this.storage.hasGoneBack) {
       run(identity.ordinal, identity.clusterId, DEFAULT_SERVER_SETTINGS.heartbeatIntervalMs);
       settle(null);
     }
@@ -289,6 +299,15 @@ export class ServerProcess {
     const refused = await joined;
     await joining;
     if (refused !== null) throw refused;
+  }
+
+  /** Throws if `--advertise` was cloned with the data directory, and leads to the original. */
+  private async refuseClone(address: string): Promise<void> {
+    const { id, ordinal } = this.storage.identity;
+    if (ordinal === 0 || this.options.advertise === undefined) return;
+    const found = await identify(address, IDENTIFY_MS, this.guard.credentials);
+    const why = duplicateOf({ id, start: this.startNumber }, found, address);
+    if (why !== null) throw new RegistrationRefused(DUPLICATE, why);
   }
 
   /** Returns the newest durable view, for the registration. */
@@ -328,14 +347,15 @@ export class ServerProcess {
     );
     const digestEveryMs = this.options.scrubIntervalMs;
     const { cacheBytes } = divideMemory(this.options.memoryBytes);
-    const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs, cacheBytes };
+    const { countsStops = false } = this.options;
+    const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, countsStops };
+    const settings = { ...DEFAULT_SERVER_SETTINGS, ...own };
     const { storage, fail } = this;
     const driver: Driver = new Driver(
       {
         ordinal,
         incarnation,
         secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)],
-        machine: this.options.machine,
       },
       settings,
       recovered,

@@ -24,7 +24,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         damaged: [...message.damaged],
         repairing: message.isRepairing,
         unreleased: [...message.unreleased],
-        unproven: [...message.unproven],
+        keptForDamage: [...message.keptForDamage],
         handsOverTo: [...message.handsOverTo],
         lastCausalWrite: message.lastCausalWrite,
         differences: message.differences.map((one) => ({ ...one })),
@@ -39,7 +39,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         usages: message.usages.map((one) => ({ ...one })),
         lateMs: message.lateMs,
         highestVersion: message.highestVersion,
-        sentMs: message.sentMs ?? undefined,
+        wallMs: message.wallMs,
         disk: message.disk ?? undefined,
         stall:
           stall === null
@@ -67,7 +67,7 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     damaged: value.damaged,
     isRepairing: value.repairing,
     unreleased: value.unreleased,
-    unproven: value.unproven,
+    keptForDamage: value.keptForDamage,
     handsOverTo: value.handsOverTo,
     lastCausalWrite: value.lastCausalWrite,
     differences: value.differences,
@@ -82,7 +82,7 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     usages: value.usages,
     lateMs: value.lateMs,
     highestVersion: value.highestVersion,
-    sentMs: value.sentMs ?? null,
+    wallMs: value.wallMs,
     disk: value.disk ?? null,
     stall: value.stall ?? null,
   });

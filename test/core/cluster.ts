@@ -35,11 +35,9 @@ import type {
   SelfMessage,
   StateStore,
 } from '../../src/core/protocol/outbox.js';
-import { machineId, VIEW_LEADER } from '../../src/core/protocol/server-clocks.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import {
   DamagedBucket,
-  endOfPage,
   isDamageMark,
   MOST_DAMAGED,
   type ScanPage,
@@ -169,11 +167,10 @@ export class Node implements Outbox {
     }
     const { now } = cluster;
     cluster.starts += 1;
-    const machine = cluster.machines.get(ordinal) ?? '';
-    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const, machine };
+    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const { cacheBytes } = cluster;
-    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds, cacheBytes };
+    const { bounds, cacheBytes, countsStops } = cluster;
+    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds, cacheBytes, countsStops };
     const wallMs = cluster.wallOf(ordinal) - now;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -207,11 +204,6 @@ export class Node implements Outbox {
 
   toLeader(message: LeaderMessage): void {
     this.toLeaderMessages.push(message);
-    const { cluster } = this;
-    if (message.type !== 'heartbeat' || message.sentMs === null || cluster.isLeaderDown) return;
-    const machine = machineId(cluster.machines.get(VIEW_LEADER) ?? '');
-    const reading = { sentMs: message.sentMs, wallMs: cluster.wallOf(VIEW_LEADER), machine };
-    this.work.push(() => this.machine.onLeaderClock(reading, cluster.now, this));
   }
 
   answer(request: number, result: Result): void {
@@ -290,13 +282,8 @@ export class Node implements Outbox {
     });
   }
 
-  /** A step reads one record. */
-  digest(
-    token: number,
-    buckets: readonly BucketId[],
-    { step, isAwaited }: DigestOptions = {},
-  ): void {
-    const range = { start: step?.start ?? '', end: '', records: step ? 1 : Infinity };
+  digest(token: number, buckets: readonly BucketId[], { isAwaited }: DigestOptions = {}): void {
+    const range = { start: '', end: '', records: Infinity };
     const request = { ...range, bytes: Infinity, passesDamage: true };
     const pages = buckets.map((bucket): ScanPage => {
       const page = this.store.scan({ ...request, buckets: [bucket] });
@@ -305,13 +292,12 @@ export class Node implements Outbox {
         .map(({ key }) => new DamagedBucket(bucket, `${key} is lost`, key));
       return lost.length === 0 ? page : { ...page, damage: [...(page.damage ?? []), ...lost] };
     });
-    const [next] = pages.flatMap((page) => (page.more ? endOfPage(page, range) : [])).toSorted();
     const digests = pages.map(({ records, damage }) => {
       const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
       return damage === undefined ? `${texts.join(';')}.` : '';
     });
     const damage = pages.flatMap((page) => page.damage ?? []).slice(0, MOST_DAMAGED);
-    this.completes(() => ({ type: 'digested', token, digests, damage, ...(next && { next }) }));
+    this.completes(() => ({ type: 'digested', token, digests, damage }));
   }
 
   /** Every input here ends a batch. */
@@ -366,10 +352,6 @@ export class Cluster {
   readonly forwards = new Map<number, { readonly node: Node; readonly request: number }>();
   /** What the wall clock of a server is wrong by, from its next start on. */
   readonly wallErrorsMs = new Map<Ordinal, number>();
-  /** Names of the machines, also for `VIEW_LEADER`; default: ''. */
-  readonly machines = new Map<Ordinal, string>();
-  /** True while the view leader does not report its clock. */
-  isLeaderDown = false;
   private suspendedMs = 0;
   /** Operations that one server hands to another are lost between these two. */
   isCut: (from: Ordinal, to: Ordinal) => boolean = () => false;
@@ -379,6 +361,9 @@ export class Cluster {
   private view: View | null = null;
   private nextRequest = 1;
   private nextWrite = 1;
+
+  /** For the servers that start from now on. */
+  countsStops = false;
 
   constructor(
     ordinals: readonly Ordinal[],

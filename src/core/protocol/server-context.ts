@@ -5,7 +5,6 @@ import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
 import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
-import type { ServerClocks } from './server-clocks.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -31,6 +30,11 @@ export interface ServerSettings {
    * primary gives it its whole time to live, because a failover uses up much of a short lease.
    */
   readonly leaseCheckpointMs: number;
+  /**
+   * True if leases also count the time in which the server is stopped, by the wall clock. The store
+   * of `open` runs only while it has users, and they read the same clock.
+   */
+  readonly countsStops: boolean;
   /** See `HOLD_MS`. */
   readonly holdMs: number;
   /** Learners that a server catches up at a time, and pages that it fetches at a time. */
@@ -58,6 +62,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   gossipPaceMs: 10,
   intentAgeMs: 500,
   leaseCheckpointMs: 5000,
+  countsStops: false,
   holdMs: HOLD_MS,
   transfersAtOnce: 8,
   chunkBytes: 64 * 1024,
@@ -113,9 +118,8 @@ export interface ServerContext {
   readonly isKnown: boolean;
   /** Monotonic ms of the step being taken. */
   readonly now: number;
-  /** The wall clock of this machine, which may be wrong, ms since 1970: see `ServerClocks`. */
+  /** The wall clock of this machine, by which values expire, in whole ms since 1970. */
   readonly wallMs: number;
-  readonly clocks: ServerClocks;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
   /** Sends to a server, this one included. */
@@ -147,11 +151,8 @@ export interface ServerContext {
   areLost(damage?: readonly DamagedBucket[]): boolean;
   /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
   isLost(key: Key, isHead?: boolean): boolean;
-  /**
-   * Logs that releases wait for a read from this damaged key on, so that it may be forgotten (M2).
-   * `answered` is set if the key is lost: the servers that have no copy of it.
-   */
-  readAgain(half: BucketId, key: Key, answered?: ReadonlySet<Ordinal>): void;
+  /** Logs that releases wait for a read, so that a restart may forget the damage (M2). */
+  readAgain(half: BucketId): void;
   /** Buckets and causal halves with damage that is not repaired yet. */
   readonly damaged: readonly BucketId[];
   /** True if no other server needs this one's copy of a bucket or causal half (M2). */

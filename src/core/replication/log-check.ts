@@ -13,7 +13,7 @@ import {
 import { type Tail, type TailRequest, reconfigure } from '../protocol/messages.js';
 import { logRun } from './secondary.js';
 import { ABSENT_MS } from '../view/replica-set-changes.js';
-import { type LogRow, learnersOf, MemberState } from '../view/view.js';
+import { isExpected, isUp, learnersOf, type LogRow } from '../view/view.js';
 
 /** Bytes of log entries in one answer. */
 const ANSWER_BYTES = 512 * 1024;
@@ -78,7 +78,7 @@ export class LogCheck {
 
   /**
    * The clock of the log, as other replicas counted it, ms; 0 if unknown. Only replicas with the
-   * same last entry count, because a value that a replica lacks would expire early by its clock.
+   * same last entry count, because a lease that a replica lacks would end early by its clock.
    */
   get clockMs(): number {
     const { last, lastBallot } = endOf(this.state);
@@ -152,8 +152,7 @@ export class LogCheck {
       // One that is removed or replaced may stay in the target until the next plan.
       const awaitsAll = this.hasBeenAway && !this.hasWitness;
       return learnersOf(row).filter((learner) => {
-        const state = host.view.members.get(learner)?.state;
-        return state === MemberState.Up || (awaitsAll && state === MemberState.Down);
+        return awaitsAll ? isExpected(host.view.members.get(learner)) : isUp(host.view, learner);
       });
     }
     return row.replicas.filter((replica) => replica !== host.self);
@@ -272,8 +271,6 @@ export function answerTail(
   const isPrefix = state.ballotAt(request.last) === request.lastBallot;
   const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
-    // Without the entry that records a skipped stop, leases would count that stop (L1).
-    const clockMs = last === state.last || state.isAnchorCommitted ? clock.at(host.now) : 0;
     host.send(from, {
       type: 'tail',
       log: id,
@@ -283,7 +280,7 @@ export function answerTail(
       promised,
       isTruncated,
       run,
-      clockMs,
+      clockMs: clock.at(host.now),
     });
   };
   if (after >= last || !isAhead(end, request)) {

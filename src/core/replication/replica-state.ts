@@ -61,11 +61,9 @@ const EMPTY = new Uint8Array(0);
 /** Key of the End entry in `decisions`: it has neither a client nor a sequence. */
 const END = transactionKey('', 0);
 const PROPOSED = 'proposed';
-const ANCHOR = 'anchor';
 
 /** Returns the key of the entry in `decisions`. */
 function decisionKey({ kind, client, clientSequence }: Entry): string {
-  if (kind === EntryKind.Begin) return ANCHOR;
   return kind === EntryKind.Propose ? PROPOSED : transactionKey(client, clientSequence);
 }
 
@@ -110,8 +108,8 @@ export class ReplicaState {
   /** Intent entries of unresolved transactions. */
   readonly intents = new Map<string, Entry>();
   /**
-   * Decisions that not every participant has confirmed. The End entry, the last Propose entry and
-   * the last `TimeAnchor` of the log are kept here, too.
+   * Decisions that not every participant has confirmed. The End entry and the last Propose entry
+   * of the log are kept here, too.
    */
   readonly decisions = new Map<string, Entry>();
   /** See `ReplicaMeta`. */
@@ -123,8 +121,6 @@ export class ReplicaState {
   exact = true;
   /** The records from this key on may be missing or outdated; null if the copy is complete. */
   cursor: Key | null = null;
-  /** True if the backfill has passed a record that no donor had intact. */
-  hasLost = false;
   /** What donors have sent since the replica was last in sync, repeats included. */
   received = { records: 0, bytes: 0 };
   /** True while no entry is applied, because a requested page could overwrite its effects. */
@@ -190,21 +186,7 @@ export class ReplicaState {
   /** True while a transaction is not resolved by all its participants. */
   get inDoubt(): boolean {
     const { intents, decisions } = this;
-    const others = Number(decisions.has(PROPOSED)) + Number(decisions.has(ANCHOR));
-    return intents.size > 0 || decisions.size > others;
-  }
-
-  /** The last `TimeAnchor` of the log, committed or prepared, or null. */
-  get newestAnchor(): Uint8Array | null {
-    for (let at = this.last; at > this.commitPoint; at -= 1) {
-      const entry = this.prepared.get(at);
-      if (entry?.kind === EntryKind.Begin && entry.value !== null) return entry.value;
-    }
-    return this.decisions.get(ANCHOR)?.value ?? null;
-  }
-
-  get isAnchorCommitted(): boolean {
-    return this.newestAnchor === (this.decisions.get(ANCHOR)?.value ?? null);
+    return intents.size > 0 || decisions.size > Number(decisions.has(PROPOSED));
   }
 
   /** Bucket epoch in which learners may be proposed to the view leader, or 0. */
@@ -377,7 +359,6 @@ export class ReplicaState {
       case EntryKind.Digest:
         break;
       case EntryKind.Begin:
-        if (entry.value !== null) this.decisions.set(ANCHOR, entry);
         this.dedup.sweep(entry.atMs);
         this.recordResult(entry, bucket, false, 0);
         break;
@@ -509,7 +490,7 @@ export class ReplicaState {
       clockMs: this.committedMs,
       life: this.life,
       ...(!this.exact && {
-        backfill: { cursor: this.cursor, hasLost: this.hasLost, received: { ...this.received } },
+        backfill: { cursor: this.cursor, received: { ...this.received } },
       }),
       ...(this.expiresInDefault && { expiresInDefault: true }),
       dedup: this.dedup.rows(),
@@ -536,7 +517,6 @@ export class ReplicaState {
     this.expiresInDefault = meta?.expiresInDefault ?? false;
     this.exact = this.life === 0;
     this.cursor = meta?.backfill?.cursor ?? null;
-    this.hasLost = meta?.backfill?.hasLost ?? false;
     this.received = { records: 0, bytes: 0, ...meta?.backfill?.received };
     this.origins = meta?.origins ?? [];
     this.intents.clear();

@@ -19,6 +19,14 @@ export interface HandedOver {
   recordsTaken: number;
 }
 
+/** The figures of a view change that has ended. */
+export interface FinishedMove {
+  readonly replicasMoved: number;
+  readonly replicasLeast: number;
+  readonly recordsMoved: number;
+  readonly elapsedMs: number;
+}
+
 /** A learner's admission with `buckets` new buckets, which `epoch` is to publish. */
 interface Admission {
   readonly epoch: Epoch;
@@ -40,8 +48,12 @@ export class RebalanceProgress {
   /** The last `TransferCount.pages` of each log and learner. */
   private readonly pages = new Map<string, number>();
   private readonly unpublished = new Set<Admission>();
+  private formerMove: FinishedMove | undefined;
   private hasAdvanced = true;
   private advancedMs = 0;
+  private tickedMs = Infinity;
+  /** Time for which the running change was paused or had no learner that was up. */
+  waitedMs = 0;
 
   constructor(private readonly draft: NextView) {}
 
@@ -55,6 +67,14 @@ export class RebalanceProgress {
     return this.draft.change;
   }
 
+  /** The last change that placed replicas. A server that only catches up places none. */
+  get lastMove(): FinishedMove | undefined {
+    const { replicasMoved, replicasLeast, recordsSent, beganAtMs, endedAtMs } = this.draft.change;
+    if (this.runs || replicasMoved === 0) return this.formerMove;
+    const elapsedMs = Math.max(0, Math.round(endedAtMs - beganAtMs));
+    return { replicasMoved, replicasLeast, recordsMoved: recordsSent, elapsedMs };
+  }
+
   onTransfers(transfers: readonly TransferCount[]): void {
     for (const { log, to, pages } of transfers.filter(this.isOpen)) {
       if (pages === 0 || pages === this.pages.get(`${log} ${to}`)) continue;
@@ -66,6 +86,8 @@ export class RebalanceProgress {
   tick(now: number): void {
     const isDue = this.runs && this.draft.rows().some((row) => this.shouldAdvance(row));
     if (this.hasAdvanced || !isDue) this.advancedMs = now;
+    if (!isDue) this.waitedMs = this.runs ? this.waitedMs + Math.max(0, now - this.tickedMs) : 0;
+    this.tickedMs = now;
     if (!this.runs) this.pages.clear();
     this.hasAdvanced = false;
   }
@@ -242,6 +264,7 @@ export class RebalanceProgress {
     const { planned, least } = this.moves();
     this.hasAdvanced ||= phase === ChangePhase.Prime;
     if (!runs) {
+      this.formerMove = this.lastMove;
       this.handedOver.clear();
       this.unpublished.clear();
     }

@@ -247,6 +247,11 @@ export const FIELDS = {
     pinned: [13, 'bool'],
     build: [14, 'Build'],
     emptied: [15, 'Emptied'],
+    launch: [30, 'Launch'],
+  },
+  Launch: {
+    dataDir: [1, 'string'],
+    options: [2, 'string', 'repeated'],
   },
   Emptied: {
     lastWrite: [1, 'uint64'],
@@ -733,6 +738,7 @@ export const FIELDS = {
     start: [9, 'uint64'],
     machine: [10, 'string'],
     build: [11, 'Build'],
+    launch: [30, 'Launch'],
   },
   RegisterResponse: {
     ordinal: [1, 'uint32'],
@@ -997,14 +1003,14 @@ export const FIELDS = {
     busy: [22, 'bool'],
     lateMs: [29, 'uint32'],
     highestVersion: [33, 'uint64'],
-    sentMs: [54, 'double'],
+    wallMs: [54, 'double'],
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],
     sizes: [50, 'LogSize', 'repeated'],
     stall: [32, 'CommitStall'],
     repairing: [51, 'bool'],
     unreleased: [52, 'uint32', 'repeated'],
-    unproven: [53, 'uint32', 'repeated'],
+    keptForDamage: [53, 'uint32', 'repeated'],
     handsOverTo: [60, 'uint32', 'repeated'],
     lastCausalWrite: [61, 'uint64'],
   },
@@ -1071,12 +1077,6 @@ export const FIELDS = {
     update: [2, 'ViewUpdate'],
     refused: [3, 'Refused'],
     notice: [25, 'Notice'],
-    clock: [26, 'ClockReading'],
-  },
-  ClockReading: {
-    sentMs: [1, 'double'],
-    wallMs: [2, 'double'],
-    machine: [3, 'uint32'],
   },
   Notice: {
     message: [1, 'string'],
@@ -1159,6 +1159,7 @@ export const FIELDS = {
     recordsGot: [12, 'uint64'],
     isUnreachable: [25, 'bool'],
     isSilent: [40, 'bool'],
+    mayRegister: [50, 'bool'],
     disk: [41, 'DiskUse'],
     unheardSecondaries: [42, 'uint32', 'repeated'],
     isRepairing: [43, 'bool'],
@@ -1181,6 +1182,12 @@ export const FIELDS = {
     cancelled: [14, 'bool'],
     secondsLeft: [15, 'double'],
   },
+  FinishedMove: {
+    replicasMoved: [1, 'uint32'],
+    replicasLeast: [2, 'uint32'],
+    recordsMoved: [3, 'uint64'],
+    elapsedMs: [4, 'uint64'],
+  },
   GetStatusResponse: {
     clusterId: [1, 'string'],
     epoch: [2, 'uint64'],
@@ -1193,6 +1200,7 @@ export const FIELDS = {
     unavailable: [9, 'uint32'],
     stalled: [14, 'uint32'],
     viewChange: [10, 'ViewChangeStatus'],
+    lastMove: [15, 'FinishedMove'],
     brake: [11, 'string'],
     warnings: [12, 'string', 'repeated'],
     poolReplicas: [13, 'uint32', 'repeated'],
@@ -1350,8 +1358,6 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
     isFull: [3, 'bool'],
-    wallMs: [4, 'double'],
-    machine: [5, 'uint32'],
     isShort: [6, 'bool'],
   },
   Pulse: {
@@ -1515,7 +1521,7 @@ export const FIELDS = {
   Release: {
     since: [1, 'uint64'],
     buckets: [2, 'uint32', 'repeated'],
-    unproven: [3, 'uint32', 'repeated'],
+    damaged: [3, 'uint32', 'repeated'],
   },
   DigestReport: {
     bucket: [1, 'uint32'],
@@ -1572,11 +1578,6 @@ export const FIELDS = {
     used: [6, 'uint64'],
     keyLow: [7, 'uint32'],
     keyHigh: [8, 'uint32'],
-    cutoffs: [9, 'Cutoff', 'repeated'],
-  },
-  Cutoff: {
-    time: [1, 'uint64'],
-    numbers: [2, 'Seen', 'repeated'],
   },
   UnderWay: {
     bucket: [1, 'uint32'],

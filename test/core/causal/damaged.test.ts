@@ -70,7 +70,7 @@ test('a server starts although a record is damaged that its log removes', () => 
   const disk = new MapStore();
   const before = recover(log.slice(0, removal), disk, { self: 2 });
   const metas = new Map([
-    [causalHalf(0), metaOf(before.causal.buckets.get(0)!.meta(0, before.causal.clock, []))],
+    [causalHalf(0), metaOf(before.causal.buckets.get(0)!.meta(0, before.causal.clock))],
   ]);
   disk.damaged.add(KEY);
   const { view } = before;
@@ -296,7 +296,9 @@ test('a server that has left repairs a lost record, but not with an earlier writ
   cluster.register();
   cluster.pass(20_000);
   expect([session.get(1, 'same'), session.ask(1, 'k')?.code]).toEqual(['old', Code.Damaged]);
-  // The lost record keeps the earlier write, so the copy is not needed (M2).
+  expect(cluster.node(3).machine.release.keptForDamage).toHaveLength(1);
+  session.set(1, 'k', 'again');
+  cluster.pass(10_000);
   expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
 });
 
@@ -461,7 +463,7 @@ test('a holder with all writes repairs a record whose checksum is destroyed, dur
   // The disk has the damaged record of the checkpoint, and the log has the repair.
   const disk = new MapStore();
   disk.damaged.add(KEY);
-  const metas = new Map([[causalHalf(0), metaOf(bucket.meta(0, 2 ** 51, []))]]);
+  const metas = new Map([[causalHalf(0), metaOf(bucket.meta(0, 2 ** 51))]]);
   const { view } = cluster.node(1).machine;
   recover(cluster.node(1).log.slice(logged), disk, { self: 1, metas, view });
   expect(disk.get(causalHalf(0), KEY)).toEqual(store.get(causalHalf(0), KEY));

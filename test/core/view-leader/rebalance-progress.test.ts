@@ -67,6 +67,21 @@ describe('a counted view change (V4)', () => {
     expect(harness.view.change).toMatchObject({ phase: ChangePhase.Done, ...counts });
   });
 
+  test('is still reported after a server has only caught up', () => {
+    const harness = planned();
+    start(harness);
+    harness.finish();
+    const { replicasMoved } = harness.view.change;
+    harness.kill(2);
+    harness.pass(5000);
+    harness.register(2);
+    harness.finish();
+    expect(harness.leader.status(harness.now)).toMatchObject({
+      viewChange: { replicasMoved: 0 },
+      lastMove: { replicasMoved },
+    });
+  });
+
   test('has a warning after a minute without a page', () => {
     const harness = planned();
     start(harness);
@@ -299,7 +314,7 @@ describe('setting the membership in one step', () => {
     harness.pass(5000);
     harness.operator.remove('id 3', false);
     const gone = harness.operator.change(['id 1', 'id 2', 'id 3']);
-    expect(gone).toMatchObject({ code: 'SERVER_IS_REPLACED' });
+    expect(gone).toMatchObject({ code: 'SERVER_IS_GIVEN_UP' });
   });
 });
 
@@ -338,7 +353,7 @@ describe('the status of a move', () => {
     harness.finish();
     const { log } = harness.view.rows.find(({ target }) => !target.includes(4))!;
     harness.copies.set(4, [{ log, ballot: 1, last: 1, commitPoint: 1, records: 1, exact: true }]);
-    harness.unproven = (server) => (server === 4 ? [log] : []);
+    harness.keptForDamage = (server) => (server === 4 ? [log] : []);
     harness.pass(500);
     expect(status().viewChange.phase).toBe('idle');
     expect(status().warnings).toContainEqual(expect.stringMatching(/^server 4 keeps a former/));
@@ -346,7 +361,7 @@ describe('the status of a move', () => {
     harness.pass(2000);
     harness.finish();
     const [kept] = harness.view.logs.keys();
-    harness.unreleased = harness.unproven = (server) => (server === 4 ? [kept!] : []);
+    harness.unreleased = harness.keptForDamage = (server) => (server === 4 ? [kept!] : []);
     harness.pass(500);
     expect(status().viewChange.phase).toBe('dropping');
     expect(status().viewChange.waitsFor).toMatch(/^server 4 keeps a former/);

@@ -91,7 +91,6 @@ const causalRecord = fc.record({
   ended: count,
 });
 const marks = fc.array(fc.tuple(fc.nat(), fc.integer({ min: 1 })), { maxLength: 3 });
-const cutoffs = fc.array(fc.record({ time: count, numbers: vector }), { maxLength: 2 });
 const causalChange = fc.record({
   records: fc.array(causalRecord, { maxLength: 3 }),
   gone: fc.array(fc.record({ key: binary, clock: count, writer: small, number: count }), {
@@ -103,7 +102,6 @@ const causalChange = fc.record({
   whole: fc.option(fc.boolean()),
   former: fc.option(fc.array(small, { maxLength: 3 })),
   dropped: fc.boolean(),
-  cutoffs,
 });
 
 /** Only what the log really has: see the tests of the wire for entries of every kind. */
@@ -169,7 +167,6 @@ const meta: fc.Arbitrary<ReplicaMeta> = fc.record({
       marked: marks,
       horizon: count,
       whole: fc.boolean(),
-      cutoffs,
     }),
   ),
 });
@@ -184,20 +181,15 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
     meta: fc.tuple(meta, fc.option(binary), count).map(([rest, cursor, records]) => {
       return {
         ...rest,
-        backfill: { cursor, hasLost: records % 2 === 0, received: { records, bytes: 7 } },
+        backfill: { cursor, received: { records, bytes: 7 } },
       };
     }),
   }),
-  fc.record(
-    {
-      type: fc.constant('unread' as const),
-      halves: fc.array(small),
-      start: fc.option(fc.string()),
-      isForNewCopy: fc.boolean(),
-      donor: small,
-    },
-    { requiredKeys: ['type', 'halves', 'start', 'isForNewCopy'] },
-  ),
+  fc.record({
+    type: fc.constant('unread' as const),
+    halves: fc.array(small),
+    due: fc.constantFrom('pass', 'backfill', 'none'),
+  }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),

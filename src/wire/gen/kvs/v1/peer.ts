@@ -45,10 +45,7 @@ export enum EntryKind {
   ENTRY_KIND_COMMIT = 8,
   /** ENTRY_KIND_END - The last entry of a log, whose buckets get other logs. */
   ENTRY_KIND_END = 9,
-  /**
-   * ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time.
-   * The value, if there is one, relates the clock of the log to wall clocks.
-   */
+  /** ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time. */
   ENTRY_KIND_BEGIN = 10,
   /** ENTRY_KIND_PROPOSE - The primary may propose learners to the view leader from here on. */
   ENTRY_KIND_PROPOSE = 11,
@@ -240,10 +237,6 @@ export interface BeaconAnswer {
   sentMs: number;
   /** The sender's disk is nearly full. */
   isFull: boolean;
-  /** The sender's wall clock, in milliseconds since 1970. */
-  wallMs: number;
-  /** Hash of the name of the sender's machine, whose processes share a clock. */
-  machine: number;
   /** The sender's disk has less than twice the free space at which `is_full` is set. */
   isShort: boolean;
 }
@@ -395,10 +388,7 @@ export interface CopyPage {
   isRefused: boolean;
   /** End of the part of the range that the page covers. */
   end: Buffer;
-  /**
-   * For each hash of the request: 1 if the sender has that record in the part, else 0.
-   * For each key of the request: 1 if it has an intact record that it cannot prove to be current.
-   */
+  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
   matches: Buffer;
   /** Number of the sender's intact records in the part. */
   total: number;
@@ -492,8 +482,8 @@ export interface Release {
   since: number;
   /** Buckets and their causal halves. */
   buckets: number[];
-  /** In an answer: buckets with a lost key whose record on the asking server may be current. */
-  unproven: number[];
+  /** In an answer: buckets that stay, because the sender has lost records in them. */
+  damaged: number[];
 }
 
 /** Digest of a replica's records at this entry of the bucket's log. */
@@ -592,14 +582,6 @@ export interface CausalMark {
   /** The two halves of the key with which the sender signs contexts. */
   keyLow: number;
   keyHigh: number;
-  cutoffs: Cutoff[];
-}
-
-/** The writes up to these numbers existed at that time, so they stay expired if clocks go back. */
-export interface Cutoff {
-  /** In 1/1024 milliseconds since 1970. */
-  time: number;
-  numbers: Seen[];
 }
 
 /** The sender's writes to the bucket, up to that number. */
@@ -2754,7 +2736,7 @@ export const Beacon: MessageFns<Beacon> = {
 };
 
 function createBaseBeaconAnswer(): BeaconAnswer {
-  return { epoch: 0, sentMs: 0, isFull: false, wallMs: 0, machine: 0, isShort: false };
+  return { epoch: 0, sentMs: 0, isFull: false, isShort: false };
 }
 
 export const BeaconAnswer: MessageFns<BeaconAnswer> = {
@@ -2767,12 +2749,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     }
     if (message.isFull !== false) {
       writer.uint32(24).bool(message.isFull);
-    }
-    if (message.wallMs !== 0) {
-      writer.uint32(33).double(message.wallMs);
-    }
-    if (message.machine !== 0) {
-      writer.uint32(40).uint32(message.machine);
     }
     if (message.isShort !== false) {
       writer.uint32(48).bool(message.isShort);
@@ -2817,22 +2793,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
             message.isFull = reader.bool();
             continue;
           }
-          case 4: {
-            if (tag !== 33) {
-              break;
-            }
-
-            message.wallMs = reader.double();
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.machine = reader.uint32();
-            continue;
-          }
           case 6: {
             if (tag !== 48) {
               break;
@@ -2861,8 +2821,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.isFull = object.isFull ?? false;
-    message.wallMs = object.wallMs ?? 0;
-    message.machine = object.machine ?? 0;
     message.isShort = object.isShort ?? false;
     return message;
   },
@@ -5292,7 +5250,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
 };
 
 function createBaseRelease(): Release {
-  return { since: 0, buckets: [], unproven: [] };
+  return { since: 0, buckets: [], damaged: [] };
 }
 
 export const Release: MessageFns<Release> = {
@@ -5307,9 +5265,9 @@ export const Release: MessageFns<Release> = {
       }
       writer.join();
     }
-    if (message.unproven.length !== 0) {
+    if (message.damaged.length !== 0) {
       writer.uint32(26).fork();
-      for (const v of message.unproven) {
+      for (const v of message.damaged) {
         writer.uint32(v);
       }
       writer.join();
@@ -5358,7 +5316,7 @@ export const Release: MessageFns<Release> = {
           }
           case 3: {
             if (tag === 24) {
-              message.unproven.push(reader.uint32());
+              message.damaged.push(reader.uint32());
 
               continue;
             }
@@ -5366,7 +5324,7 @@ export const Release: MessageFns<Release> = {
             if (tag === 26) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
-                message.unproven.push(reader.uint32());
+                message.damaged.push(reader.uint32());
               }
 
               continue;
@@ -5393,7 +5351,7 @@ export const Release: MessageFns<Release> = {
     const message = createBaseRelease();
     message.since = object.since ?? 0;
     message.buckets = object.buckets?.map((e) => e) || [];
-    message.unproven = object.unproven?.map((e) => e) || [];
+    message.damaged = object.damaged?.map((e) => e) || [];
     return message;
   },
 };
@@ -6108,7 +6066,6 @@ function createBaseCausalMark(): CausalMark {
     used: 0,
     keyLow: 0,
     keyHigh: 0,
-    cutoffs: [],
   };
 }
 
@@ -6140,9 +6097,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     }
     if (message.keyHigh !== 0) {
       writer.uint32(64).uint32(message.keyHigh);
-    }
-    for (const v of message.cutoffs) {
-      Cutoff.encode(v!, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -6232,14 +6186,6 @@ export const CausalMark: MessageFns<CausalMark> = {
             message.keyHigh = reader.uint32();
             continue;
           }
-          case 9: {
-            if (tag !== 74) {
-              break;
-            }
-
-            message.cutoffs.push(Cutoff.decode(reader, reader.uint32()));
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6268,74 +6214,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.used = object.used ?? 0;
     message.keyLow = object.keyLow ?? 0;
     message.keyHigh = object.keyHigh ?? 0;
-    message.cutoffs = object.cutoffs?.map((e) => Cutoff.fromPartial(e)) || [];
-    return message;
-  },
-};
-
-function createBaseCutoff(): Cutoff {
-  return { time: 0, numbers: [] };
-}
-
-export const Cutoff: MessageFns<Cutoff> = {
-  encode(message: Cutoff, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.time !== 0) {
-      writer.uint32(8).uint64(message.time);
-    }
-    for (const v of message.numbers) {
-      Seen.encode(v!, writer.uint32(18).fork()).join();
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): Cutoff {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseCutoff();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.time = longToNumber(reader.uint64());
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
-              break;
-            }
-
-            message.numbers.push(Seen.decode(reader, reader.uint32()));
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<Cutoff>): Cutoff {
-    return Cutoff.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<Cutoff>): Cutoff {
-    const message = createBaseCutoff();
-    message.time = object.time ?? 0;
-    message.numbers = object.numbers?.map((e) => Seen.fromPartial(e)) || [];
     return message;
   },
 };
