@@ -117,9 +117,10 @@ test('a full server that is not in sync keeps its free space, and returns after 
     );
   for (let key = 0; key < 150; key += 1) await client.set(`${key}`, value);
   await cluster.settled(3);
-  // The server gives back its log first.
-  disk.fill(100 * MiB);
-  await waitFor('the log to shrink', 60_000, () => disk.freeBytes > 180 * MiB);
+  await waitFor('writes to be refused', 60_000, async () => {
+    disk.fill(100 * MiB);
+    return !(await isTaken(0));
+  });
   await server.stop('SIGTERM');
   disk.fill(70 * MiB);
   server.spawn();
