@@ -76,7 +76,7 @@ interface Way {
   readonly take: (one: Departure) => Promise<void>;
 }
 
-/** One way to each stage in which a server can stay. */
+/** The usual ways in which a server leaves for good. */
 export const MAIN_WAYS: readonly Way[] = [
   { name: 'dies and is removed', ends: 'removed', take: (one) => one.remove() },
   { name: 'gets a new disk', ends: 'removed', waits: true, take: (one) => one.replaceDisk() },
@@ -88,6 +88,9 @@ export const MAIN_WAYS: readonly Way[] = [
       await one.retire();
     },
   },
+];
+
+export const FURTHER_WAYS: readonly Way[] = [
   {
     name: 'returns after it was replaced',
     ends: 'up',
@@ -99,9 +102,6 @@ export const MAIN_WAYS: readonly Way[] = [
       await one.start();
     },
   },
-];
-
-export const FURTHER_WAYS: readonly Way[] = [
   {
     name: 'is removed with an accepted loss',
     ends: 'removed',
