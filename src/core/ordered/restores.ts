@@ -14,7 +14,7 @@ import {
 import type { EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { AHEAD_MS, isAhead } from '../view/version-floor.js';
-import { checkpointIn } from './leases/checkpoints.js';
+import { withDeadline } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
   backupRow,
@@ -43,9 +43,6 @@ const OTHER_BACKUP =
 const AHEAD =
   "the revision is ahead of the server's clock, and would raise the versions of other " +
   'namespaces; nothing was written; check the clocks of the server and of this machine';
-
-/** The checkpoint of a lease that has ended in the backup. 0 stands for none. */
-const LONG_AGO = 1;
 
 /** The rest of a part must wait for the end of a sweep. */
 const SWEEPING = Symbol('sweeping');
@@ -202,17 +199,18 @@ export class Restores {
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
     const written = part.leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
-      const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      const checkpoint =
-        leftMs === undefined ? 0 : checkpointIn(this.log, { ...held, ...granted }, leftMs);
-      // A checkpoint is rounded up, and the first read waits only for overdue leases (TTL).
-      const endMs = leftMs === 0 ? LONG_AGO : checkpoint;
-      return {
-        key: leaseRow(lease),
-        value: packLease({ ...held, ...granted, endMs, wallEndMs: 0 }),
-      };
+      const row = { ...(rows.leaseOf(space, lease) ?? ENDED_LEASE), ...granted };
+      // Other leases begin again when the restore has ended.
+      const timed = row.endsWithKeys
+        ? withDeadline(row, this.host.wallMs, leftMs)
+        : { ...row, endMs: 0, hasDeadline: false };
+      return { key: leaseRow(lease), value: packLease(timed) };
     });
     let state = rows.stateOf(space, false);
+    if (!state.hasDeadlines && part.leases.some(({ endsWithKeys }) => endsWithKeys)) {
+      state = { ...state, hasDeadlines: true };
+      if (!part.isLast) written.push({ key: Row.state, value: packState(state) });
+    }
     if (part.isLast) {
       state = skippedTo(state, this.host.view.parameters.versionFloor ?? 0);
       for (const key of [Row.restore, backupRow(part.backup)]) written.push({ key, value: null });

@@ -22,6 +22,7 @@ import { OperationKind } from '../common/operation-kinds.js';
 import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
+import { REUSED } from '../protocol/request-results.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { mayChange } from '../view/access.js';
 import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
@@ -92,6 +93,10 @@ export class OrderedTransactions {
       spaces.release(space, request);
       return;
     }
+    // A transaction that has begun to read was checked before, and its keys must not change now.
+    const hasBegun = this.fetched?.request === request || spaces.readSets.has(space, request);
+    const ranges = () => unionOf(rangesOf(transaction));
+    if (!hasBegun && this.leases.awaitsExpired(request, operation, space, ranges)) return;
     const { under } = transaction;
     if (under !== undefined && this.refusesIfLockLost(request, operation, space, under)) {
       spaces.release(space, request);
@@ -139,7 +144,7 @@ export class OrderedTransactions {
     else entry = spaces.logRows(operation, space, [], answerAt(revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
     this.reportRanges(operation, steps, changed);
-    if (evaluation.grants.length > 0) this.leases.keepPace(space);
+    if (evaluation.grants.length > 0) this.leases.keepPace(space, evaluation.grants.length);
   }
 
   /** Answers a retry of a logged transaction: what it read is still in the history (D4). */
@@ -153,6 +158,11 @@ export class OrderedTransactions {
     if (this.log.parksIfUnleased(request, operation)) return;
     const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
+    // The result of another request with this number may have any value in place of a revision.
+    if (base < 0 || revision > this.spaces.rows.stateOf(space, true).revision) {
+      host.refuse(request, log.id, Code.Invalid, REUSED);
+      return;
+    }
     const run = { space, revision: base, untilMs: host.now + operation.timeoutMs };
     // Counting millions of keys in the history would outlast each attempt.
     const { rows } = this.spaces;
@@ -274,7 +284,7 @@ export class OrderedTransactions {
       }
     }
     if (loggedBytes(versions, deleted) <= LIMITS.orderedBytes) {
-      return grants.length > 0 && this.leases.refusesNew(request, operation, space);
+      return grants.length > 0 && this.leases.refusesNew(request, operation);
     }
     this.host.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
     return true;
@@ -405,7 +415,7 @@ function leaseNeededBy(step: Step): LeaseId {
   return step.type === 'put' && !step.ttlMs ? step.lease : 0;
 }
 
-export function rangesOf(transaction: TransactRequest): KeyRange[] {
+function rangesOf(transaction: TransactRequest): KeyRange[] {
   return [
     ...stepsIn(transaction).map(rangeOfStep),
     ...conditionsIn(transaction).map(({ range }) => range),

@@ -1,4 +1,3 @@
-import type { Cutoff } from './causal-change.js';
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
 import type { CommitStall } from './commit-stall.js';
@@ -112,17 +111,10 @@ export interface Beacon {
   readonly isProbe: boolean;
 }
 
-/** The wall clock of a process when it answered a request: see `ServerClocks`. */
-export interface ClockReading {
-  /** When the request was sent, by the monotonic clock of its sender, ms. */
-  readonly sentMs: number;
-  readonly wallMs: number;
-  /** See `machineId`. */
-  readonly machine: number;
-}
-
-export interface BeaconAnswer extends ClockReading {
+export interface BeaconAnswer {
   readonly type: 'beaconAnswer';
+  /** That of the beacon. */
+  readonly sentMs: number;
   readonly epoch: Epoch;
   /** The sender's disk has no room for more data. */
   readonly isFull: boolean;
@@ -175,6 +167,8 @@ export interface DedupResult {
   readonly participants: number;
   /** Bucket of the request's first key, to which a retry goes. */
   readonly bucket: BucketId;
+  /** Set for a two-phase commit: see `fingerprintOf`. */
+  readonly fingerprint?: number;
 }
 
 /** One client's row of the deduplication table, as it is stored and sent. */
@@ -196,8 +190,6 @@ export interface CausalMeta {
   /** Number and clock of the last causal write that the server had accepted, in any bucket. */
   readonly number: number;
   readonly clock: number;
-  /** The cutoffs of the server. Only bucket 0 has them. */
-  readonly cutoffs: readonly Cutoff[];
   /** See `CausalBucket`. */
   readonly horizon: number;
   readonly whole: boolean;
@@ -373,6 +365,8 @@ export interface VoteRequest {
   readonly hasNext: boolean;
   /** Name of the transactions that share their locks with this one (`Batches`); '' if none do. */
   readonly batch: string;
+  /** Covers the writes in all logs: see `fingerprintOf`. */
+  readonly fingerprint: number;
 }
 
 /** Participant to coordinator, before its vote. */
@@ -404,6 +398,8 @@ export interface Vote {
   /** Reason for a no. */
   readonly code: Code;
   readonly detail: string;
+  /** Fingerprint of the transaction that a yes is for. */
+  readonly fingerprint: number;
 }
 
 export interface Decide {
@@ -432,6 +428,7 @@ export interface DecisionQuery {
   readonly coordinatorBucket: BucketId;
   readonly bucket: BucketId;
   readonly participants: readonly BucketId[];
+  readonly fingerprint: number;
 }
 
 /** A view, whole or as a delta; from the view leader, or from a peer that is ahead. */
@@ -593,8 +590,8 @@ export class Heartbeat {
   readonly lateMs: number = 0;
   /** Highest version in the logs that it holds. */
   readonly highestVersion: Version = 0;
-  /** Requests a `ClockReading`: the monotonic clock of the server, ms. Mostly null. */
-  readonly sentMs: number | null = null;
+  /** Its wall clock, ms since 1970; 0: unknown. */
+  readonly wallMs: number = 0;
   /** Null until it is measured. */
   readonly disk: DiskUse | null = null;
 

@@ -4,7 +4,6 @@ import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
 import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
-import type { ServerClocks } from './server-clocks.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -115,9 +114,8 @@ export interface ServerContext {
   readonly isKnown: boolean;
   /** Monotonic ms of the step being taken. */
   readonly now: number;
-  /** The wall clock of this machine, which may be wrong, ms since 1970: see `ServerClocks`. */
+  /** The wall clock of this machine, by which values expire, in whole ms since 1970. */
   readonly wallMs: number;
-  readonly clocks: ServerClocks;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
   /** Sends to a server, this one included. */

@@ -1,6 +1,6 @@
 import type { RefusalCode } from '../common/refusal-codes.js';
 import type { Ordinal } from '../common/ids.js';
-import type { ClockReading, ViewUpdate } from '../protocol/messages.js';
+import type { ViewUpdate } from '../protocol/messages.js';
 import type { View, ViewDelta } from '../view/view.js';
 
 export interface LeaderRefusal {
@@ -15,12 +15,8 @@ export interface LeaderNotice {
   readonly message: string;
 }
 
-export interface LeaderClock extends ClockReading {
-  readonly type: 'clock';
-}
-
 /** What the view leader sends to a server. */
-export type LeaderReply = ViewUpdate | LeaderRefusal | LeaderNotice | LeaderClock;
+export type LeaderReply = ViewUpdate | LeaderRefusal | LeaderNotice;
 
 /** Why a connection failed. `refused`: by the port; `certificate`: by the view leader. */
 export type ConnectFailure = 'refused' | 'certificate' | 'other';
