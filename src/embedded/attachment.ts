@@ -228,8 +228,8 @@ export class Attachment {
   }
 
   /**
-   * Resolves to true if the owner serves, and to false if it has ended without a failure. `reached`:
-   * the folder of the link's socket.
+   * Resolves to true if the owner serves, and to false if it has ended without a failure.
+   * `reached`: the folder of the link's socket.
    */
   private async use(link: OwnerLink | null, reached = ''): Promise<boolean> {
     if (link === null) return false;

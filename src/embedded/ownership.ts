@@ -18,6 +18,7 @@ import process from 'node:process';
 import { pipeline, type Readable, type Writable } from 'node:stream';
 
 import { KvsError } from '../runtime/kvs-error.js';
+import { freeBytesAt } from '../storage/disk-space.js';
 import { type DirectoryLock, takeLock } from '../storage/lock.js';
 import { releaseReserve } from '../storage/reserve.js';
 import { systemCode } from '../storage/storage-error.js';
@@ -64,7 +65,15 @@ export class Ownership {
   async take(directory: string, minFreeBytes: number, name = directory): Promise<OwnerFence> {
     // The lock and the view leader write before the server does.
     await releaseReserve(join(directory, SERVER), minFreeBytes);
-    this.lock = await takeLock(join(directory, LOCK), name).catch((error: unknown) => {
+    this.lock = await takeLock(join(directory, LOCK), name).catch(async (error: unknown) => {
+      if (systemCode(error) === 'LEVEL_IO_ERROR' && (await freeBytesAt(directory)) === 0) {
+        throw KvsError.ofProcess(
+          'DISK_FULL',
+          `the disk of ${name} is full`,
+          'free up space',
+          error,
+        );
+      }
       const pid = systemCode(error) === 'IN_USE' ? readOwner(directory)?.pid : undefined;
       if (pid === undefined) throw error;
       throw KvsError.ofProcess(

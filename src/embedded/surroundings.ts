@@ -35,7 +35,7 @@ export function absolute(path: string): string {
   }
 }
 
-/** True in a sandbox whose loopback interface is down. Daemons can listen there, but not connect. */
+/** True in a sandbox whose loopback interface is down. Daemons would start there, and wait. */
 export function lacksNetwork(): boolean {
   try {
     return Object.keys(networkInterfaces()).length === 0;
@@ -45,12 +45,12 @@ export function lacksNetwork(): boolean {
   }
 }
 
-/** `pm2 --watch` restarts an application when any file changes that is not hidden. */
+/** `pm2 --watch` ignores only hidden files by default, and does not pass `--ignore-watch` on. */
 export function warnIfWatched(dataDir: string): void {
-  const { pm_cwd: root, watch, ignore_watch: ignored } = process.env;
-  if (root === undefined || watch !== 'true' || ignored) return;
+  const { pm_cwd: root, watch } = process.env;
+  if (root === undefined || watch !== 'true') return;
   const path = relative(root, dataDir);
   if (path.split(sep).some((name) => name.startsWith('.') || name === 'node_modules')) return;
-  const what = `pm2 watches ${dataDir}, and restarts the application whenever the store writes`;
-  process.emitWarning(`${what}; start it with --ignore-watch ${path}`, 'KvsWarning');
+  const what = `pm2 --watch restarts the application at each write, unless it ignores ${dataDir}`;
+  process.emitWarning(`${what}; use a hidden directory, such as .state`, 'KvsWarning');
 }

@@ -50,7 +50,7 @@ interface Versions {
 
 type Stored = readonly [DirectoryIdentity, Versions];
 
-/** Each start writes it. With the extension of JSON, nodemon would restart an application for that. */
+/** Each start writes it. If it were named *.json, nodemon would restart the application. */
 const IDENTITY = 'identity';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */

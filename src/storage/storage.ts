@@ -74,7 +74,7 @@ const FORMAT_FACTOR = 17 / 16;
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
-/** Returns the defaults, with all sizes that take space beside the records multiplied by `scale`. */
+/** Returns the defaults, with the sizes of files and buffers multiplied by `scale`. */
 export function scaledSettings(scale: number): StorageSettings {
   const { log, engine } = DEFAULT_STORAGE_SETTINGS;
   return {

@@ -64,6 +64,7 @@ const ROWS: Row[] = [
 const ROWS_OF_ROOT: Row[] = [
   ['a disk of 64 MiB', disk('64m'), WORKS, WORKS],
   ['a disk of 8 MiB', disk('8m'), /^DISK_FULL .*needs 24/, /^DISK_FULL .*needs 24/],
+  ['a full disk', `${disk('4k')}; echo > file`, /^DISK_FULL/, /^DISK_FULL/],
   ['no temporary directory', `${NO_TMP}; TMPDIR=/tmp DATA='${LONG}'`, WORKS, /^FAILED .*EROFS/],
   ['no network', 'PREFIX="unshare -n"', WORKS, /^FAILED .*127\.0\.0\.1/],
 ];
@@ -144,7 +145,7 @@ test('files are private with any umask, nodemon watches none, and pm2 --watch is
   });
   expect(await ended).toMatchObject({
     code: 0,
-    stderr: expect.stringContaining('--ignore-watch state'),
+    stderr: expect.stringContaining('use a hidden directory'),
   });
   const names = readdirSync(dataDir, { recursive: true, encoding: 'utf8' });
   expect(names.filter((name) => /\.(?:[cm]?[jt]s|json)$/.test(name))).toEqual([]);
