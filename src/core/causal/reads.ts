@@ -185,6 +185,11 @@ export class CausalReads {
     const { buckets, log } = row;
     const onRead = (completion: Completion): void => {
       if (completion.type !== 'scanned') return;
+      // Lost records have taken the place of the damaged ones, so the next page can mark them.
+      if (completion.damage !== undefined && host.now < step.untilMs) {
+        this.scan(request, operation, row, step, context, isNew);
+        return;
+      }
       if (completion.damage !== undefined || !this.areLost(completion.records)) {
         host.onDamaged(request, operation, id);
         return;

@@ -2,7 +2,9 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { DamagedBucket, type Outbox } from '../../../src/core/protocol/outbox.js';
+import { Operation } from '../../../src/core/common/operation.js';
+import { OperationKind } from '../../../src/core/common/operation-kinds.js';
+import { DamagedBucket, isDamageMark, type Outbox } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { MemberState, tableOf } from '../../../src/core/view/view.js';
 import * as fc from '../../support/properties.js';
@@ -185,6 +187,24 @@ test('a record without an intact copy fails by its name, and a write heals it', 
   cluster.pass(10_000);
   expect(carts.held('k')).toEqual(['new', 'new', 'new']);
   expect(reported()).toMatchObject({ damaged: [] });
+});
+
+test('a scan marks a lost key that another read has found while its page was under way', () => {
+  const carts = new Carts([1]);
+  const session = new Session(carts, 'one');
+  for (const key of ['k', 'other']) session.set(1, key, 'v');
+  carts.cluster.pass(1000);
+  const { store, machine } = carts.cluster.node(1);
+  store.damaged.add(KEY);
+  const scan = store.scan.bind(store);
+  store.scan = (request) => {
+    const page = scan(request);
+    for (const error of page.damage ?? []) machine.noteDamage(error);
+    return page;
+  };
+  const range = { kind: OperationKind.ScanLog, key: keyIn(1, ''), limit: 9 };
+  const result = carts.cluster.run(1, Operation.of({ ...session.read('k'), ...range }));
+  expect([result?.code, result?.records.map(isDamageMark)]).toEqual([Code.Ok, [true, false]]);
 });
 
 test('a record without an intact copy is not absent on a new replica', () => {
