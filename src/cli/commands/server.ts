@@ -241,9 +241,7 @@ function lossLines(removed: Removed, { dryRun }: RemoveOptions): string[] {
     }),
     ...(bucketsLost === 0
       ? []
-      : [
-          `${plural(bucketsLost, 'bucket')} ${is} lost entirely: no live server has a complete copy`,
-        ]),
+      : [`${plural(bucketsLost, 'bucket')} ${is} lost entirely: no live copy is complete`]),
     ...(mayHaveCausalWrites ? [causal] : []),
   ];
 }
