@@ -350,21 +350,19 @@ async function drain(
 
 async function steer(
   driver: LeaderDriver,
-  { paused, rateBytes, cancel }: SteerRebalanceRequest,
+  { paused, cancel }: SteerRebalanceRequest,
   done: sendUnaryData<SteerRebalanceResponse>,
 ): Promise<void> {
   const steered = await driver.steer({
     cancel,
     ...(paused !== undefined && { paused }),
-    ...(rateBytes !== undefined && { rateBytes }),
   });
   if (!steered.ok) {
     done(commandError(steered));
     return;
   }
   const { epoch, parameters } = driver.view;
-  const { rebalancePaused, rebalanceRateBytes } = parameters;
-  done(null, { epoch, paused: rebalancePaused, rateBytes: rebalanceRateBytes });
+  done(null, { epoch, paused: parameters.rebalancePaused });
 }
 
 async function register(
@@ -495,8 +493,6 @@ function replyToWire(reply: LeaderReply): HeartbeatResponse {
       return updateToWire(reply);
     case 'refusal':
       return { message: { $case: 'refused', value: { code: reply.code, message: reply.message } } };
-    case 'clock':
-      return { message: { $case: 'clock', value: reply } };
     case 'notice':
       return { message: { $case: 'notice', value: { message: reply.message } } };
   }

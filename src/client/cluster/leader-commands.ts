@@ -24,6 +24,8 @@ const LEAST_MS = 200;
 const LOOK_MS = 500;
 /** Pause before a command is sent again while a standby may take over. */
 const BACKOFF_MS = { least: 50, most: 100 } as const;
+/** Time in which a process must accept a command, and what each silent attempt adds to it. */
+const ACCEPT_MS = { first: 750, more: 500 } as const;
 
 const NO_LEADER = 'the view leader does not answer';
 const SEE_LOG = 'see the log of the view leader';
@@ -89,13 +91,15 @@ export class LeaderCommands {
     const deadline = clock.now() + timeoutMs;
     const leftMs = (): number => deadline - clock.now();
     let asked: string[] = [];
+    let acceptMs: number = ACCEPT_MS.first;
+    let again: string | null = null;
     const answered = await retryUntil(deadline - LEAST_MS, BACKOFF_MS, async () => {
       this.cache.assertOpen();
       // A standby is asked after half of the time at the latest.
-      const address = await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1));
+      const address = again ?? (await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1)));
       this.cache.assertOpen();
       if (address === null) throw this.notFound();
-      const answer = await this.send(address, method, request, leftMs());
+      const answer = await this.send(address, method, request, { timeoutMs: leftMs(), acceptMs });
       if (!(answer instanceof CallError)) return answer;
       finder.onFailure(address, answer);
       const denial = answer.denial() ?? this.identity.foreignIn(answer, address);
@@ -110,7 +114,10 @@ export class LeaderCommands {
       if (!isRead && answer.mayHaveEffect) throw unanswered(cause);
       const isRefused = answer.status === STATUS.RESOURCE_EXHAUSTED;
       asked = [address];
-      if (finder.isShared && !isRefused) return null;
+      // Two attempts without a probe between them reach two servers of a proxy that takes turns.
+      again = answer.isSilent && again === null ? address : null;
+      if (answer.isSilent) acceptMs += ACCEPT_MS.more;
+      if (answer.isSilent || (finder.isShared && !isRefused)) return null;
       throw this.contacts.unreachable(NO_LEADER, asked);
     });
     if (answered === null) throw this.contacts.unreachable(NO_LEADER, asked);
@@ -122,14 +129,15 @@ export class LeaderCommands {
     address: string,
     method: Callable<Request, Answer>,
     request: Request,
-    timeoutMs: number,
+    times: { readonly timeoutMs: number; readonly acceptMs: number },
   ): Promise<Answer | CallError> {
     return new Promise((resolve) => {
       const { finder } = this.contacts;
       const { clusterId } = this.cache;
       let monitor: Monitor | undefined;
+      const acceptedMs = clock.now() + times.acceptMs;
       const look = clock.setInterval(() => {
-        if (this.cache.closed) return;
+        if (this.cache.closed || clock.now() < acceptedMs) return;
         monitor ??= finder.monitor(address, () =>
           call.cancel('another view leader has taken over'),
         );
@@ -140,7 +148,7 @@ export class LeaderCommands {
         monitor?.stop();
         resolve(outcome);
       };
-      const call = finder.channelTo(address).unary(method, request, { clusterId, timeoutMs }, done);
+      const call = finder.channelTo(address).unary(method, request, { clusterId, ...times }, done);
     });
   }
 

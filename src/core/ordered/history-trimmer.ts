@@ -184,7 +184,7 @@ export class HistoryTrimmer {
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
       const last = first - 1 + count;
-      const isOld = lastMs < this.log.clockMs - space.historyMs;
+      const isOld = lastMs < this.host.wallMs - space.historyMs;
       if (stays(last, last > next.compacted && !isOld)) break;
       remove(next.kept);
       removedBytes += block.length;
@@ -256,7 +256,7 @@ export class HistoryTrimmer {
     const { rows } = this.spaces;
     const block = first === 0 ? null : rows.peekCommitted(space, blockRow(first));
     if (block === null) return false;
-    return summaryOf(block).firstMs < this.log.clockMs - space.historyMs * PART;
+    return summaryOf(block).firstMs < this.host.wallMs - space.historyMs * PART;
   }
 
   /**

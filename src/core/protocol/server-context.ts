@@ -1,10 +1,10 @@
 import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
+import type { Entry } from './entry.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
 import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
-import type { ServerClocks } from './server-clocks.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -104,6 +104,9 @@ export interface ServerContext {
   readonly quotas: {
     /** Call before a new write is logged. Returns false if the write was refused, or waits. */
     admits(request: number, operation: Operation): boolean;
+    /** Reserves what a new entry of a primary stores, until `release`. */
+    onLogged(entry: Entry): void;
+    release(entry: Entry): void;
     /** Call when a write to the key is applied whose request another server has admitted. */
     onWritten(key: Key): void;
     isFull(namespace: number, part?: number): boolean;
@@ -115,9 +118,8 @@ export interface ServerContext {
   readonly isKnown: boolean;
   /** Monotonic ms of the step being taken. */
   readonly now: number;
-  /** The wall clock of this machine, which may be wrong, ms since 1970: see `ServerClocks`. */
+  /** The wall clock of this machine, by which values expire, in whole ms since 1970. */
   readonly wallMs: number;
-  readonly clocks: ServerClocks;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
   /** Sends to a server, this one included. */

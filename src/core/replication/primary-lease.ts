@@ -36,7 +36,7 @@ export class PrimaryLease {
 
   constructor(
     /** Start of this process. The grace of beacons answered before counts from here. */
-    private readonly startedMs: number,
+    readonly startedMs: number,
   ) {}
 
   /** Records that beacons are sent now. */
@@ -47,11 +47,6 @@ export class PrimaryLease {
       this.sentMs.delete(oldest);
       return;
     }
-  }
-
-  /** True if this process has sent beacons at that time, and has not slept since. */
-  hasSent(sentMs: number): boolean {
-    return this.sentMs.has(sentMs);
   }
 
   /**

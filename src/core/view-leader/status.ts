@@ -4,6 +4,7 @@ import { copiesWaitFor, NAMED, problemsOf } from './account/problems.js';
 import { domainWarnings } from './domain-warnings.js';
 import { drainObstacle } from './server-removal.js';
 import type { FailureDomains } from '../view/failure-domains.js';
+import { type ClockSkews, skewWarning } from './clock-skews.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
@@ -59,6 +60,8 @@ export interface MemberStatus {
   readonly unheardSecondaries: Ordinal[];
   /** It is fetching damaged records from other replicas. */
   readonly isRepairing: boolean;
+  /** See `ClockSkews.of`. */
+  readonly skewMs: number;
   /** What its drain waits for, for people. Only `Member.emptied` shows the end. */
   readonly drainWaitsFor: string;
   /** Records of the running view change, planned and done, to other servers and from them. */
@@ -137,6 +140,7 @@ export interface StatusInputs extends Observations {
   readonly unreachable: readonly string[];
   /** Nearly full shares of the view leader's own resources. */
   readonly usages: readonly Usage[];
+  readonly skews: ClockSkews;
   /** Where the live view leaders run. */
   readonly viewLeaders: readonly FailureDomains[];
 }
@@ -158,6 +162,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     stalledMove(account, inputs),
     ...fullDisks(view, inputs),
     ...fullNamespaces(view, inputs),
+    skewWarning(members),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
     ...keptCopies(inputs).map(([, text]) => text),
@@ -316,6 +321,7 @@ function memberStatuses({ view, isUp }: Account, inputs: StatusInputs): MemberSt
       bytes: report?.bytes ?? 0,
       disk: report?.disk ?? null,
       primaryRecords: recordsLedBy(ordinal, view, inputs) ?? report?.primaryRecords ?? 0,
+      skewMs: inputs.isLive(ordinal) ? inputs.skews.of(ordinal) : 0,
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
       isSilent: state === MemberState.Up && !isUp(ordinal),

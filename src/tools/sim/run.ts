@@ -20,13 +20,14 @@ import {
 } from '../checkers/replicas.js';
 import { WatchHistory } from '../checkers/watches.js';
 import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checkers/transactions.js';
-import { keyIn, Mode } from '../../core/view/namespace.js';
+import { FIRST_ORDERED, keyIn, Mode, namespaceOf } from '../../core/view/namespace.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { BUG, FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { BackupClient } from './clients/backup-client.js';
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
+import { forHostileClient, HOSTILE_KINDS, HostileClient } from './clients/hostile-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
 import { pipeline } from './clients/pipelining-client.js';
 import { PreviousClients } from './clients/previous-clients.js';
@@ -45,7 +46,6 @@ import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import {
   answeredWithinMs,
   drawSettings,
-  locationOf,
   type Settings,
   withSlowAfter,
   withSlowness,
@@ -72,8 +72,6 @@ import { World } from './world.js';
 
 /** Clients continue for this time after the last fault, ms. */
 const HEALING_MS = 3_000;
-/** After the last fault, servers learn each other's clocks within this time, ms. */
-const HEARD_MS = 4_000;
 /** Causal clients continue for this time after the last fault, ms. */
 const CAUSAL_HEALING_MS = 6_000;
 /** Time for remaining work to finish, ms. */
@@ -131,6 +129,8 @@ export interface Limits {
   readonly watchers?: number;
   /** Keeps links or disks slow for the whole run: see `withSlowness`. */
   readonly slow?: boolean;
+  /** Adds a `HostileClient`. The other clients then have no users. */
+  readonly hostile?: boolean;
 }
 
 /**
@@ -172,6 +172,7 @@ class Run {
   private previous: PreviousClients | null = null;
   private readonly owners: Owner[] = [];
   private backups: BackupClient | null = null;
+  private hostile: HostileClient | null = null;
 
   constructor(
     private readonly seed: number,
@@ -179,7 +180,8 @@ class Run {
     private readonly limits: Limits,
   ) {
     this.random = new Prng(seed);
-    const any = drawSettings(this.random.fork('settings'));
+    const usual = drawSettings(this.random.fork('settings'));
+    const any = this.hasHostile ? forHostileClient(usual) : usual;
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
     const isPlain = sabotage === HONEST;
     const honest = isPlain ? withSlowAfter(paced, this.random.fork('slow after')) : paced;
@@ -193,7 +195,7 @@ class Run {
     if (loads.chance(0.3)) changeLoads(world, loads);
     const users = this.random.fork('users');
     const hasUsers = sabotage === HONEST ? users.chance(WITH_USERS) : sabotage.users;
-    if (hasUsers === true) world.users = new SimulatedUsers(world, users);
+    if (hasUsers === true && !this.hasHostile) world.users = new SimulatedUsers(world, users);
     const names = {
       keys: named('key', settings.keys),
       accounts: named('account', settings.accounts),
@@ -256,8 +258,9 @@ class Run {
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
     const { ordered = 0, watchers = 0 } = this.limits;
-    const impossible = ordered + watchers > 0 ? LYING_DISK_KINDS : [];
+    const impossible = ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : [];
     coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
+    if (this.hasHostile) coverage.expect(...HOSTILE_KINDS);
     coverage.expect('fault long move', 'fault contention', 'fault stops');
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
@@ -287,8 +290,28 @@ class Run {
     this.beginWatchers();
     this.beginRangeOwner();
     this.beginBackups();
+    this.beginHostile();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
     return new Faults(world, random.fork('faults'), settings, only, this.sabotage.faults);
+  }
+
+  private get hasHostile(): boolean {
+    return this.limits.hostile ?? this.sabotage.hostile ?? false;
+  }
+
+  private beginHostile(): void {
+    if (!this.hasHostile) return;
+    const { causal, ordered, watchers } = this.limits;
+    const spaces = causal ? [CAUSAL_NAMESPACE, BRIEF_NAMESPACE] : [];
+    if (watchers) spaces.push(spaces.length + 1);
+    if (ordered) spaces.push(FIRST_ORDERED);
+    if (this.owners.some((one) => one instanceof OrderedOwner)) spaces.push(FIRST_ORDERED + 1);
+    this.hostile = new HostileClient(
+      this.world,
+      this.random.fork('hostile'),
+      this.play.keys,
+      spaces,
+    );
   }
 
   private beginPipelines(): void {
@@ -319,10 +342,11 @@ class Run {
     const drawn = random.fork('causal');
     const keys = named('c', drawn.whole(1, 8));
     const isOver = (): boolean => world.clock.now > settings.chaosMs + CAUSAL_HEALING_MS;
-    causal.isTimeRight = () => !world.clock.wallsWereSet;
+    causal.isTimeRight = () => !world.clock.wasWallWrong;
     const forger = new ContextForger(world, drawn.fork('forger'), isOver);
     world.onCausal = (server, { records }) => {
       for (const record of records.filter((one) => one.writer === server && !isLost(one))) {
+        if (namespaceOf(record.key) !== CAUSAL_NAMESPACE) continue;
         causal.took(record, world.wallMs);
         forger.took(record);
       }
@@ -335,24 +359,6 @@ class Run {
     for (let index = 0; index < BRIEF_CLIENTS; index++) {
       this.briefs.push(new BriefClient(world, index, drawn.fork(`brief ${index}`), play.over));
     }
-  }
-
-  /** Begins the check of TTLs. A server cannot correct its clock before another one has joined. */
-  private awaitRightClock(): void {
-    const { world } = this;
-    const right = world.hosts.filter(({ wallErrorMs }) => wallErrorMs === 0);
-    const hasJoined = right.some(({ process }) => isUp(world.view, process?.machine.self ?? 0));
-    if (!hasJoined && right.length < world.hosts.length) {
-      world.clock.after(100, () => this.awaitRightClock());
-      return;
-    }
-    world.clock.after(HEARD_MS, () => {
-      const machineOf = ({ node }: { node: number }) => locationOf(this.settings, node).machine;
-      const machines = new Set([world.leader, ...right].map(machineOf));
-      this.causal.isCalm = true;
-      this.causal.areClocksTied =
-        machines.size === 1 && world.hosts.some((host) => !machines.has(machineOf(host)));
-    });
   }
 
   private beginOrdered(): void {
@@ -447,11 +453,10 @@ class Run {
     await world.clock.pass(settings.chaosMs);
     faults.end();
     this.healing = true;
-    if (this.ordered !== null) {
-      world.leader.steer({ rateBytes: 0 });
+    if (this.ordered !== null || this.hasHostile) {
+      world.leader.setRate(0);
       world.pageRecords = LARGE_PAGE;
     }
-    this.awaitRightClock();
     await world.clock.pass(HEALING_MS);
     await this.untilIdle();
     await world.clock.pass(REST_MS);
@@ -610,7 +615,7 @@ class Run {
   private judge(): void {
     const { history, violations, play, settings } = this;
     const { accounts, lists, counters, sums } = play;
-    violations.push(...this.checkBackups());
+    violations.push(...this.checkBackups(), ...(this.hostile?.judge() ?? []));
     violations.push(...this.checkAnswered(), ...this.checkSettings());
     violations.push(...checkLastWrites(history));
     const { violations: found, undecided } = checkHistory(history, accounts);

@@ -809,13 +809,11 @@ export const FIELDS = {
   },
   SteerRebalanceRequest: {
     paused: [1, 'bool'],
-    rateBytes: [2, 'uint64'],
-    cancel: [3, 'bool'],
+    cancel: [2, 'bool'],
   },
   SteerRebalanceResponse: {
     epoch: [1, 'uint64'],
     paused: [2, 'bool'],
-    rateBytes: [3, 'uint64'],
   },
   ChangeSettingsRequest: {
     replicas: [1, 'uint32'],
@@ -1005,7 +1003,7 @@ export const FIELDS = {
     busy: [22, 'bool'],
     lateMs: [29, 'uint32'],
     highestVersion: [33, 'uint64'],
-    sentMs: [54, 'double'],
+    wallMs: [54, 'double'],
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],
     sizes: [50, 'LogSize', 'repeated'],
@@ -1079,12 +1077,6 @@ export const FIELDS = {
     update: [2, 'ViewUpdate'],
     refused: [3, 'Refused'],
     notice: [25, 'Notice'],
-    clock: [26, 'ClockReading'],
-  },
-  ClockReading: {
-    sentMs: [1, 'double'],
-    wallMs: [2, 'double'],
-    machine: [3, 'uint32'],
   },
   Notice: {
     message: [1, 'string'],
@@ -1316,6 +1308,7 @@ export const FIELDS = {
     commit: [4, 'bool'],
     detail: [5, 'string'],
     refusal: [6, 'ResultCode'],
+    fingerprint: [7, 'uint32'],
   },
   Prepare: {
     log: [1, 'uint32'],
@@ -1366,8 +1359,6 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
     isFull: [3, 'bool'],
-    wallMs: [4, 'double'],
-    machine: [5, 'uint32'],
     isShort: [6, 'bool'],
   },
   Pulse: {
@@ -1403,6 +1394,7 @@ export const FIELDS = {
     participants: [5, 'uint32'],
     found: [6, 'bool'],
     bucket: [7, 'uint32'],
+    fingerprint: [8, 'uint32'],
   },
   Origin: {
     log: [1, 'uint32'],
@@ -1485,6 +1477,7 @@ export const FIELDS = {
     waitedMs: [9, 'uint32'],
     hasNext: [10, 'bool'],
     batch: [11, 'string'],
+    fingerprint: [12, 'uint32'],
   },
   VoteProgress: {
     client: [1, 'bytes'],
@@ -1506,6 +1499,7 @@ export const FIELDS = {
     deleted: [9, 'uint32'],
     writes: [10, 'uint32'],
     batch: [11, 'string'],
+    fingerprint: [12, 'uint32'],
   },
   Decide: {
     client: [1, 'bytes'],
@@ -1527,6 +1521,7 @@ export const FIELDS = {
     coordinatorBucket: [3, 'uint32'],
     bucket: [4, 'uint32'],
     participants: [5, 'uint32', 'repeated'],
+    fingerprint: [6, 'uint32'],
   },
   Release: {
     since: [1, 'uint64'],
@@ -1588,11 +1583,6 @@ export const FIELDS = {
     used: [6, 'uint64'],
     keyLow: [7, 'uint32'],
     keyHigh: [8, 'uint32'],
-    cutoffs: [9, 'Cutoff', 'repeated'],
-  },
-  Cutoff: {
-    time: [1, 'uint64'],
-    numbers: [2, 'Seen', 'repeated'],
   },
   UnderWay: {
     bucket: [1, 'uint32'],

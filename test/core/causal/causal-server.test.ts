@@ -47,7 +47,7 @@ test('a checkpoint keeps the marks of a bucket apart from its vector', () => {
   const [before, after] = [new CausalBucket(5, 1), new CausalBucket(5, 1)];
   const marked = new Map([[2, 7]]);
   before.marked = marked;
-  after.load(before.meta(0, 0, []), new MapStore());
+  after.load(before.meta(0, 0), new MapStore());
   expect([after.marked, after.known]).toEqual([marked, NOTHING_SEEN]);
 });
 
@@ -71,7 +71,7 @@ describe('a tombstone', () => {
     const host = {
       view: viewOf(1, rowOf(1, [1, 2]), [1, 2]),
       store,
-      room: new FullDisks(),
+      room: new FullDisks({ settings: { chunkBytes: 1 } }),
       outbox: null as never,
       expect: () => 0,
     };

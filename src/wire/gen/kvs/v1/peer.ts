@@ -45,10 +45,7 @@ export enum EntryKind {
   ENTRY_KIND_COMMIT = 8,
   /** ENTRY_KIND_END - The last entry of a log, whose buckets get other logs. */
   ENTRY_KIND_END = 9,
-  /**
-   * ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time.
-   * The value, if there is one, relates the clock of the log to wall clocks.
-   */
+  /** ENTRY_KIND_BEGIN - Changes nothing: the first entry of a new primary; later ones record the time. */
   ENTRY_KIND_BEGIN = 10,
   /** ENTRY_KIND_PROPOSE - The primary may propose learners to the view leader from here on. */
   ENTRY_KIND_PROPOSE = 11,
@@ -164,6 +161,8 @@ export interface TransactionBody {
   detail: string;
   /** Result code of a transaction that aborts. */
   refusal: ResultCode;
+  /** Set for an intent and a decision: see `VoteRequest`. */
+  fingerprint: number;
 }
 
 export interface Prepare {
@@ -240,10 +239,6 @@ export interface BeaconAnswer {
   sentMs: number;
   /** The sender's disk is nearly full. */
   isFull: boolean;
-  /** The sender's wall clock, in milliseconds since 1970. */
-  wallMs: number;
-  /** Hash of the name of the sender's machine, whose processes share a clock. */
-  machine: number;
   /** The sender's disk has less than twice the free space at which `is_full` is set. */
   isShort: boolean;
 }
@@ -294,6 +289,8 @@ export interface DedupResult {
   found: boolean;
   /** Bucket of the request's first key. */
   bucket: number;
+  /** Set for a two-phase commit: see `VoteRequest`. */
+  fingerprint: number;
 }
 
 /** The part of an ended log that has the earlier history of some buckets. */
@@ -423,6 +420,8 @@ export interface VoteRequest {
   hasNext: boolean;
   /** Name of the transactions that share their locks with this one. Empty if none do. */
   batch: string;
+  /** Hash of all writes of the transaction, because a client may reuse its number. */
+  fingerprint: number;
 }
 
 /** From a participant to the coordinator, before its vote. */
@@ -454,6 +453,8 @@ export interface Vote {
   writes: number;
   /** The batch in which a yes shares its locks. Empty if it does not. */
   batch: string;
+  /** Fingerprint of the transaction that a yes is for. */
+  fingerprint: number;
 }
 
 export interface Decide {
@@ -478,6 +479,8 @@ export interface DecisionQuery {
   coordinatorBucket: number;
   bucket: number;
   participants: number[];
+  /** Fingerprint of the intent. */
+  fingerprint: number;
 }
 
 /**
@@ -589,14 +592,6 @@ export interface CausalMark {
   /** The two halves of the key with which the sender signs contexts. */
   keyLow: number;
   keyHigh: number;
-  cutoffs: Cutoff[];
-}
-
-/** The writes up to these numbers existed at that time, so they stay expired if clocks go back. */
-export interface Cutoff {
-  /** In 1/1024 milliseconds since 1970. */
-  time: number;
-  numbers: Seen[];
 }
 
 /** The sender's writes to the bucket, up to that number. */
@@ -1968,7 +1963,7 @@ export const EntryWrite: MessageFns<EntryWrite> = {
 };
 
 function createBaseTransactionBody(): TransactionBody {
-  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "", refusal: 0 };
+  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "", refusal: 0, fingerprint: 0 };
 }
 
 export const TransactionBody: MessageFns<TransactionBody> = {
@@ -1994,6 +1989,9 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     }
     if (message.refusal !== 0) {
       writer.uint32(48).int32(message.refusal);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(56).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -2069,6 +2067,14 @@ export const TransactionBody: MessageFns<TransactionBody> = {
             message.refusal = reader.int32() as any;
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2092,6 +2098,7 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     message.commit = object.commit ?? false;
     message.detail = object.detail ?? "";
     message.refusal = object.refusal ?? 0;
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -2751,7 +2758,7 @@ export const Beacon: MessageFns<Beacon> = {
 };
 
 function createBaseBeaconAnswer(): BeaconAnswer {
-  return { epoch: 0, sentMs: 0, isFull: false, wallMs: 0, machine: 0, isShort: false };
+  return { epoch: 0, sentMs: 0, isFull: false, isShort: false };
 }
 
 export const BeaconAnswer: MessageFns<BeaconAnswer> = {
@@ -2764,12 +2771,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     }
     if (message.isFull !== false) {
       writer.uint32(24).bool(message.isFull);
-    }
-    if (message.wallMs !== 0) {
-      writer.uint32(33).double(message.wallMs);
-    }
-    if (message.machine !== 0) {
-      writer.uint32(40).uint32(message.machine);
     }
     if (message.isShort !== false) {
       writer.uint32(48).bool(message.isShort);
@@ -2814,22 +2815,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
             message.isFull = reader.bool();
             continue;
           }
-          case 4: {
-            if (tag !== 33) {
-              break;
-            }
-
-            message.wallMs = reader.double();
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.machine = reader.uint32();
-            continue;
-          }
           case 6: {
             if (tag !== 48) {
               break;
@@ -2858,8 +2843,6 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.isFull = object.isFull ?? false;
-    message.wallMs = object.wallMs ?? 0;
-    message.machine = object.machine ?? 0;
     message.isShort = object.isShort ?? false;
     return message;
   },
@@ -3261,7 +3244,16 @@ export const DedupEntry: MessageFns<DedupEntry> = {
 };
 
 function createBaseDedupResult(): DedupResult {
-  return { clientSequence: 0, version: 0, previous: 0, committed: false, participants: 0, found: false, bucket: 0 };
+  return {
+    clientSequence: 0,
+    version: 0,
+    previous: 0,
+    committed: false,
+    participants: 0,
+    found: false,
+    bucket: 0,
+    fingerprint: 0,
+  };
 }
 
 export const DedupResult: MessageFns<DedupResult> = {
@@ -3286,6 +3278,9 @@ export const DedupResult: MessageFns<DedupResult> = {
     }
     if (message.bucket !== 0) {
       writer.uint32(56).uint32(message.bucket);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(64).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -3359,6 +3354,14 @@ export const DedupResult: MessageFns<DedupResult> = {
             message.bucket = reader.uint32();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3383,6 +3386,7 @@ export const DedupResult: MessageFns<DedupResult> = {
     message.participants = object.participants ?? 0;
     message.found = object.found ?? false;
     message.bucket = object.bucket ?? 0;
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -4468,6 +4472,7 @@ function createBaseVoteRequest(): VoteRequest {
     waitedMs: 0,
     hasNext: false,
     batch: "",
+    fingerprint: 0,
   };
 }
 
@@ -4509,6 +4514,9 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     }
     if (message.batch !== "") {
       writer.uint32(90).string(message.batch);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(96).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -4624,6 +4632,14 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             message.batch = reader.string();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4652,6 +4668,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     message.waitedMs = object.waitedMs ?? 0;
     message.hasNext = object.hasNext ?? false;
     message.batch = object.batch ?? "";
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -4791,6 +4808,7 @@ function createBaseVote(): Vote {
     deleted: 0,
     writes: 0,
     batch: "",
+    fingerprint: 0,
   };
 }
 
@@ -4828,6 +4846,9 @@ export const Vote: MessageFns<Vote> = {
     }
     if (message.batch !== "") {
       writer.uint32(90).string(message.batch);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(96).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -4933,6 +4954,14 @@ export const Vote: MessageFns<Vote> = {
             message.batch = reader.string();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4961,6 +4990,7 @@ export const Vote: MessageFns<Vote> = {
     message.deleted = object.deleted ?? 0;
     message.writes = object.writes ?? 0;
     message.batch = object.batch ?? "";
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -5172,7 +5202,14 @@ export const DecideAck: MessageFns<DecideAck> = {
 };
 
 function createBaseDecisionQuery(): DecisionQuery {
-  return { client: Buffer.alloc(0), clientSequence: 0, coordinatorBucket: 0, bucket: 0, participants: [] };
+  return {
+    client: Buffer.alloc(0),
+    clientSequence: 0,
+    coordinatorBucket: 0,
+    bucket: 0,
+    participants: [],
+    fingerprint: 0,
+  };
 }
 
 export const DecisionQuery: MessageFns<DecisionQuery> = {
@@ -5195,6 +5232,9 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(48).uint32(message.fingerprint);
     }
     return writer;
   },
@@ -5262,6 +5302,14 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
 
             break;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5284,6 +5332,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.participants = object.participants?.map((e) => e) || [];
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
@@ -6105,7 +6154,6 @@ function createBaseCausalMark(): CausalMark {
     used: 0,
     keyLow: 0,
     keyHigh: 0,
-    cutoffs: [],
   };
 }
 
@@ -6137,9 +6185,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     }
     if (message.keyHigh !== 0) {
       writer.uint32(64).uint32(message.keyHigh);
-    }
-    for (const v of message.cutoffs) {
-      Cutoff.encode(v!, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -6229,14 +6274,6 @@ export const CausalMark: MessageFns<CausalMark> = {
             message.keyHigh = reader.uint32();
             continue;
           }
-          case 9: {
-            if (tag !== 74) {
-              break;
-            }
-
-            message.cutoffs.push(Cutoff.decode(reader, reader.uint32()));
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6265,74 +6302,6 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.used = object.used ?? 0;
     message.keyLow = object.keyLow ?? 0;
     message.keyHigh = object.keyHigh ?? 0;
-    message.cutoffs = object.cutoffs?.map((e) => Cutoff.fromPartial(e)) || [];
-    return message;
-  },
-};
-
-function createBaseCutoff(): Cutoff {
-  return { time: 0, numbers: [] };
-}
-
-export const Cutoff: MessageFns<Cutoff> = {
-  encode(message: Cutoff, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.time !== 0) {
-      writer.uint32(8).uint64(message.time);
-    }
-    for (const v of message.numbers) {
-      Seen.encode(v!, writer.uint32(18).fork()).join();
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): Cutoff {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseCutoff();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.time = longToNumber(reader.uint64());
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
-              break;
-            }
-
-            message.numbers.push(Seen.decode(reader, reader.uint32()));
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<Cutoff>): Cutoff {
-    return Cutoff.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<Cutoff>): Cutoff {
-    const message = createBaseCutoff();
-    message.time = object.time ?? 0;
-    message.numbers = object.numbers?.map((e) => Seen.fromPartial(e)) || [];
     return message;
   },
 };
