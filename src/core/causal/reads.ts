@@ -166,7 +166,7 @@ export class CausalReads {
       if (completion.type !== 'scanned') return;
       // Lost records have taken the place of the damaged ones, so the next page can mark them.
       if (completion.damage !== undefined && host.now < step.untilMs) {
-        this.scan(request, operation, row, step, context, isNew);
+        this.scan(request, operation, row, step, context);
         return;
       }
       if (completion.damage !== undefined || !this.areLost(completion.records)) {
