@@ -471,7 +471,7 @@ const LEADER = {
   },
   ChangeNamespaceRequest: { name: NAME, maxBytes: NUMBER },
   DeleteNamespaceRequest: { name: NAME },
-  SteerRebalanceRequest: { rateBytes: NUMBER },
+  SteerRebalanceRequest: {},
   PreviewPlacementRequest: { added: whole(0, LIMITS.servers), without: SERVER_IDS },
   ListLeadersRequest: {
     id: ID_OR_NONE,
@@ -543,6 +543,7 @@ const PEERS = {
     writes: ROWS,
     detail: TEXT,
     refusal: NAMED_OR_NONE,
+    fingerprint: SMALL,
   },
   Prepare: {
     ...ROLE,
@@ -582,6 +583,7 @@ const PEERS = {
     previous: NUMBER,
     participants: whole(0, LIMITS.setrWrites),
     bucket: BUCKET,
+    fingerprint: SMALL,
   },
   ReplicaMeta: {
     sequence: NUMBER,
@@ -628,6 +630,7 @@ const PEERS = {
     log: LOG,
     waitedMs: whole(0, 2 ** 32 - 1),
     batch: NAME,
+    fingerprint: SMALL,
   },
   VoteProgress: TRANSACTION,
   Vote: {
@@ -638,10 +641,11 @@ const PEERS = {
     deleted: whole(0, LIMITS.setrWrites),
     writes: whole(0, LIMITS.setrWrites),
     batch: NAME,
+    fingerprint: SMALL,
   },
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
-  DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS },
+  DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, fingerprint: SMALL },
   Release: { since: EPOCH, buckets: HALVES, damaged: HALVES },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {

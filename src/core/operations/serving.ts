@@ -46,7 +46,7 @@ import {
 import { OperationKind } from '../common/operation-kinds.js';
 import { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
-import { transactionKey } from '../replication/replica-state.js';
+import { transactionName } from '../protocol/transaction-identity.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
@@ -113,7 +113,7 @@ export class Serving {
     private readonly primary: Primary,
     private readonly host: ReplicationContext,
   ) {
-    this.newClients = new NewClients(primary.state.dedup, () => this.note(EntryKind.Begin));
+    this.newClients = new NewClients(primary.state, host, () => this.note(EntryKind.Begin));
     this.deletes = primary.state.commitPoint;
     this.participant = new Participant(primary, this, host);
     this.coordinator = new Coordinator(primary, this, host);
@@ -456,6 +456,7 @@ export class Serving {
   onCommitted(entry: Entry): void {
     const { kind, sequence } = entry;
     if (entry.client !== '') this.pending.remove(entry);
+    this.host.quotas.release(entry);
     this.newClients.onCommitted(entry.client);
     // These may delete a key. A count that is too high only costs a getr another round.
     const { Delete, Resolve, Commit } = EntryKind;
@@ -582,6 +583,8 @@ export class Serving {
     this.coordinator.end();
     this.ordered.end();
     this.feed.end();
+    const { prepared, commitPoint, last } = this.primary.state;
+    for (const entry of prepared.range(commitPoint + 1, last)) this.host.quotas.release(entry);
   }
 
   /**
@@ -612,6 +615,7 @@ export class Serving {
     entry.replaced = this.replaced.forEntry(kind, key, transaction);
     checkSize(entry);
     this.replaced.onLogged(entry);
+    this.host.quotas.onLogged(entry);
     if (client !== '') this.newClients.onLogged(client);
     if (request instanceof Operation && keepsValue(request)) {
       const { keptValues } = this;
@@ -736,8 +740,8 @@ export class Serving {
   private enqueue(request: number, operation: Operation, keys: readonly Key[]): void {
     const { host, primary } = this;
     const { waiting } = this.participant;
-    const { client, clientSequence } = operation;
-    const name = clientSequence === 0 ? '' : transactionKey(client, clientSequence);
+    const home = primary.state.bucketOf(operation.key);
+    const name = operation.kind === OperationKind.SetR ? transactionName(operation, home) : '';
     const earlier = waiting.addOperation(request, keys, name);
     if (earlier === undefined || !operation.isQueued) return;
     if (!host.parking.remove(earlier, primary.state.id, keys)) return;

@@ -10,7 +10,7 @@ export const EntryKind = {
   Intent: 3,
   Resolve: 4,
   Decision: 5,
-  /** Drops confirmed decisions. The key of each of its writes is a `transactionKey`. */
+  /** Drops confirmed decisions. The key of each of its writes is a `transactionName`. */
   Forget: 6,
   /** Changes nothing: every replica digests its records as they are here. */
   Digest: 7,
@@ -44,10 +44,7 @@ export interface EntryWrite {
   readonly value: Uint8Array | null;
 }
 
-/**
- * What an intent, resolve, decision, forget or commit carries beside its (client, number), which is
- * the transaction's identity.
- */
+/** What an intent, resolve, decision, forget or commit carries beside its (client, number). */
 export interface TransactionBody {
   readonly coordinatorBucket: BucketId;
   /** Buckets that take part; set for an intent, a decision and a commit. */
@@ -60,6 +57,8 @@ export interface TransactionBody {
   readonly detail: string;
   /** Answer to a commit that aborts; absent in all other entries. */
   readonly refusal?: Code;
+  /** See `fingerprintOf`. Set for an intent, and for the decision of a two-phase commit. */
+  readonly fingerprint?: number;
 }
 
 /**
@@ -126,6 +125,12 @@ export function hasFound({ kind, previous }: Entry): boolean {
 export function entryBytes({ key, value, transaction, replaced }: Entry): number {
   const bytes = key.length + (value?.length ?? 0) + (replaced.length > 0 ? sizeOf(replaced) : 0);
   return transaction === null ? bytes : bytes + sizeOf(transaction.writes);
+}
+
+/** Bytes of the keys and values that the entries store. Deletes count as 0. */
+export function addedBytes(entries: readonly Entry[]): number {
+  const writes = entries.flatMap((entry) => entry.transaction?.writes ?? [entry]);
+  return sizeOf(writes.filter(({ value }) => value !== null));
 }
 
 /** Most bytes that the encoding adds to the key and the value of a write or a replaced record. */

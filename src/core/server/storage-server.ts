@@ -10,6 +10,7 @@ import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
 import { type Entry, EntryTooLarge } from '../protocol/entry.js';
+import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { PlaceId, ServerSettings } from '../protocol/server-context.js';
 import {
@@ -112,7 +113,7 @@ export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
   readonly lease: PrimaryLease;
   readonly leaseTimers: Shares;
-  readonly room = new FullDisks();
+  readonly room: FullDisks = new FullDisks(this);
   readonly quotas = new Quotas(this);
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
@@ -346,6 +347,7 @@ export class StorageServer implements ReplicationContext {
     if (tellCommit) this.replicas.sweep();
     this.replicas.tick(tellCommit, tellCommit || this.throttle.free);
     this.backfill.tick();
+    if (tellCommit) this.limitResults();
     if (tellCommit) this.stalls.check(this.replicas);
     for (const { request, operation, at, code, why } of this.parking.expired(now)) {
       if (isWrite(operation)) this.stalls.onTimeout(at);
@@ -371,6 +373,11 @@ export class StorageServer implements ReplicationContext {
     this.leave();
     const routineMs = Math.min(this.beacons.dueMs, pulseMs, this.reporter.nextMs);
     this.ticks.onTicked(this.isWaiting, routineMs);
+  }
+
+  private limitResults(): void {
+    const tables = Array.from(this.replicas.all.values(), ({ state }) => state.dedup);
+    RequestResults.limit(tables, DEDUP_LIMITS.serverResults);
   }
 
   /** True while something waits for a time, or is repeated until it succeeds. */
@@ -671,7 +678,7 @@ export class StorageServer implements ReplicationContext {
         }
         this.lease.beacon(from, message.epoch, this.now);
         if (message.isLate) this.throttle.onLate();
-        this.send(from, this.beacons.answerTo(message));
+        if (this.mayGrantLease(message.epoch)) this.send(from, this.beacons.answerTo(message));
         this.views.onEpoch(from, message.epoch);
         break;
       case 'beaconAnswer':
@@ -737,6 +744,17 @@ export class StorageServer implements ReplicationContext {
         this.views.onView(from, message);
         break;
     }
+  }
+
+  /**
+   * False while answering a beacon of this epoch could renew the lease of a primary that an older
+   * disk does not know to be deposed. After a grace, such a lease needs answers that all other
+   * replicas gave since this start, which prove the same as `LogCheck`: none has a newer row.
+   */
+  private mayGrantLease(epoch: Epoch): boolean {
+    const { view, lease, replicas } = this;
+    if (this.isKnown || this.now >= lease.startedMs + view.parameters.graceMs) return true;
+    return epoch <= view.epoch && !replicas.isComparing;
   }
 
   /** Records damage. The failed step has changed nothing, because it reads before it writes. */
