@@ -73,7 +73,7 @@ function replacedWriters(account: Account): string[] {
     const hasSuccessor = members.some((one) => isSuccessor(one, member) && isUp(one.ordinal));
     if (hasSuccessor || observed.isUnreachable(ordinal)) return [];
     const what = `causal namespaces keep their tombstones, because server ${ordinal} may return`;
-    return sentence(what, howToStart(member), howToRemove(account, member));
+    return sentence(what, howToStart(member.launch), howToRemove(account, member));
   });
 }
 
