@@ -6,7 +6,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import type { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
-import { answerOf, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
+import { answerOf, asked, ordered, put, read, transaction } from './namespace.js';
 
 function add(lease: number, key = 'n'): Operation {
   return asked(transaction([{ type: 'add', key, amount: 2, ifNew: { lease, ttlMs: 3000 } }]));
