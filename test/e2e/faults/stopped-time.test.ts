@@ -127,8 +127,7 @@ test('a cluster counts a sleep and a stop, except for its leases', async () => {
 
 test('status warns of a server whose clock differs, until it is set', async () => {
   const { cluster, shift } = await shiftedCluster(1);
-  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
-  const status = async () => JSON.stringify(await kvsClient(['status'], { client }));
+  const status = async () => String((await cluster.client(['status', '-o', 'json'])).stdout);
   shift('server-1', 1);
   await waitFor('the warning', 60_000, async () => /clock .* ahead of/.test(await status()));
   shift('server-1', 0);
