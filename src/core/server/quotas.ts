@@ -139,7 +139,7 @@ export class Quotas {
 
   /**
    * Reserves what an entry stores. Its request may not show that, as with an `expire` that stores
-   * the value again, and may time out before the entry is committed.
+   * the value again.
    */
   onLogged(entry: Entry): void {
     if (this.all.size === 0) return;

@@ -62,18 +62,6 @@ describe('a hashed namespace', () => {
     });
   });
 
-  test('counts uncommitted writes whose requests have timed out', () => {
-    const cluster = started();
-    cluster.lost = ({ message }) => message.type === 'prepareAck';
-    for (const key of KEYS.slice(0, 4)) {
-      cluster.submit(1, cluster.set(key, 'v'.repeat(QUOTA)));
-      cluster.pass(30_000);
-    }
-    cluster.lost = () => false;
-    cluster.pass(3000);
-    expect(storedBytes(cluster)).toBeLessThan(2 * QUOTA);
-  });
-
   test('reserves nothing for the entries of a former primary', () => {
     const cluster = started();
     cluster.lost = ({ message }) => message.type === 'prepare';

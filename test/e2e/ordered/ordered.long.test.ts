@@ -285,7 +285,7 @@ test('a backup has the history', async () => {
   expect((await first.next()).value?.changes).toMatchObject([{ value: Buffer.from('old') }]);
   const replaced = { value: Buffer.from('new'), version: 4 };
   expect((await first.next()).value?.changes).toMatchObject([replaced, {}, {}]);
-  const deleted = { key: Buffer.from('gone'), deleted: true };
+  const deleted = { key: 'gone', deleted: true };
   expect((await first.next()).value?.changes).toMatchObject([deleted]);
   await first.return?.();
   const { held } = (await restored.inspectLease(lease.id, { withKeys: true }))!;
