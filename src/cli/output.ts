@@ -38,6 +38,11 @@ export class Output {
     return table(shown(head), rows.map(shown), TABLE_WIDTH);
   }
 
+  /** Formats a table of stored values, which must not be cut. */
+  wholeTable(head: readonly string[], rows: Rows): string {
+    return table(head, rows);
+  }
+
   /** Prints one result in the selected form, with a line end. `paint` colours the escaped text. */
   async result(
     json: Record<string, unknown>,

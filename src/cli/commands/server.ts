@@ -220,7 +220,7 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
       return;
     }
     const lines = [
-      `removed ${id} at epoch ${epoch}: it had ${plural(buckets, 'replica')}; it cannot return`,
+      `removed server ${name} at epoch ${epoch}; it cannot return`,
       ...lossLines(answer, options),
     ];
     await session.output.result(fields, lines.join('\n'));
