@@ -8,7 +8,7 @@ import type { Bytes, CallOptions } from './api/calls.js';
 
 /**
  * Checks of arguments. Types do not protect callers in JavaScript, so each public method checks its
- * arguments first. `test/client/arguments.test.ts` fails for a method that does not.
+ * arguments first. `test/client/arguments.long.test.ts` fails for a method that does not.
  */
 
 const USE_JSON = 'write other values with a handle for JSON: `kvs.json().set(key, value)`';
