@@ -120,9 +120,8 @@ export class Demo {
     const at = primaries.findIndex((primary) => primary !== from);
     const [payee, to] = [PAYEES[at], primaries[at]];
     assert(payee !== undefined && to !== undefined, 'all accounts have the same primary');
-    say(
-      `The primary of alice is ${this.stage.nameOf(from)}, and that of ${payee} is ${this.stage.nameOf(to)}.`,
-    );
+    const [first, second] = [from, to].map((server) => this.stage.nameOf(server));
+    say(`The primary of alice is ${first}, and that of ${payee} is ${second}.`);
     const ifUnchanged = `--if alice=${(await client.get('alice'))?.version}`;
     const text = await this.stage.command(`setr alice 70 ${payee} 30 ${ifUnchanged}`);
     assert.match(text, / by two-phase commit between /);
