@@ -265,7 +265,7 @@ export interface RestoredLease extends LeaseGrant {
   readonly owner: string;
   /** True if a step has granted it. */
   readonly endsWithKeys: boolean;
-  /** With `endsWithKeys`: the time until it ends, ms. Default: `ttlMs`. */
+  /** Time until it ends unless it is renewed, ms. Default: `ttlMs`. */
   readonly leftMs?: number | undefined;
 }
 
@@ -467,7 +467,9 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 
 /** Returns the values that a request may add to the namespace. */
 export function putsOf(request: OrderedRequest): Pick<KeyVersion, 'key' | 'value'>[] {
-  if (request.type === 'restore') return versionsOf(request);
+  if (request.type === 'restore') {
+    return [...versionsOf(request), ...request.leases.map(() => ({ key: '', value: NO_BYTES }))];
+  }
   if (request.type !== 'transact') return [];
   return writesIn(stepsIn(request));
 }

@@ -1,4 +1,5 @@
 import type { ReplicaState } from './replica-state.js';
+import { addedBytes } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import type { ReplicationContext } from './replication-context.js';
 import {
@@ -41,8 +42,11 @@ export interface LogEnd {
  *   received an outcome.
  * - A secondary fetches from its primary what is committed or may have been acknowledged. The
  *   primary discards the replica's former acknowledgements. It probes a learner.
+ * - The primary of an older view may be deposed. So until the view leader has registered it, a
+ *   secondary also waits for the other secondaries, which answer only if they have no newer row.
  *
- * If the entries are no longer in the other log, the replica leaves the set and is copied again.
+ * If the entries are no longer in the other log, or do not fit on the disk, the replica leaves the
+ * set and is copied again.
  */
 export class LogCheck {
   private readonly tails = new Map<Ordinal, Tail>();
@@ -115,9 +119,11 @@ export class LogCheck {
     const [source, best] = this.best;
     // An answer that brings nothing new is not followed by a request, or requests would multiply.
     if (best.isTruncated) this.giveUp(source);
-    else if (best.run === null) {
+    else if (best.run === null || from !== source) {
       if (wasWaiting) this.ask();
-    } else if (from === source) {
+    } else if (this.leads && !this.host.room.admits(this.host.self, addedBytes(best.run.entries))) {
+      this.giveUp(source);
+    } else {
       const before = this.after;
       this.take(source, best.run, best.last);
       if (this.isDone) return true;
@@ -140,7 +146,7 @@ export class LogCheck {
 
   private get asked(): Ordinal[] {
     const { host, row } = this;
-    if (!this.leads) return row.replicas.slice(0, 1);
+    if (!this.leads && (host.isKnown || this.isLearner)) return row.replicas.slice(0, 1);
     if (this.isAlone) {
       // The learners were replicas when this server died. Each may have all acknowledged writes.
       // One that is removed or replaced may stay in the target until the next plan.
@@ -200,10 +206,12 @@ export class LogCheck {
     this.sentMs = host.now;
     const { last, lastBallot } = endOf(state);
     for (const server of this.asked) {
+      const isFetching = !this.leads && this.tails.has(server);
+      // Each request makes the primary send its entries again.
+      if (isFetching && (this.isWaiting || server !== this.row.replicas[0])) continue;
       const after = server === source ? this.after : state.commitPoint;
       // A secondary needs the entries of its primary also if its own log seems more complete.
-      const isShort = !this.leads && this.tails.has(server) && !this.isWaiting;
-      const end = isShort ? { last: after, lastBallot: 0 } : { last, lastBallot };
+      const end = isFetching ? { last: after, lastBallot: 0 } : { last, lastBallot };
       host.send(server, {
         type: 'tailRequest',
         log: state.id,
@@ -227,7 +235,7 @@ export class LogCheck {
     host.outbox.persist({ type: 'cut', log: state.id, sequence: last });
   }
 
-  /** Asks the view leader to remove this primary, because no log has the missing entries. */
+  /** Asks the view leader to remove this primary, because it cannot get the missing entries. */
   private giveUp(source: Ordinal): void {
     const { state, host, row } = this;
     if (!this.leads) return;
@@ -245,7 +253,7 @@ export function endOf(state: ReplicaState): LogEnd {
 
 /**
  * Answers the request of a restarted replica. `end` is the last entry that it must have.
- * `onTruncated` is called if our log no longer has the entries that it lacks.
+ * A primary passes `evict`, which is called if the replica cannot get the entries that it lacks.
  */
 export function answerTail(
   state: ReplicaState,
@@ -253,7 +261,7 @@ export function answerTail(
   request: TailRequest,
   end: LogEnd,
   host: ReplicationContext,
-  onTruncated: () => void = () => undefined,
+  evict?: () => void,
 ): void {
   const { last, lastBallot } = end;
   const { id, promised, clock } = state;
@@ -283,8 +291,11 @@ export function answerTail(
     if (completion.type !== 'logRead') return;
     const { entries } = completion;
     const wanted = entries?.filter(({ sequence }) => sequence <= last) ?? [];
-    if (entries === null) onTruncated();
-    answer(entries === null, wanted.length === 0 ? null : EntryRun.of(wanted));
+    const lacksSpace = evict !== undefined && !host.room.admits(from, addedBytes(wanted));
+    if (entries === null || lacksSpace) {
+      evict?.();
+      answer(true, null);
+    } else answer(false, wanted.length === 0 ? null : EntryRun.of(wanted));
   });
   host.outbox.readLog(token, id, after + 1, ANSWER_BYTES);
 }

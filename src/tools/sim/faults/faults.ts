@@ -3,7 +3,7 @@ import type { Key } from '../../../core/common/ids.js';
 import { causalHalf } from '../../../core/protocol/causal-record.js';
 import { CLIENT_FAULTS } from './client-faults.js';
 import { CLOCK_FAULTS, restartPrimary } from './clock-faults.js';
-import { cutPower, DISK_FAULTS } from './disk-faults.js';
+import { cutPower, DISK_FAULTS, restoreBesideDeposed } from './disk-faults.js';
 import { ELECTION_FAULTS } from './election-faults.js';
 import { EmptyLeader } from './empty-leader.js';
 import { cutGroups, type Injector } from './injector.js';
@@ -203,7 +203,8 @@ const steerRebalance: Injector = (world, random) => {
     return 'cancel the rebalance';
   }
   const rateBytes = random.pick([0, 2_000, 50_000]);
-  world.leader.steer({ paused: true, rateBytes });
+  world.leader.steer({ paused: true });
+  world.leader.setRate(rateBytes);
   world.clock.after(forMs, () => world.leader.steer({ paused: false }));
   return `pause the rebalance for ${forMs} ms, then ${rateBytes} bytes a second`;
 };
@@ -386,6 +387,7 @@ const COMBINED = [
   disturbRegrouping,
   ...ELECTION_FAULTS,
   retireServer,
+  restoreBesideDeposed,
 ];
 
 /** Every kind of fault that a run may draw. */

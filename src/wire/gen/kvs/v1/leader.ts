@@ -180,10 +180,6 @@ export interface SteerRebalanceRequest {
   paused?:
     | boolean
     | undefined;
-  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
-  rateBytes?:
-    | number
-    | undefined;
   /** Returns to the placement before the running view change. Data that has moved is moved back. */
   cancel: boolean;
 }
@@ -191,7 +187,6 @@ export interface SteerRebalanceRequest {
 export interface SteerRebalanceResponse {
   epoch: number;
   paused: boolean;
-  rateBytes: number;
 }
 
 /** Absent fields leave their settings unchanged. */
@@ -2183,7 +2178,7 @@ export const DeleteNamespaceResponse: MessageFns<DeleteNamespaceResponse> = {
 };
 
 function createBaseSteerRebalanceRequest(): SteerRebalanceRequest {
-  return { paused: undefined, rateBytes: undefined, cancel: false };
+  return { paused: undefined, cancel: false };
 }
 
 export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
@@ -2191,11 +2186,8 @@ export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
     if (message.paused !== undefined) {
       writer.uint32(8).bool(message.paused);
     }
-    if (message.rateBytes !== undefined) {
-      writer.uint32(16).uint64(message.rateBytes);
-    }
     if (message.cancel !== false) {
-      writer.uint32(24).bool(message.cancel);
+      writer.uint32(16).bool(message.cancel);
     }
     return writer;
   },
@@ -2226,14 +2218,6 @@ export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
               break;
             }
 
-            message.rateBytes = longToNumber(reader.uint64());
-            continue;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
             message.cancel = reader.bool();
             continue;
           }
@@ -2255,14 +2239,13 @@ export const SteerRebalanceRequest: MessageFns<SteerRebalanceRequest> = {
   fromPartial(object: DeepPartial<SteerRebalanceRequest>): SteerRebalanceRequest {
     const message = createBaseSteerRebalanceRequest();
     message.paused = object.paused ?? undefined;
-    message.rateBytes = object.rateBytes ?? undefined;
     message.cancel = object.cancel ?? false;
     return message;
   },
 };
 
 function createBaseSteerRebalanceResponse(): SteerRebalanceResponse {
-  return { epoch: 0, paused: false, rateBytes: 0 };
+  return { epoch: 0, paused: false };
 }
 
 export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
@@ -2272,9 +2255,6 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
     }
     if (message.paused !== false) {
       writer.uint32(16).bool(message.paused);
-    }
-    if (message.rateBytes !== 0) {
-      writer.uint32(24).uint64(message.rateBytes);
     }
     return writer;
   },
@@ -2308,14 +2288,6 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
             message.paused = reader.bool();
             continue;
           }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.rateBytes = longToNumber(reader.uint64());
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2335,7 +2307,6 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
     const message = createBaseSteerRebalanceResponse();
     message.epoch = object.epoch ?? 0;
     message.paused = object.paused ?? false;
-    message.rateBytes = object.rateBytes ?? 0;
     return message;
   },
 };
@@ -9026,7 +8997,7 @@ export const LeaderServiceService = {
       Buffer.from(DeleteNamespaceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteNamespaceResponse => DeleteNamespaceResponse.decode(value),
   },
-  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
+  /** Pauses, resumes or cancels a running rebalance. */
   steerRebalance: {
     path: "/kvs.v1.LeaderService/SteerRebalance" as const,
     requestStream: false as const,
@@ -9227,7 +9198,7 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   changeNamespace: handleUnaryCall<ChangeNamespaceRequest, ChangeNamespaceResponse>;
   /** Deletes a namespace and its records. */
   deleteNamespace: handleUnaryCall<DeleteNamespaceRequest, DeleteNamespaceResponse>;
-  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
+  /** Pauses, resumes or cancels a running rebalance. */
   steerRebalance: handleUnaryCall<SteerRebalanceRequest, SteerRebalanceResponse>;
   /** Changes settings of a running cluster. The view has the current settings. */
   changeSettings: handleUnaryCall<ChangeSettingsRequest, ChangeSettingsResponse>;
@@ -9452,7 +9423,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DeleteNamespaceResponse) => void,
   ): ClientUnaryCall;
-  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
+  /** Pauses, resumes or cancels a running rebalance. */
   steerRebalance(
     request: SteerRebalanceRequest,
     callback: (error: ServiceError | null, response: SteerRebalanceResponse) => void,
