@@ -454,7 +454,7 @@ class Run {
     faults.end();
     this.healing = true;
     if (this.ordered !== null || this.hasHostile) {
-      world.leader.steer({ rateBytes: 0 });
+      world.leader.setRate(0);
       world.pageRecords = LARGE_PAGE;
     }
     await world.clock.pass(HEALING_MS);
