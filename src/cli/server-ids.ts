@@ -1,3 +1,4 @@
+import { MemberState } from '../core/view/view.js';
 import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { Session } from './session.js';
 
@@ -16,7 +17,7 @@ export function idsIn({ members }: GetStatusResponse, names: readonly string[]):
     const known = servers.filter(
       ({ id, ordinal, address }) => id === name || String(ordinal) === name || address === name,
     );
-    // Several servers may have used the address. The newest one is meant.
-    return known.at(-1)?.id ?? name;
+    // Several servers may have used the address. The one that runs is meant, or else the newest.
+    return (known.findLast(({ state }) => state === MemberState.Up) ?? known.at(-1))?.id ?? name;
   });
 }

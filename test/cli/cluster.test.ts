@@ -373,24 +373,43 @@ describe('a server without buckets whose drain has not ended (D5)', () => {
   );
 });
 
-test('view change does not wait for servers that are stopped, or yet to join', async () => {
-  const removed = { ...member(3, MemberState.Replaced), givenUp: 4 };
-  const known = [member(1, MemberState.Up), member(2, MemberState.Down)];
-  const members = [...known, removed].map((one) => ({
+test.each([
+  ['stopped', MemberState.Down, '1,2'],
+  ['yet to join', MemberState.Up, '1,2,127.0.0.1:3,db4:7411'],
+] as const)(
+  'view change does not wait for a move while a server is %s',
+  async (_, state, names) => {
+    const removed = { ...member(3, MemberState.Replaced), givenUp: 4 };
+    const known = [member(1, MemberState.Up), member(2, state)];
+    const members = [...known, removed].map((one) => ({
+      ...status.members[0]!,
+      member: one,
+    }));
+    const sent: string[] = [];
+    const choose = (ids: string[]): object => ({ epoch: 5, replicas: sent.push(...ids) });
+    const { code, stdout } = await kvsClient(['view', 'change', `--servers=${names}`], {
+      status: { ...status, members, viewChange: { ...status.viewChange!, phase: 'moving' } },
+      client: { admin: { servers: { choose } } },
+    });
+    expect([code, sent]).toEqual([0, ['id-1', 'id-2']]);
+    expect(stdout.includes('no server has joined at db4:7411 yet')).toBe(names.includes('db4'));
+  },
+);
+
+test('an address names the server that runs there, also if a newer one has had it', async () => {
+  const returned = member(1, MemberState.Up);
+  const { address } = returned;
+  const members = [returned, { ...member(2, MemberState.Down), address }].map((one) => ({
     ...status.members[0]!,
     member: one,
   }));
   const sent: string[] = [];
   const choose = (ids: string[]): object => ({ epoch: 5, replicas: sent.push(...ids) });
-  const { code, stdout } = await kvsClient(
-    ['view', 'change', '--servers=1,2,127.0.0.1:3,db4:7411'],
-    {
-      status: { ...status, members, viewChange: { ...status.viewChange!, phase: 'moving' } },
-      client: { admin: { servers: { choose } } },
-    },
-  );
-  expect([code, sent]).toEqual([0, ['id-1', 'id-2']]);
-  expect(stdout).toContain('no server has joined at db4:7411 yet');
+  await kvsClient(['view', 'change', '--servers', address, '--no-wait'], {
+    status: { ...status, members },
+    client: { admin: { servers: { choose } } },
+  });
+  expect(sent).toEqual(['id-1']);
 });
 
 test('a server is named by its number, its id or its address', async () => {

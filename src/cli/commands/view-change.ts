@@ -51,7 +51,7 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
       await showPreview(session, preview, {}, notes);
       return;
     }
-    const done = options.wait ? await untilDone(session, epoch, ids) : null;
+    const done = options.wait ? await untilDone(session, epoch, all) : null;
     if (replicas > 0 && done?.cancelled === true) throw takenBack('the view change');
     const fields = replicas > 0 && done !== null && movedFields(done);
     await session.output.result(
@@ -63,7 +63,8 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
 
 /**
  * Waits until all servers but `ids` can be stopped, and for the rest of the move unless it is
- * paused or a named server is down. Returns the final state; null if the move has not ended.
+ * paused or a named server does not run: the caller may start that only afterwards, and the move
+ * may need it. Returns the final state; null if the move has not ended.
  */
 async function untilDone(
   session: Session,
@@ -83,7 +84,7 @@ async function untilDone(
     const stays = members.some((one) => leaving!.includes(one.id) && !one.drained && !hasLeft(one));
     if (stays) throw takenBack('the view change');
     if (members.some(isDraining)) return line;
-    const isAway = members.some(({ id, state }) => ids.includes(id) && state !== MemberState.Up);
+    const isAway = ids.some((id) => members.find((one) => one.id === id)?.state !== MemberState.Up);
     if (viewChange.phase !== 'idle') return isAway || viewChange.paused ? null : line;
     done = viewChange;
     return null;

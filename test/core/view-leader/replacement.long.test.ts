@@ -224,7 +224,9 @@ describe('with a causal namespace, a dead server', () => {
   test('is not removed by time alone, because it may only be cut off', () => {
     const harness = withoutSecond();
     expect(stageAfter(harness, 70_000)).toBe('replaced');
-    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/tombstones.*remove 2/);
+    expect(harness.leader.status(harness.now).warnings.join()).toMatch(
+      /tombstones.*give up the causal writes.*remove 2/,
+    );
   });
 
   test('is removed after --replace-after if another server has its address', () => {

@@ -101,8 +101,11 @@ function howToRemove({ observed }: Account, { id, ordinal }: Member): string {
     return removal.code === 'DATA_LOSS' ? 'to remove it instead needs --accept-data-loss' : '';
   }
   const remove = `kvs-client server remove ${ordinal}`;
+  const effect = removal.mayHaveCausalWrites
+    ? 'give up the causal writes that only it has'
+    : 'stop waiting now';
   return removal.lost === 0 && removal.older.length === 0
-    ? `or, if it is gone for good, stop waiting now: ${commandText(remove)}`
+    ? `or, if it is gone for good, ${effect}: ${commandText(remove)}`
     : `or, if it is gone for good, see what would be lost: ${commandText(remove, '--dry-run')}`;
 }
 
