@@ -435,7 +435,10 @@ export class ServerProcess {
       return;
     }
     if (kind === 'damaged') this.damages += 1;
-    const next = kind === 'lost' ? 'write or delete it' : 'other replicas are asked for a copy';
+    const next =
+      kind === 'lost'
+        ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/operating.md'
+        : 'other replicas are asked for a copy';
     this.options.log.error({ bucket }, `${detail}; ${next}`);
   }
 

@@ -1,5 +1,3 @@
-import { Buffer } from 'node:buffer';
-
 import type { Code } from '../core/common/codes.js';
 import { Entry, EntryKind, type TransactionBody } from '../core/protocol/entry.js';
 import { EntryRun } from '../core/protocol/entry-run.js';
@@ -75,8 +73,6 @@ export function entryFromWire(entry: wire.Entry): Entry {
   draft.resolvedBelow = entry.resolvedBelow;
   draft.key = toBinary(entry.key);
   draft.value = kind === EntryKind.Set || kind === EntryKind.Add ? entry.value : null;
-  // A `TimeAnchor` is kept for long, so it must not refer to the received frame.
-  if (kind === EntryKind.Begin && entry.value.length > 0) draft.value = Buffer.from(entry.value);
   draft.transaction = WITHOUT_BODY.has(kind)
     ? null
     : bodyFromWire(required(entry.transaction, 'transaction'));

@@ -60,9 +60,7 @@ const body = fc.record(
 );
 
 const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
-  const anchor = bytes.map((one) => (one.length > 0 ? one : null));
-  const other = kind === EntryKind.Begin ? anchor : fc.constant(null);
-  const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : other;
+  const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : fc.constant(null);
   const carried = carriesBody(kind) ? body : fc.constant(null);
   const replaced = fc.oneof(
     fc.constant([]),

@@ -136,7 +136,7 @@ export interface Drained extends Applied {
 
 /** The options of `ServerAdmin.remove`. */
 export interface RemoveOptions extends DryRunOptions {
-  /** Such buckets return to the most complete copy on a live server, or become empty. */
+  /** Such buckets return to the newest complete copy on a live server, or become empty. */
   readonly acceptDataLoss?: boolean | undefined;
 }
 

@@ -34,7 +34,7 @@ export interface CausalRecord extends Stamp {
   readonly past: Vector;
   /** Newest epoch that its session had seen, or its writer had: see `Context`. */
   readonly epoch: Epoch;
-  /** Time from which on it counts as deleted, in 1/1024 ms; 0: never. See `ServerClocks`. */
+  /** Time of the wall clock from which on it counts as deleted, in 1/1024 ms; 0: never. */
   readonly expires: number;
   /** `Context.ended` of its session. */
   readonly ended: number;

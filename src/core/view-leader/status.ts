@@ -285,7 +285,8 @@ function keptCopies({ reports, isLive }: StatusInputs): [Ordinal, string][] {
     .map(([server]) => [
       server,
       `server ${server} keeps a former copy, which may have the last intact records of lost ` +
-        'keys, until these are written or deleted; the logs of the replicas name them',
+        'keys, until these are written or deleted, or their ordered namespace is restored; ' +
+        'the logs of the replicas name them',
     ]);
 }
 

@@ -236,7 +236,7 @@ async function fill(
 }
 
 /** What a digest has found in one bucket. */
-export interface Digested {
+interface Digested {
   /** '' if a record is damaged. */
   readonly digest: string;
   readonly counts: BucketCounts;

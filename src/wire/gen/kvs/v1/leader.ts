@@ -77,8 +77,8 @@ export interface RemoveServerRequest {
   /** Id of the server. */
   id: string;
   /**
-   * Buckets whose only in-sync copy is on this server fall back to the most complete copy on a live
-   * server. If there is none, they restart empty.
+   * Buckets whose only in-sync copy is on this server fall back to the newest complete copy on a
+   * live server. If there is none, they restart empty.
    */
   acceptDataLoss: boolean;
   /** Only reports what would be lost and what would move. */
@@ -553,8 +553,8 @@ export interface Usage {
 export interface HeldCopy {
   log: number;
   /**
-   * Ballot and sequence of its last entry. Both are 0 for an unfinished copy, whose records may be
-   * missing or older.
+   * Ballot and sequence of its last entry. Both are 0 for an unfinished copy, from which no
+   * bucket continues.
    */
   ballot: number;
   last: number;
