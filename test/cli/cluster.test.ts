@@ -510,3 +510,16 @@ describe('view leaders', () => {
     expect(JSON.parse(shown.stdout)).toMatchObject({ leaders: [first, { active: false }], store });
   });
 });
+
+test('rebalance wait gives a view leader that is still starting the time of --timeout', async () => {
+  const refused = KvsError.ofCode(Code.Unavailable, 'the view leader does not answer');
+  let asked = 0;
+  const late = (): GetStatusResponse => {
+    if (asked++ === 0) throw refused;
+    return { ...status, viewChange: undefined };
+  };
+  const waited = await kvsClient(['rebalance', 'wait'], { status: late });
+  expect(waited).toMatchObject({ code: 0, stdout: 'epoch 5: 1 server\n' });
+  const failed = await kvsClient(['rebalance', 'wait', '--timeout', '100ms'], { status: refused });
+  expect(failed.code).toBe(5);
+});

@@ -1,12 +1,17 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+
 import type { Command } from 'commander';
 
 import { LIMITS } from '../../core/common/limits.js';
 import { MemberState } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
+import { failureOf } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
 import { plural } from '../output.js';
 import type { Session } from '../session.js';
 import { changeLine, follow, movedFields, movedLine } from '../view-change.js';
+
+const RETRY_MS = 200;
 
 /** Adds `rebalance wait`. */
 export function addWaitCommand(rebalance: Command, session: Session): void {
@@ -24,8 +29,7 @@ export function addWaitCommand(rebalance: Command, session: Session): void {
 }
 
 async function wait(session: Session, wanted: number): Promise<void> {
-  // Fails as other commands do if there is no cluster, whereas `follow` outlasts a restart.
-  let last = await session.surroundings.status(session.target);
+  let last = await firstStatus(session);
   await follow(session, 'rebalance:', (answer) => {
     last = answer;
     const up = serversIn(answer);
@@ -41,6 +45,20 @@ async function wait(session: Session, wanted: number): Promise<void> {
     { epoch, servers, ...(lastMove && movedFields(lastMove)) },
     `epoch ${epoch}: ${plural(servers, 'server')}${moved}`,
   );
+}
+
+/** Gives a view leader that is still starting the time of `--timeout`, and then fails as usual. */
+async function firstStatus({ surroundings, target }: Session): Promise<GetStatusResponse> {
+  const deadlineMs = performance.now() + (target.timeoutMs ?? 0);
+  for (;;) {
+    try {
+      return await surroundings.status(target);
+    } catch (error) {
+      const isOver = performance.now() >= deadlineMs || surroundings.interrupted.aborted;
+      if (isOver || failureOf(error).code !== 'UNAVAILABLE') throw error;
+    }
+    await sleep(RETRY_MS);
+  }
 }
 
 /** Counts the servers that are up and may hold data. */
