@@ -94,7 +94,8 @@ export class AddressChecks {
       );
     }
     // A later attempt of this member may have registered meanwhile.
-    if (known?.address === address) return null;
+    const present = Array.from(leader.view.members.values()).find((member) => member.id === id);
+    if (present?.address === address) return null;
     // The address of a member that sends heartbeats is right as it is.
     if (known !== undefined && !leader.isLive(known.ordinal)) return null;
     return (

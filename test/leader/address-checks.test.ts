@@ -84,6 +84,15 @@ test('a member is not refused for a failed check of the address that it took ove
   expect(await problem({ id: 'self', address, start: START }, both)).toBeNull();
 });
 
+test('a server is not refused if another attempt has registered it during the check', async () => {
+  listener.cut();
+  const leader = { view: viewWith({ id: 'self', address: '127.0.0.1:1' }), isLive: () => true };
+  const self = { id: 'self', address, start: START };
+  const checking = new AddressChecks(PLAIN).problem(self, leader, Infinity);
+  leader.view = viewWith({ id: 'self', address });
+  expect(await checking).toBeNull();
+});
+
 test('a fault in a call is the answer to that call, and no more (R1)', async () => {
   const faulty = new Listener([]);
   const identify = (): Promise<never> => Promise.reject(new Error('a fault'));
