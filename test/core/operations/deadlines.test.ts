@@ -159,6 +159,13 @@ test('a read does not get an expired key whose next version is not committed', (
   expect(cluster.run(1, as('', cluster.get(`${PREFIX}k`), NAMED))?.value).toEqual(toBytes('new'));
 });
 
+test('a read gets the time to live of its value while the next version is not committed', () => {
+  const cluster = oneServer();
+  cluster.run(1, brief('k', HOUR_MS));
+  cluster.submit(1, brief('k', 2 * HOUR_MS));
+  expect(minutesLeft(cluster, `${PREFIX}k`)).toEqual([60]);
+});
+
 test('keys that share a time to live end together, after its last renewal', () => {
   withoutCleanup();
   const cluster = oneServer();

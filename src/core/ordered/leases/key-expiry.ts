@@ -63,6 +63,14 @@ export class KeyExpiry {
     this.removed.push({ deadline, sequence: this.spaces.rows.pendingIn(this.space) });
   }
 
+  /** Returns the deadline of a lease, also while its removal is not committed. */
+  deadlineOf(lease: LeaseId): Deadline | undefined {
+    return (
+      this.deadlines.get(lease) ??
+      this.removed.findLast(({ deadline }) => deadline.lease === lease)?.deadline
+    );
+  }
+
   onCommitted(): void {
     const { removed, log } = this;
     while (removed.length > 0 && removed[0]!.sequence <= log.commitPoint) removed.shift();

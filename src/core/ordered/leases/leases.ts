@@ -234,7 +234,7 @@ export class Leases {
   /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended. */
   timeLeft(space: Space, lease: LeaseId): number {
     const table = this.tableOf(space);
-    const deadline = table.expiry.deadlines.get(lease);
+    const deadline = table.expiry.deadlineOf(lease);
     if (deadline !== undefined) return Math.max(1, deadline.endMs - this.host.wallMs);
     const timer = table.timers.get(lease);
     if (timer !== undefined) return Math.max(1, Math.round(timer.endMs - this.host.now));
