@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import type { Command } from 'commander';
 
+import { memberStateOf } from '../../client/health.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { MemberState } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
@@ -35,7 +36,10 @@ async function wait(session: Session, wanted: number): Promise<void> {
     const up = serversIn(answer);
     if (up < wanted) return `waiting for servers: ${up} of ${wanted} up`;
     const { viewChange: change } = answer;
-    return change === undefined || change.phase === 'idle' ? null : changeLine(change);
+    if (change !== undefined && change.phase !== 'idle') return changeLine(change);
+    // A view change ends without a slow server, and the next one makes its copies.
+    const slow = answer.members.find((one) => memberStateOf(one) === 'slow')?.member;
+    return slow === undefined ? null : `waiting for server ${slow.ordinal}, which is slow`;
   });
   if (session.surroundings.interrupted.aborted) return;
   const { epoch, lastMove } = last;

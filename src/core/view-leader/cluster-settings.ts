@@ -181,7 +181,8 @@ function effectsOf(changed: ViewParameters, { parameters: before, rows }: View):
     const waiting = rows.filter(({ replicas: { length }, floor }) => length < floor);
     const freed = waiting.filter((row) => row.replicas.length >= floorOf(row, minInSync));
     const lost = `it can be lost with ${minInSync === 1 ? 'one server' : `${minInSync} servers`}`;
-    effects.push(`${acknowledged}: ${lost}; ${freed.length} buckets take writes again`);
+    const again = freed.length > 0 ? `; ${freed.length} buckets take writes again` : '';
+    effects.push(`${acknowledged}: ${lost}${again}`);
   }
   if (rebalanceRateBytes !== before.rebalanceRateBytes) {
     const limit =

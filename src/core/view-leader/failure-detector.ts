@@ -222,8 +222,9 @@ export class FailureDetector {
       return { down: away, replaced, brake: '' };
     }
     const brake =
-      `${vanished} of ${present} servers vanished at once, and no other server misses them: the ` +
-      'view leader may be cut off; nothing is changed until they are back or are missed';
+      `${vanished} of ${present} servers vanished at once, and no other server misses them: ` +
+      'they have stopped, or the view leader is cut off; ' +
+      'nothing is changed until they are back or are missed';
     // Servers without data can leave, because no bucket changes.
     const mayLeave = (server: Ordinal): boolean => leaving.has(server) || !hasData(server);
     return { down: away.filter(mayLeave), replaced: [], brake };

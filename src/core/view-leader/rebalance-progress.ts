@@ -27,6 +27,8 @@ export interface FinishedMove {
   readonly elapsedMs: number;
 }
 
+const NO_MOVE: FinishedMove = { replicasMoved: 0, replicasLeast: 0, recordsMoved: 0, elapsedMs: 0 };
+
 /** A learner's admission with `buckets` new buckets, which `epoch` is to publish. */
 interface Admission {
   readonly epoch: Epoch;
@@ -49,6 +51,8 @@ export class RebalanceProgress {
   private readonly pages = new Map<string, number>();
   private readonly unpublished = new Set<Admission>();
   private formerMove: FinishedMove | undefined;
+  /** What earlier changes have moved for the same plan. A slow learner ends a change early. */
+  private earlier = NO_MOVE;
   private hasAdvanced = true;
   private advancedMs = 0;
   private tickedMs = Infinity;
@@ -69,10 +73,18 @@ export class RebalanceProgress {
 
   /** The last change that placed replicas. A server that only catches up places none. */
   get lastMove(): FinishedMove | undefined {
+    return this.runs || this.draft.change.replicasMoved === 0 ? this.formerMove : this.total;
+  }
+
+  private get total(): FinishedMove {
+    const { earlier } = this;
     const { replicasMoved, replicasLeast, recordsSent, beganAtMs, endedAtMs } = this.draft.change;
-    if (this.runs || replicasMoved === 0) return this.formerMove;
-    const elapsedMs = Math.max(0, Math.round(endedAtMs - beganAtMs));
-    return { replicasMoved, replicasLeast, recordsMoved: recordsSent, elapsedMs };
+    return {
+      replicasMoved: earlier.replicasMoved + replicasMoved,
+      replicasLeast: earlier.replicasMoved + replicasLeast,
+      recordsMoved: earlier.recordsMoved + recordsSent,
+      elapsedMs: earlier.elapsedMs + Math.max(0, Math.round(endedAtMs - beganAtMs)),
+    };
   }
 
   onTransfers(transfers: readonly TransferCount[]): void {
@@ -265,6 +277,8 @@ export class RebalanceProgress {
     this.hasAdvanced ||= phase === ChangePhase.Prime;
     if (!runs) {
       this.formerMove = this.lastMove;
+      const isOpen = draft.change.replicasMoved < draft.change.replicasPlanned;
+      this.earlier = isOpen && phase === ChangePhase.Move ? this.total : NO_MOVE;
       this.handedOver.clear();
       this.unpublished.clear();
     }

@@ -425,8 +425,7 @@ function obstacle(account: Account, { waiting, change, reports }: StatusInputs):
   }
   if (view.change.phase === ChangePhase.Prime) {
     const who = Array.from(change.uncounted(reports));
-    if (who.length > 0)
-      return `it waits until servers have counted what to send: ${who.join(', ')}`;
+    if (who.length > 0) return `servers have not yet counted what to send: ${who.join(', ')}`;
   }
   if (down !== '') return down;
   const slow = learning.flatMap((row) =>

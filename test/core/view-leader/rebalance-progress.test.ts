@@ -82,6 +82,32 @@ describe('a counted view change (V4)', () => {
     });
   });
 
+  test('is reported as a whole if a slow server has interrupted it', () => {
+    const harness = founded(4, { slowAfterMs: 40 });
+    harness.kill(4);
+    while (harness.view.change.replicasPlanned === 0) harness.pass(10_000);
+    const { replicasPlanned } = harness.view.change;
+    for (const row of harness.logs()) if (!learnersOf(row).includes(3)) harness.admit(row);
+    harness.pass(500);
+    for (const [lagMs, keptUpMs] of [
+      [80, 0],
+      [0, 5000],
+    ] as const) {
+      const pace = { server: 3, epoch: harness.view.epoch, lagMs, othersMs: 2, windows: 0 };
+      const reporter = harness.logs().find(({ replicas }) => replicas[0] !== 3)!.replicas[0]!;
+      harness.leader.step(
+        reporter,
+        { type: 'paceReport', ...pace, keptUpMs },
+        harness.now,
+        harness,
+      );
+      harness.pass(5000);
+    }
+    harness.finish();
+    expect(harness.view.change.replicasMoved).toBeLessThan(replicasPlanned);
+    expect(harness.leader.status(harness.now).lastMove?.replicasMoved).toBe(replicasPlanned);
+  });
+
   test('has a warning after a minute without a page', () => {
     const harness = planned();
     start(harness);
@@ -113,7 +139,7 @@ describe('a counted view change (V4)', () => {
     expect(harness.view.change.phase).toBe(ChangePhase.Prime);
     const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange.phase).toBe('counting');
-    expect(viewChange.waitsFor).toMatch(/waits until servers have counted what to send: [1234, ]+/);
+    expect(viewChange.waitsFor).toMatch(/have not yet counted what to send: [1234, ]+/);
     const count = transferIn(harness);
     harness.vectors.set(1, [{ ...count, recordsPlanned: 100, bytesPlanned: 1000 }]);
     harness.vectors.set(2, [{ ...count, recordsPlanned: 50, bytesPlanned: 500 }]);

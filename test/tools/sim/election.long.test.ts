@@ -247,6 +247,8 @@ test('challenges between the writes of epochs lose none, and end no tenure', () 
     leader.setRate(1000 + round);
     weather.pass(100);
   }
+  // Otherwise the last write can lose its answer any number of times.
+  leaders.store.weather = HEALTHY;
   weather.pass(2000);
   expect([leader.tenure === tenure, leader.election.isWriting]).toEqual([true, false]);
   expect(world.watch.violations).toEqual([]);
