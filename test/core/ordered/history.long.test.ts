@@ -35,7 +35,7 @@ test('the records of a deleted ordered namespace are removed', () => {
   const cluster = ordered();
   for (let at = 0; at < 20; at += 1) cluster.run(1, asked(transaction([put(`k${at}`, 'v')])));
   answerOf(cluster, 1, asked({ type: 'grant', lease: 7, ttlMs: 60_000 }));
-  expect(left(cluster)).toBe(24);
+  expect(left(cluster)).toBe(23);
   deleteNamespace(cluster);
   cluster.pass(60_000);
   expect(left(cluster)).toBe(0);
@@ -156,8 +156,8 @@ test.each(['compaction', 'age'])('a watch starts at the revision that %s has lef
   const sizes = change!.versions.map(({ key, value }) => `${key} ${value?.length}`);
   expect(sizes).toEqual(['a 2001', 'b undefined', 'c 1']);
   expect(change!.previous).toMatchObject(['a', 'b'].map((key) => ({ key, value: null })));
-  // Two keys, one large value, the state with its spare, and the kept block.
-  expect(left(cluster)).toBe(6);
+  // Two keys, one large value, the state, and the kept block.
+  expect(left(cluster)).toBe(5);
 });
 
 test('a watch from the future waits for its revision, and hides nothing from others', () => {

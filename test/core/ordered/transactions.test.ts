@@ -80,8 +80,8 @@ test('the history has no bytes left when all former versions are removed', () =>
   const names = records.map(({ key }) => key.slice(PREFIX.length));
   const count = (kind: string) => names.filter((name) => name.startsWith(kind)).length;
   expect(count(Row.block)).toBe(1);
-  // The state, its spare, the kept block and the present keys are left.
-  expect(names).toHaveLength(3 + keysOf(cluster.run(1, asked(read()))).length);
+  // The state, the kept block and the present keys are left.
+  expect(names).toHaveLength(2 + keysOf(cluster.run(1, asked(read()))).length);
 });
 
 test('a full disk takes deletes, and no values', () => {
