@@ -54,7 +54,11 @@ test('prepared keys are known until they are committed, however many there are',
     for (const [index, { kind, key, commits, asks }] of steps.entries()) {
       const sequence = index + 1;
       list.append(entryOf(kind, sequence, key));
-      const is = (exists: boolean): PreparedKey => ({ version: sequence, exists, sequence });
+      const is = (exists: boolean): PreparedKey => ({
+        version: exists ? sequence : 0,
+        exists,
+        sequence,
+      });
       if (kind !== Digest) model.set(key, is(kind !== Delete));
       if (kind === Commit) model.set('0', is(false));
       for (let more = commits; more > 0 && list.base < list.last; more -= 1) list.shift();

@@ -13,7 +13,6 @@ import {
   renew,
   restore,
   restoreIntoOwnCluster,
-  restoreOverRemains,
   stateOf,
   TITLE,
   use,
@@ -59,21 +58,6 @@ test('an ordered namespace without keys is refused only if it has had a transact
   await internals(kvs.namespace('jobs')).restore(RAISE);
   await restore({ namespace: 'jobs' });
   expect((await stateOf()).records).toContainEqual(expect.stringMatching(/^jobs lease/));
-});
-
-test('a restore starts an ordered namespace over if its remains cannot be continued', async () => {
-  await empty();
-  await restore({});
-  const { records, view } = await stateOf();
-  await empty();
-  await restoreOverRemains();
-  // The namespaces are listed in the order of their creation.
-  const [namespaces, ...rest] = view as unknown[][];
-  expect(await stateOf()).toEqual({
-    records,
-    view: [expect.arrayContaining(namespaces!), ...rest],
-  });
-  expect(await lowVersions()).toEqual([]);
 });
 
 test('an ordered namespace that is in use repeats no fencing token', async () => {

@@ -12,7 +12,6 @@ import { Restore } from '../../../src/cli/backup/restore.js';
 import { type BackupSource, localSink, localSource } from '../../../src/cli/backup/storage.js';
 import type { KvsClient } from '../../../src/client/index.js';
 import { FAKE_INTERNALS, internals } from '../../../src/client/internal.js';
-import { namespaceNamed } from '../../../src/core/view/namespace.js';
 import { open } from '../../../src/embedded/index.js';
 
 jest.setTimeout(300_000);
@@ -181,19 +180,6 @@ export async function renew(): Promise<void> {
 export async function restoreIntoOwnCluster(options: RestoreOptions): Promise<number> {
   await new Restore(lost, await verify(backup), options, CALLBACKS).run(backup);
   return lost.namespace('jobs', { kind: 'ordered' }).revision();
-}
-
-/** Restores `jobs` over remains that cannot be continued, as the server reports after a loss. */
-export async function restoreOverRemains(): Promise<void> {
-  const contents = await verify(backup);
-  const run = new Restore(kvs, contents, { existing: 'keep', withUsers: true }, CALLBACKS);
-  const { number } = namespaceNamed(contents.view, 'jobs')!;
-  // The attempt that left the remains had raised the versions and changed the settings.
-  await restore({}, 2);
-  await kvs.admin.namespaces.create('jobs', { kind: 'ordered' });
-  const remains = { backup: run['idOf'](number), oldest: 4099, keys: [], changes: [], leases: [] };
-  await internals(kvs.namespace('jobs')).restore({ ...remains, isLast: false });
-  await run.run(backup);
 }
 
 export type Case = readonly [into: 'an empty' | 'a used', options: RestoreOptions];

@@ -29,7 +29,7 @@ function logOf({ leader }: LocalCluster): string {
 
 test('by default, reads continue and writes wait for a second copy', async () => {
   const cluster = await withOneLeft();
-  expect(logOf(cluster)).toMatch(/founded .* writes wait .* --min-in-sync 1/);
+  expect(logOf(cluster)).toMatch(/founded .* writes wait .* settings set min-in-sync=1/);
   expect((await cluster.client(['get', 'a', ...THROUGH_FAULT])).stdout.toString()).toMatch(/^1/);
   expect((await cluster.client(['set', 'a', '2', '--timeout', '1s'])).code).not.toBe(0);
   await cluster.addServer();
