@@ -6,8 +6,8 @@ import type { Prng } from '../../checkers/prng.js';
 import type { Node } from '../network.js';
 import type { World } from '../world.js';
 
-/** Longer than any run. */
-export const LONG_MS = 86_400_000;
+/** A time to live that ends in no run, even by a wall clock that is a day ahead. */
+export const LONG_MS = 2 * 86_400_000;
 
 type Request = Pick<Operation, 'kind' | 'key'> & Partial<Operation>;
 export type Steps<T = void> = Generator<Request, T, Result>;
