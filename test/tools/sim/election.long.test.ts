@@ -247,9 +247,9 @@ test('challenges between the writes of epochs lose none, and end no tenure', () 
     leader.setRate(1000 + round);
     weather.pass(100);
   }
-  // Otherwise the last write can lose its answer any number of times.
-  leaders.store.weather = HEALTHY;
   weather.pass(2000);
+  // The store still loses answers, so the last write may need further attempts.
+  for (let ms = 0; leader.election.isWriting && ms < 2000; ms += 100) weather.pass(100);
   expect([leader.tenure === tenure, leader.election.isWriting]).toEqual([true, false]);
   expect(world.watch.violations).toEqual([]);
 });
