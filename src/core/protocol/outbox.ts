@@ -146,7 +146,7 @@ export interface PageRequest extends KeyRange {
   readonly isReverse?: boolean;
   /** True if only the heads of the values are needed (`headOfValue`). The rest may be missing. */
   readonly isHead?: boolean;
-  /** Most records of the page. */
+  /** Most records of the page, at least 1. */
   readonly records: number;
   /** The page ends with the record that reaches this size of keys and values, at the latest. */
   readonly bytes: number;

@@ -97,6 +97,9 @@ export function objection(
       if (rows.length > 0 && operation.bucket >= rows.length && (context?.epoch ?? 0) <= epoch) {
         return invalid(`bucket ${operation.bucket} does not exist: there are ${rows.length}`);
       }
+      if (kind === OperationKind.ScanLog && operation.limit === 0) {
+        return invalid('a page of a scan needs a limit of at least 1');
+      }
       // Their rows are no keys, so permissions for prefixes do not apply to them.
       if (isOrdered(operation.prefix)) {
         return invalid('an ordered namespace is read by ranges');

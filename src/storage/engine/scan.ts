@@ -210,7 +210,7 @@ async function fill(
     do {
       if (turn !== undefined) await turn();
       for (let record = merge.next(); record !== null; record = merge.next()) {
-        if (records.length >= limits.records || (records.length > 0 && bytes >= limits.bytes)) {
+        if (records.length > 0 && (records.length >= limits.records || bytes >= limits.bytes)) {
           return { records, more: true };
         }
         if (isDamageMark(record)) {
@@ -227,7 +227,7 @@ async function fill(
         return { records, more: true, passed: merge.passed };
       }
       // One more record tells if there are more.
-    } while (await read(limits.records + 1 - records.length));
+    } while (await read(Math.max(1, limits.records + 1 - records.length)));
     const mayEnd = merge.isCut && records.length === 0 && limits.rows !== undefined;
     return { records, more: merge.isCut, ...(mayEnd && { passed: merge.lastWritten }) };
   } finally {

@@ -12,6 +12,7 @@ import { Memory } from '../../transport/http2/memory.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
 import { BEARER } from '../../transport/security/guard.js';
 import { KVService, PutRequest } from '../../wire/gen/etcd/rpc.js';
+import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import type { Orders } from './attacker.js';
 import { LARGE_KEY } from './attacks.js';
 import { randomMethod, randomRequest } from './etcd/attacks.js';
@@ -123,7 +124,7 @@ export async function fuzz(
   const dead = cluster.daemons.filter(({ alive }) => !alive);
   if (dead.length > 0) throw new Error(`${dead.map(({ name }) => name).join(', ')} ended`);
   for (const [what, count] of failures) say(`${count} times: ${what}`);
-  const faults = found.flat();
+  const faults = [...found.flat(), ...(await hanging(cluster))];
   if (faults.length > 0) throw new Error(`requests caused faults:\n${faults.join('\n')}`);
   for (const { name, pid } of cluster.daemons) {
     const bytes = peakBytes(pid);
@@ -133,6 +134,20 @@ export async function fuzz(
   }
   if (coverage.problems.length > 0) throw new Error(coverage.problems.join('; '));
   if (failures.size > 0) throw new Error('operations of the normal client failed');
+}
+
+/** Names the servers that no longer answer, which a failover hides from the normal client. */
+async function hanging({ servers, certsDir }: LocalCluster): Promise<string[]> {
+  const credentials = credentialsOf(certsDir === undefined ? {} : { certsDir });
+  const faults: string[] = [];
+  for (const { name, listen } of servers) {
+    const connection = new EtcdConnection(listen, credentials, PATIENT_MS);
+    await connection
+      .call(KeyValueServiceService.getServerView, {})
+      .catch((error: ServiceError) => faults.push(`${name} hangs: ${error.message}`));
+    connection.close();
+  }
+  return faults;
 }
 
 /** Creates the namespace of etcd's API. Resolves to the attacker's token, or to '' without TLS. */

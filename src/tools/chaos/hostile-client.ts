@@ -10,7 +10,6 @@ import { credentialsOf } from '../../transport/security/credentials.js';
 import { viewFromWire } from '../../wire/convert-view.js';
 import * as wire from '../../wire/gen/kvs/v1/kv.js';
 import { readResponse } from '../../wire/result-codec.js';
-import { toText } from '../checkers/history.js';
 import {
   DOOMED,
   HOSTILE_SPACES,
@@ -27,6 +26,7 @@ const same = (bytes: Buffer): Buffer => bytes;
 const EXCHANGE = { path: METHODS.exchange.path, requestSerialize: same, responseDeserialize: same };
 /** A burst waits for its answers within these times, ms. */
 const BURST = { frames: 12, leastMs: 120, mostMs: 300 } as const;
+const DOOMED_VALUE = Buffer.from(DOOMED);
 const CALL_MS = 3000;
 const PATIENT_MS = 60_000;
 
@@ -109,7 +109,11 @@ export class HostileClient {
       this.requests.learn(operation, result);
       if (result.code === Code.Ok) coverage.count(`hostile ${TRAITS[operation.kind].label}`);
       if (result.code === Code.Damaged) this.faults.add(result.detail);
-      if ([result, ...result.records].some(({ value }) => toText(value) === DOOMED)) {
+      if (
+        [result, ...result.records].some(
+          ({ value }) => value !== null && DOOMED_VALUE.equals(value),
+        )
+      ) {
         this.faults.add('a transaction whose condition failed has written a key');
       }
     });

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { createHash } from 'node:crypto';
 
+import { assert } from '../../core/common/assert.js';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { recordHash } from '../../core/common/keyed-hash.js';
@@ -223,6 +224,7 @@ export class SimulatedStore implements StateStore {
   /** See `Outbox.scan`. Ignores the limit in bytes. Throws DamagedBucket. */
   scan(request: PageRequest): ScanPage {
     const { buckets, start, end, isReverse = false, records: limit } = request;
+    assert(limit >= 1, 'a page has space for a record');
     const found = buckets.flatMap((bucket) => {
       const keys = this.keysOf(bucket);
       const [first, last] = [placeOf(keys, start), end === '' ? keys.length : placeOf(keys, end)];

@@ -34,6 +34,10 @@ function write(key: string, text: string) {
 }
 
 describe('a scan', () => {
+  test('is refused if its page has no space for a record', () => {
+    expect(two().run(1, operation(OperationKind.ScanLog, 0, 0))?.code).toBe(Code.Invalid);
+  });
+
   test('has every transaction whose client knew the outcome', () => {
     const cluster = two();
     cluster.lost = ({ message }) => message.type === 'decide';

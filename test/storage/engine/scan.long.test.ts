@@ -419,3 +419,12 @@ test('a digest has no iterator open while it pauses, and reads the rows of one i
   for (const spy of [iterators, isOver, rest]) spy.mockRestore();
   await engine.close();
 });
+
+test('a page advances by one record, however small its limits are', async () => {
+  const engine = await open(await temporaryDirectory());
+  for (const name of ['a', 'b']) engine.put(0, record(name));
+  await engine.settled();
+  const found = await engine.scan({ ...ALL, records: 0, bytes: 0 });
+  expect(plain(found)).toEqual(plain({ records: [record('a')], more: true }));
+  await engine.close();
+});
