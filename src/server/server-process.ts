@@ -2,6 +2,7 @@ import { randomInt } from 'node:crypto';
 
 import { BUILD } from '../core/common/build.js';
 import { divideMemory } from '../core/common/cache-budget.js';
+import { boundsFor } from '../core/common/shares.js';
 import type { Ordinal } from '../core/common/ids.js';
 import { Shares } from '../core/common/shares.js';
 import type { Launch } from '../core/view/launch.js';
@@ -348,7 +349,8 @@ export class ServerProcess {
     const digestEveryMs = this.options.scrubIntervalMs;
     const { cacheBytes } = divideMemory(this.options.memoryBytes);
     const { countsStops = false } = this.options;
-    const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, countsStops };
+    const bounds = boundsFor(this.options.memoryBytes);
+    const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, bounds, countsStops };
     const settings = { ...DEFAULT_SERVER_SETTINGS, ...own };
     const { storage, fail } = this;
     const driver: Driver = new Driver(

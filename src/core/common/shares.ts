@@ -31,6 +31,14 @@ export type ResourceName = keyof typeof RESOURCES;
 /** Bounds that replace those of `RESOURCES`, so that tests reach them. */
 export type ResourceBounds = Partial<Record<ResourceName, number>>;
 
+/** Memory that is counted for one lease at its primary. */
+const LEASE_MEMORY_BYTES = 512;
+
+/** Returns the bounds that depend on the memory of a server (`--memory`). */
+export function boundsFor(memoryBytes: number): ResourceBounds {
+  return { leases: Math.min(RESOURCES.leases.bound, Math.floor(memoryBytes / LEASE_MEMORY_BYTES)) };
+}
+
 /** A user's share of a resource that is nearly used up. */
 export interface Usage {
   /** See `Resource.name`. */

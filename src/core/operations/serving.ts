@@ -402,7 +402,7 @@ export class Serving {
   /** Begins a transaction, at the primary of the first key's log. */
   private setr(request: number, operation: Operation): void {
     const { primary } = this;
-    if (!this.admitWrite(request, operation)) {
+    if (!this.admitWrite(request, operation) || this.awaitsLockEnd(request, operation)) {
       // A repeat of a request must not hold up others until the next tick.
       this.participant.waiting.deleteOperation(request);
       return;
@@ -777,6 +777,12 @@ export class Serving {
   /** Returns what the log stores for the writes of a transaction. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[] {
     return writes.map((write) => this.storedWrite(write));
+  }
+
+  private awaitsLockEnd(request: number, operation: Operation): boolean {
+    const key = lockOf(operation)?.key;
+    if (key === undefined) return false;
+    return this.ordered.awaitsLockEnd(request, operation, key, this.primary.state.bucketOf(key));
   }
 
   /** True when the operation names a lock that its client does not hold any more. */

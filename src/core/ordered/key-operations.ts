@@ -47,9 +47,12 @@ export class KeyOperations {
       return;
     }
     const { lease } = version;
-    const value = operation.keysOnly ? NO_BYTES : version.value;
+    const ttlMs = lease === 0 ? 0 : this.leases.timeLeft(space, lease);
+    // `timeLeft` may read the store, which ends the validity of a value.
+    const valid = lease === 0 ? version : this.spaces.rows.peek(space, key, true)!;
+    const value = operation.keysOnly ? NO_BYTES : valid.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
-    if (lease !== 0) result.ttlMs = this.leases.timeLeft(space, lease);
+    result.ttlMs = ttlMs;
     result.lineage = version;
     this.host.answer(request, result);
   }

@@ -322,6 +322,13 @@ export class OrderedSpaces implements SpaceWriter {
     this.answers.clear();
   }
 
+  /** True if a `setr` waits, because the lease of its lock has expired. */
+  awaitsLockEnd(request: number, operation: Operation, lock: Key, bucket: number): boolean {
+    const space = { bucket, prefix: lock.slice(0, SPACE_BYTES) };
+    if (this.restores.isUnderWay(space)) return false;
+    return this.leases.awaitsExpired(request, operation, space, lock.slice(SPACE_BYTES));
+  }
+
   /** True while the newest logged state has the key of the lock: see `lockOf`. */
   isHeld({ key, ifVersion: created }: ConditionalWrite, bucket: number): boolean {
     const space = { bucket, prefix: key.slice(0, SPACE_BYTES) };

@@ -7,6 +7,7 @@ import {
   type KeyRange,
   type LeaseId,
   type LeaseStatus,
+  only,
   onlyKeyOf,
   type OrderedAnswer,
   rangeOfStep,
@@ -95,9 +96,9 @@ export class OrderedTransactions {
     }
     // A transaction that has begun to read was checked before, and its keys must not change now.
     const hasBegun = this.fetched?.request === request || spaces.readSets.has(space, request);
-    const ranges = () => unionOf(rangesOf(transaction));
-    if (!hasBegun && this.leases.awaitsExpired(request, operation, space, ranges)) return;
     const { under } = transaction;
+    const ranges = () => unionOf(rangesOf(transaction).concat(under ? only(under.key) : []));
+    if (!hasBegun && this.leases.awaitsExpired(request, operation, space, ranges)) return;
     if (under !== undefined && this.refusesIfLockLost(request, operation, space, under)) {
       spaces.release(space, request);
       return;

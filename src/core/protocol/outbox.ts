@@ -301,8 +301,8 @@ export interface StateStore {
   /** Returns the record, which later writes do not change. Throws DamagedBucket. */
   get(bucket: BucketId, key: Key): StoredRecord | undefined;
   /**
-   * Like `get`, but the value is only valid until the next write to the store. `isHead`: see
-   * `PageRequest`.
+   * Like `get`, but the value is only valid until the next write to the store, or the next read of
+   * a record that is not in memory. `isHead`: see `PageRequest`.
    */
   peek(bucket: BucketId, key: Key, isHead?: boolean): StoredRecord | undefined;
   /**

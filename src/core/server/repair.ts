@@ -296,6 +296,7 @@ export class Repair {
     const donors = this.others(Array.from(all));
     const left = donors.filter((one) => !asked.has(one));
     if (batch.size > 0 && left.length > 0) {
+      if (this.host.room.isClosed(this.host.self)) return true;
       const keys = Array.from(batch.keys()).toSorted();
       this.request(work, state, left[work.failures % left.length]!, keys, '');
       return true;
@@ -307,6 +308,7 @@ export class Repair {
 
   private installKeys({ work, donor, keys, written }: Fetch, page: CopyPage): void {
     const { bucket, batch, waiting } = work;
+    if (!this.host.room.admits(this.host.self, sizeOf(page.records))) return;
     const isInSync = this.rowOf(bucket)!.replicas.includes(donor);
     const copies = new Map(page.records.map((record) => [record.key, record]));
     const damaged = new Set(page.damaged.map(({ key }) => key));

@@ -2,11 +2,13 @@
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import type { Operation, Result } from '../../../src/core/common/operation.js';
+import { ConditionKind, type Operation, type Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only, PLAIN_READ } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { boundsFor } from '../../../src/core/common/shares.js';
 import { Expiry } from '../../../src/core/operations/expiry.js';
+import type { TransactRequest } from '../../../src/core/ordered/evaluation.js';
 import { KeyExpiry } from '../../../src/core/ordered/leases/key-expiry.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
 import { Row } from '../../../src/core/ordered/rows.js';
@@ -224,6 +226,95 @@ describe('when many ordered keys expire together', () => {
   });
 });
 
+describe('when many leases expire together', () => {
+  const LAST = 400;
+
+  /** The cleanup has taken one step. The last lease holds the keys. */
+  function expired(keys: readonly string[]): Cluster {
+    const cluster = oneServer();
+    const grant = (lease: number) => asked({ type: 'grant', lease, ttlMs: 5000 });
+    for (let lease = 1; lease <= LAST; lease += 1) cluster.submit(1, grant(lease));
+    const { version } = settled(
+      cluster,
+      asked(transaction(keys.map((key) => put(key, 'v', LAST)))),
+    )!;
+    [leases, token] = [LAST, version];
+    cluster.now += 5100;
+    cluster.node(1).machine.tick(cluster.now, cluster.node(1));
+    return cluster;
+  }
+
+  let token = 0;
+  const isOk = ({ code }: Result) => code === Code.Ok;
+  const hasLease = (result: Result) => result.ordered!.leases.some(({ ttlMs }) => ttlMs > 0);
+  const setrUnder = (cluster: Cluster): Operation => {
+    const lock = {
+      key: `${PREFIX}k`,
+      value: null,
+      condition: ConditionKind.IfHeld,
+      ifVersion: token,
+    };
+    const write = { key: 'a', value: null, condition: ConditionKind.None, ifVersion: 0 };
+    return as('', cluster.setr([lock, write]), { ...NAMED, client: 'test-client-0002' });
+  };
+  const USES: typeof LOOKS = [
+    ...LOOKS.filter(([name]) => /ordered|lease/.test(name)),
+    ['renewal', () => asked({ type: 'renew', leases: [LAST] }), hasLease],
+    ['list', () => asked({ type: 'leases', after: LAST - 1 }), hasLease],
+    ['revoke', () => asked({ type: 'revoke', lease: LAST }), isOk],
+    ['grant', () => asked({ type: 'grant', lease: LAST, ttlMs: 5000 }), (result) => !isOk(result)],
+    ['new key', () => asked(transaction([put('a', 'v', LAST)])), isOk],
+    ['setr under it', setrUnder, ({ code }) => code !== Code.LockLost],
+    [
+      'transaction under it',
+      () =>
+        asked({
+          ...(transaction([put('a', 'v')]) as TransactRequest),
+          under: { key: 'k', created: token },
+        }),
+      ({ code }) => code !== Code.LockLost,
+    ],
+  ];
+
+  test.each(USES)(
+    'a request waits for the end of its own, which goes first: %s',
+    (_, use, exists) => {
+      const cluster = expired(['k']);
+      const request = cluster.submit(1, use(cluster));
+      expect(cluster.results.has(request)).toBe(false);
+      const ended = jest.spyOn(KeyExpiry.prototype, 'onRemoved');
+      cluster.pass(100);
+      expect(exists(cluster.results.get(request)!)).toBe(false);
+      expect(ended.mock.calls.flat().indexOf(LAST)).toBeLessThan(LAST / 2);
+    },
+  );
+
+  test.each([['ka', 'kc'], ['k'.repeat(300)]].map((keys) => ({ keys })))(
+    'a range finds a lease by a prefix, and other keys do not wait: %#',
+    ({ keys }) => {
+      const cluster = expired(keys);
+      const other = cluster.submit(1, as('', cluster.get(`${PREFIX}kb`), NAMED));
+      expect(cluster.results.get(other)?.code).toBe(Code.Ok);
+      expect(hasKeys(answerOf(cluster, 1, asked(read({ start: keys.at(-1)!, end: 'l' })))!)).toBe(
+        false,
+      );
+    },
+  );
+
+  test('a read waits until the end is durable', () => {
+    const cluster = oneServer();
+    cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 100 }));
+    cluster.run(1, asked(transaction([put('k', 'v', 1)])));
+    cluster.node(1).stuck = true;
+    cluster.pass(200);
+    expect(answerOf(cluster, 1, as('', cluster.get(`${PREFIX}k`), NAMED))).toBeUndefined();
+  });
+});
+
+test('the bound of leases follows the memory of the server', () => {
+  expect([2 ** 26, 2 ** 33].map((bytes) => boundsFor(bytes).leases)).toEqual([131_072, 2_097_152]);
+});
+
 test('hashed values do not outrun their cleanup', () => {
   const cluster = oneServer();
   const write = (prefix: string, ttlMs: number): void => {
@@ -285,6 +376,26 @@ describe('while a new primary loads the leases', () => {
     cluster.pass(6000);
     holdLeases(cluster);
     expect(keysOf(cluster.run(1, asked(read())))).toEqual(['k']);
+  });
+
+  test('a value is intact although the row of its lease displaces it from memory', () => {
+    const cluster = ordered();
+    cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 60_000 }));
+    cluster.run(1, asked(transaction([put('k', 'v', 1)])));
+    holdLeases(cluster);
+    const { store } = cluster.node(1);
+    const get = store.get.bind(store);
+    let lent = new Uint8Array(0);
+    store.get = (bucket, key) => {
+      lent.fill(0);
+      return get(bucket, key);
+    };
+    store.peek = (bucket, key) => {
+      const record = store.get(bucket, key);
+      return record && { ...record, value: (lent = Uint8Array.from(record.value)) };
+    };
+    const request = cluster.submit(1, as('', cluster.get(`${PREFIX}k`), NAMED));
+    expect(cluster.results.get(request)?.value).toEqual(toBytes('v'));
   });
 
   test('only ranges wait, and a lease that ends meanwhile gets no timer', () => {

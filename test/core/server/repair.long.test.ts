@@ -2,6 +2,7 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
+import { CHUNKS_WHILE_FULL } from '../../../src/core/common/full-disks.js';
 import { ConditionKind, type Operation, type Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { blockRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
@@ -76,6 +77,20 @@ describe('a record with one intact copy', () => {
       expect(new Set(kinds)).toEqual(new Set(['damaged', 'repaired']));
       expect(cluster.node(server).machine.repair.damaged).toEqual([]);
     }
+  });
+
+  test('is repaired on a full disk only within its budget', () => {
+    const cluster = withDamage('a');
+    const { room, settings } = cluster.node(1).machine;
+    room.note(1, true);
+    room.admits(1, CHUNKS_WHILE_FULL * settings.chunkBytes - 1);
+    expect(text(answer(cluster, cluster.get('a')))).toBe('a');
+    cluster.node(1).store.damaged.add('b');
+    answer(cluster, cluster.get('b'));
+    expect(held(cluster, 1)).toBe('a?cd');
+    room.note(1, false);
+    cluster.pass(1000);
+    expect(held(cluster, 1)).toBe('abcd');
   });
 
   test('leads to the repair of the others that no read has met', () => {

@@ -5,17 +5,16 @@ import type { Shares } from '../../common/shares.js';
 /** A section is split above this size. Two neighbours are joined at a quarter of it. */
 const SECTION_KEYS = 256;
 /** A deadline holds its key in memory, so it counts as one more lease for each of these bytes. */
-const LEASE_BYTES = 256;
+export const LEASE_BYTES = 256;
 
-/** The end of a lease by the wall clock. */
+/** The end of a lease by the wall clock, or in `OverdueLeases` by the monotonic one. */
 export interface Deadline {
   readonly lease: LeaseId;
-  /** In ms since 1970. */
   readonly endMs: number;
   readonly owner: string;
   /** All keys of the lease begin with this; null if it has none. */
   readonly start: Key | null;
-  /** True if the lease is the time to live of the key `start` alone. */
+  /** True if the lease holds the key `start` alone. In `KeyExpiry` it also ends with that key. */
   readonly isSingle: boolean;
 }
 

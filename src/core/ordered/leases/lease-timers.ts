@@ -4,6 +4,8 @@ import { Shares } from '../../common/shares.js';
 
 /** Leases whose times end within the same period are found together. */
 const PERIOD_MS = 32;
+/** The period of due leases that requests wait for. It comes before all others. */
+const AWAITED = -Infinity;
 
 interface Timer {
   /** 0: the lease is revoked, or being ended. */
@@ -29,6 +31,8 @@ interface Schedule {
  * Users take turns, so that many ends of one user do not delay those of others (R2).
  */
 export class LeaseTimers {
+  /** The expired leases that `OverdueLeases` has not taken yet. */
+  readonly unindexed = new Set<LeaseId>();
   private readonly timers = new Map<LeaseId, Timer>();
   /** By user. The one whose turn it is comes first. None is empty. */
   private readonly schedules = new Map<string, Schedule>();
@@ -61,9 +65,23 @@ export class LeaseTimers {
     return timer !== undefined && (timer.ttlMs === 0 || timer.endMs <= this.begun * PERIOD_MS);
   }
 
+  /** True if the lease is over, and was not revoked before. */
+  hasExpired(lease: LeaseId): boolean {
+    return this.isOver(lease) && this.timers.get(lease)!.revoker === null;
+  }
+
+  /** Lets a lease that is due end before the others of its user. */
+  hasten(lease: LeaseId): void {
+    const timer = this.timers.get(lease);
+    if (timer === undefined || timer.period > this.begun || timer.period === AWAITED) return;
+    this.put(lease, { ...timer, ttlMs: 0 }, null);
+  }
+
   /** Replaces the timer that the lease has. */
   start(lease: LeaseId, ttlMs: number, nowMs: number, owner = ''): void {
     this.put(lease, { ttlMs, endMs: nowMs + ttlMs, revoker: null, owner });
+    if (ttlMs > 0 && this.isOver(lease)) this.unindexed.add(lease);
+    else this.unindexed.delete(lease);
   }
 
   /** Makes the lease due at once. */
@@ -82,6 +100,7 @@ export class LeaseTimers {
     const timer = this.timers.get(lease);
     if (timer === undefined) return;
     const schedule = this.remove(lease, timer);
+    this.unindexed.delete(lease);
     if (this.schedules.delete(timer.owner)) this.schedules.set(timer.owner, schedule);
   }
 
@@ -102,13 +121,19 @@ export class LeaseTimers {
     return schedule;
   }
 
-  private put(lease: LeaseId, timer: Omit<Timer, 'period'>, dueMs = timer.endMs): void {
+  /** `dueMs`: null for `AWAITED`. */
+  private put(
+    lease: LeaseId,
+    timer: Omit<Timer, 'period'>,
+    dueMs: number | null = timer.endMs,
+  ): void {
     const { ttlMs, endMs, revoker, owner } = timer;
     const former = this.timers.get(lease);
     if (former !== undefined) this.remove(lease, former);
     const schedule = this.schedules.get(owner) ?? { periods: new Map(), first: this.begun };
     this.schedules.set(owner, schedule);
-    const period = Math.max(schedule.first, Math.ceil(dueMs / PERIOD_MS));
+    const period =
+      dueMs === null ? AWAITED : Math.max(schedule.first, Math.ceil(dueMs / PERIOD_MS));
     this.timers.set(lease, { ttlMs, endMs, period, revoker, owner });
     this.shares.add(owner, 1);
     const others = schedule.periods.get(period);
@@ -118,13 +143,25 @@ export class LeaseTimers {
 
   /** Returns a lease whose time is over, or null. It stays due until it is deleted or started. */
   due(nowMs: number): LeaseId | null {
-    this.begun = Math.max(this.begun, Math.floor(nowMs / PERIOD_MS));
+    this.begin(Math.floor(nowMs / PERIOD_MS));
     for (const schedule of this.schedules.values()) {
       const { periods } = schedule;
       while (schedule.first < this.begun && !periods.has(schedule.first)) schedule.first += 1;
-      const [lease] = periods.get(schedule.first) ?? [];
+      const [lease] = periods.get(AWAITED) ?? periods.get(schedule.first) ?? [];
       if (lease !== undefined) return lease;
     }
     return null;
+  }
+
+  private begin(latest: number): void {
+    if (latest <= this.begun) return;
+    for (const { periods } of this.schedules.values()) {
+      for (let period = this.begun + 1; period <= latest; period += 1) {
+        for (const lease of periods.get(period) ?? []) {
+          if (this.timers.get(lease)!.ttlMs > 0) this.unindexed.add(lease);
+        }
+      }
+    }
+    this.begun = latest;
   }
 }

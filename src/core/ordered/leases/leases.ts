@@ -2,7 +2,7 @@ import { assert } from '../../common/assert.js';
 import { Code } from '../../common/codes.js';
 import type { Key, Sequence } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
-import { type Operation, Result } from '../../common/operation.js';
+import { isWrite, type Operation, Result } from '../../common/operation.js';
 import {
   answerAt,
   hasEnded,
@@ -24,6 +24,7 @@ import type { Deadline } from './deadlines.js';
 import { KeyExpiry } from './key-expiry.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
+import { OverdueLeases } from './overdue-leases.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { NamedRow, RangeReader } from '../range-reader.js';
 import {
@@ -85,6 +86,7 @@ interface Table {
   /** A lease with a deadline has a timer only while it is being ended. */
   readonly timers: LeaseTimers;
   readonly expiry: KeyExpiry;
+  readonly overdue: OverdueLeases;
   /** The leases without a checkpoint, which are due when they should get one. */
   readonly unlogged: LeaseTimers;
   /** The last entry that cleared checkpoints. */
@@ -134,10 +136,10 @@ export class Leases {
 
   /** True if the lease exists and has not expired, also if it is not committed yet. */
   isThere(space: Space, lease: LeaseId): boolean {
-    const timer = this.tableOf(space).timers.get(lease);
-    if (timer?.ttlMs === 0) return false;
+    const { timers } = this.tableOf(space);
+    if (timers.isOver(lease)) return false;
     const bytes = this.spaces.rows.newest(space, leaseRow(lease));
-    if (bytes === null || timer !== undefined) return bytes !== null;
+    if (bytes === null || timers.has(lease)) return bytes !== null;
     const row = unpackLease(bytes);
     return !endsByWall(row, this.host) || this.host.wallMs < row.endMs;
   }
@@ -169,11 +171,12 @@ export class Leases {
   /** Creates a lease, unless it exists. */
   grant(request: number, operation: Operation, space: Space, lease: LeaseId, ttlMs: number): void {
     const { rows } = this.spaces;
-    if (rows.newest(space, leaseRow(lease)) !== null) {
+    const hasExpired = this.tableOf(space).timers.hasExpired(lease);
+    if (!hasExpired && rows.newest(space, leaseRow(lease)) !== null) {
       this.spaces.logRefusal(request, operation, space);
       return;
     }
-    if (rows.committed(space, leaseRow(lease)) !== null) {
+    if (hasExpired || rows.committed(space, leaseRow(lease)) !== null) {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
@@ -223,11 +226,12 @@ export class Leases {
     }
   }
 
-  private forget({ timers, unlogged, expiry, ended, stuck }: Table, lease: LeaseId): void {
+  private forget({ timers, unlogged, expiry, overdue, ended, stuck }: Table, lease: LeaseId): void {
     stuck.delete(lease);
     timers.delete(lease);
     unlogged.delete(lease);
     expiry.onRemoved(lease);
+    overdue.onRemoved(lease);
     ended?.add(lease);
   }
 
@@ -279,6 +283,7 @@ export class Leases {
       answer,
     );
     table.ending.delete(lease);
+    table.overdue.drop(lease);
     if (hasDeadline) return entry;
     // A renewal must wait for the entry that clears a checkpoint.
     if (row.endMs > 0) table.clearedAt = entry.sequence;
@@ -357,14 +362,16 @@ export class Leases {
   private renewed(space: Space, lease: LeaseId): LeaseStatus | null {
     const { rows } = this.spaces;
     const name = leaseRow(lease);
-    const { ttlMs: known = 0 } = this.tableOf(space).timers.get(lease) ?? {};
+    const { timers } = this.tableOf(space);
+    const { ttlMs: known = 0 } = timers.get(lease) ?? {};
     // Without a pending change, a lease with a timer exists. That saves a look at the store.
-    if (known > 0 && rows.pendingAt(space, name) === 0) {
+    if (known > 0 && !timers.isOver(lease) && rows.pendingAt(space, name) === 0) {
       this.start(space, lease, known);
       return { lease, ttlMs: known };
     }
     const isThere = this.isThere(space, lease);
     const row = rows.committed(space, name);
+    timers.hasten(lease);
     if (isThere !== (row !== null)) return null;
     if (row === null) return { lease, ttlMs: 0 };
     const newest = rows.leaseOf(space, lease)!;
@@ -519,14 +526,21 @@ export class Leases {
         host.route(request, operation);
         return;
       }
+      // The next primary may continue an expired lease whose end is not committed.
+      const { overdue } = this.tableOf(space);
+      const sinceMs = host.parking.sinceMs(request);
+      const named = rows.map(({ name }) => leaseIn(name));
+      let expired: LeaseId[] = [];
       // A lease may have changed since the page was read.
       const leases = this.reader.unlessDamaged(() => {
-        return rows.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
+        expired = named.filter((lease) => overdue.has(lease, sinceMs));
+        return named.flatMap((lease) => this.statusOf(space, lease) ?? []);
       });
       if (leases === null) {
         host.onDamaged(request, operation, log.id);
         return;
       }
+      if (this.awaitsEnds(request, operation, space, expired)) return;
       if (leases.some(({ lease }) => this.mayHoldHidden(space, lease, true))) {
         this.spaces.awaitSweep(request, operation, space);
         return;
@@ -557,6 +571,8 @@ export class Leases {
       this.spaces.logRefusal(request, operation, space);
     } else if (rows.committed(space, name) === null) {
       this.log.awaits(rows.pendingAt(space, name), request, operation, 'again');
+    } else if (this.tableOf(space).timers.hasExpired(lease)) {
+      this.awaitEnd(request, operation, space, lease);
     } else {
       const table = this.tableOf(space);
       table.timers.revoke(lease, operation);
@@ -595,9 +611,13 @@ export class Leases {
     read: Key | (() => readonly KeyRange[]),
   ): boolean {
     const { rows } = this.spaces;
-    if (!rows.stateOf(space, false).hasDeadlines) return false;
+    const { hasDeadlines } = rows.stateOf(space, false);
+    const isAnyOverdue = this.tables.get(space.prefix)?.overdue.any === true;
+    if (!hasDeadlines && !isAnyOverdue) return false;
     const table = this.tableOf(space);
     const ranges = typeof read === 'string' ? [only(read)] : read();
+    if (isAnyOverdue && this.awaitsOverdue(request, operation, table, ranges)) return true;
+    if (!hasDeadlines) return false;
     const isKnown = table.isLoaded && table.unloaded.size === 0;
     for (const key of isKnown ? [] : ranges.map(onlyKeyOf)) {
       if (key === null && !table.isLoaded) {
@@ -612,6 +632,34 @@ export class Leases {
     return table.expiry.awaitsEnd(request, operation, ranges);
   }
 
+  private awaitsOverdue(
+    request: number,
+    operation: Operation,
+    { space, overdue }: Table,
+    ranges: readonly KeyRange[],
+  ): boolean {
+    const { parking } = this.host;
+    // A request that waits keeps its time, because further leases may expire without a pause.
+    const leases = overdue.within(ranges, parking.sinceMs(request), !isWrite(operation));
+    if (leases !== null) return this.awaitsEnds(request, operation, space, leases);
+    const why = 'the primary is reading the keys of expired leases';
+    this.awaited.add(space.prefix);
+    parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
+    return true;
+  }
+
+  private awaitsEnds(
+    request: number,
+    operation: Operation,
+    space: Space,
+    leases: readonly LeaseId[],
+  ): boolean {
+    const { timers } = this.tableOf(space);
+    for (const lease of leases) timers.hasten(lease);
+    if (leases.length > 0) this.awaitEnd(request, operation, space, leases[0]!);
+    return leases.length > 0;
+  }
+
   tick(space: Space): void {
     const table = this.tableOf(space);
     if (table.stoppedAfter !== null) this.load(table.space, table, table.stoppedAfter);
@@ -623,6 +671,12 @@ export class Leases {
     }
     this.setCheckpoints(table);
     if (table.timers.any) this.log.keepTime();
+    // No commit follows an end that is held up.
+    if (table.overdue.any) this.retryAwaiting(space.prefix);
+  }
+
+  private retryAwaiting(prefix: Key): void {
+    if (this.awaited.delete(prefix)) this.host.parking.retry(this.log.id, [prefix]);
   }
 
   /** Call when a reservation of the namespace may have ended. */
@@ -633,7 +687,8 @@ export class Leases {
 
   /** Call when an entry of the namespace is committed, which may be the end of a lease. */
   onCommitted(prefix: Key): void {
-    if (this.awaited.delete(prefix)) this.host.parking.retry(this.log.id, [prefix]);
+    this.tables.get(prefix)?.overdue.onCommitted(this.log.commitPoint);
+    this.retryAwaiting(prefix);
     const table = this.tables.get(prefix);
     if (table === undefined) return;
     table.expiry.onCommitted();
@@ -677,6 +732,7 @@ export class Leases {
     const deadline = table.expiry.deadlines.get(lease);
     if (deadline !== undefined && deadline.endMs <= this.host.wallMs)
       this.beginEnd(table, deadline);
+    table.timers.hasten(lease);
     this.awaited.add(space.prefix);
     this.host.parking.add(request, operation, id, Code.Unavailable, why, space.prefix);
   }
@@ -701,6 +757,7 @@ export class Leases {
     } catch (error) {
       if (this.host.noteDamage(error) !== 'lost') throw error;
       table.stuck.set(lease, error);
+      table.overdue.drop(lease);
       table.ending.delete(lease);
       table.timers.setAside(lease, this.host.now + STUCK_MS);
       return undefined;
@@ -723,9 +780,11 @@ export class Leases {
     if (known !== undefined) return known;
     // Loading and ending leases is the server's own work.
     const own = { ...space, user: '' };
+    const timers = new LeaseTimers(this.host.now, this.host.leaseTimers);
     const table: Table = {
       space: own,
-      timers: new LeaseTimers(this.host.now, this.host.leaseTimers),
+      timers,
+      overdue: new OverdueLeases(own, this.spaces.rows, timers),
       expiry: new KeyExpiry(own, this.spaces, this.log, this.host, {
         beginEnd: (deadline) => this.beginEnd(table, deadline),
         awaitEnd: (request, operation, lease) => this.awaitEnd(request, operation, own, lease),
@@ -811,7 +870,8 @@ export class Leases {
   }
 
   /** Ends a lease with at most one key, or begins the end of another. False if it has to wait. */
-  private endDue(space: Space, { timers, ending }: Table, lease: LeaseId): boolean {
+  private endDue(space: Space, { timers, ending, overdue }: Table, lease: LeaseId): boolean {
+    overdue.note(lease);
     const { rows } = this.spaces;
     const row = rows.leaseOf(space, lease);
     const keys = keysShownBy(row ?? ENDED_LEASE);
