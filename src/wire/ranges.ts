@@ -554,7 +554,7 @@ const PEERS = {
   },
   PrepareAck: { ...ROLE, upTo: NUMBER, commitPoint: NUMBER },
   PrepareRefused: { ...ROLE, bucketEpoch: EPOCH, have: NUMBER, reason: whole(1, 4) },
-  TailRequest: { ...ROLE, after: NUMBER, last: NUMBER, lastBallot: NUMBER },
+  TailRequest: { ...ROLE, after: NUMBER, appliedBallot: NUMBER, last: NUMBER, lastBallot: NUMBER },
   Tail: {
     ...ROLE,
     last: NUMBER,

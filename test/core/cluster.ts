@@ -169,8 +169,8 @@ export class Node implements Outbox {
     cluster.starts += 1;
     const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const { bounds, cacheBytes, countsStops } = cluster;
-    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds, cacheBytes, countsStops };
+    const { bounds, cacheBytes, countsStops, viewWaitMs } = cluster;
+    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds, cacheBytes, countsStops, viewWaitMs };
     const wallMs = cluster.wallOf(ordinal) - now;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -364,6 +364,8 @@ export class Cluster {
 
   /** For the servers that start from now on. */
   countsStops = false;
+  /** The same. There is no view leader to wait for, unless a test plays its part. */
+  viewWaitMs = 0;
 
   constructor(
     ordinals: readonly Ordinal[],

@@ -370,7 +370,13 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     have: whole,
     reason: fc.constantFrom(...Object.values(message.RefusedBecause)),
   }),
-  tailRequest: of('tailRequest', { ...role, after: whole, last: whole, lastBallot: whole }),
+  tailRequest: of('tailRequest', {
+    ...role,
+    after: whole,
+    appliedBallot: whole,
+    last: whole,
+    lastBallot: whole,
+  }),
   tail: of('tail', {
     ...role,
     last: whole,

@@ -75,6 +75,8 @@ export interface TailRequest {
   readonly ballot: Ballot;
   /** Entries after this one are wanted, if the sender lacks any. */
   readonly after: Sequence;
+  /** Ballot of the entry `after` if the sender has applied it; otherwise 0. */
+  readonly appliedBallot: Ballot;
   /** The last entry of the sender's log, and its ballot. */
   readonly last: Sequence;
   readonly lastBallot: Ballot;
@@ -91,7 +93,7 @@ export interface Tail {
   readonly lastBallot: Ballot;
   /** The highest ballot that the sender had accepted before. */
   readonly promised: Ballot;
-  /** The sender's log no longer has the entries that are wanted. */
+  /** The sender's log no longer has the wanted entries, or differs before them. */
   readonly isTruncated: boolean;
   /** Some of the entries that are wanted, from the first one on. */
   readonly run: EntryRun | null;

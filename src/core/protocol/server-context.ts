@@ -18,6 +18,8 @@ export interface ServerSettings {
   readonly heartbeatIntervalMs: number;
   /** Unacknowledged messages are sent again after this time. */
   readonly resendMs: number;
+  /** Time after a start in which only the view leader can confirm the stored view. */
+  readonly viewWaitMs: number;
   /**
    * Least time between two batches of causal writes to the other replicas, which are not to be
    * woken for each write. The first one leaves at once. See docs/decisions/0011.
@@ -59,6 +61,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   restAfterMs: 500,
   heartbeatIntervalMs: 250,
   resendMs: 200,
+  viewWaitMs: 2000,
   gossipPaceMs: 10,
   intentAgeMs: 500,
   leaseCheckpointMs: 5000,

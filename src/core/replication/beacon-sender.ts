@@ -1,3 +1,4 @@
+import { awaitsView } from './log-check.js';
 import { hasCausal } from '../view/namespace.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
@@ -52,7 +53,10 @@ export class BeaconSender {
     }
     for (const ordinal of this.receivers) peers.add(ordinal);
     // Every replica accepts causal writes, so it must know whether the other replicas have room.
-    if (hasCausal(view)) for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);
+    // After a start, any server may have a newer view, which it sends in return.
+    if (hasCausal(view) || awaitsView(this.host)) {
+      for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);
+    }
     peers.add(this.neighbourOf(self));
     peers.delete(self);
     const { isLate } = this.host.throttle.commits;

@@ -3,6 +3,7 @@ import { addedBytes, type Entry, entryBytes, EntryKind } from '../protocol/entry
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
+import { firstOf } from './lineage.js';
 import { type Ballot, type Epoch, type Ordinal, type Sequence } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
 import {
@@ -134,7 +135,8 @@ export class CatchUpSender {
     follower.match = message.commitPoint;
     follower.begin(message.commitPoint + 1);
     follower.previousBallot = message.commitBallot;
-    follower.isUnchecked = message.commitPoint > 0 && message.commitPoint < commitPoint;
+    follower.isUnchecked =
+      message.commitPoint >= firstOf(state.origins) && message.commitPoint < commitPoint;
     follower.mode = 'log';
     follower.snapshotUnder = message.transfer;
     this.advance(follower);
@@ -357,10 +359,7 @@ export class CatchUpSender {
       follower.reading = false;
       follower.isUnchecked = false;
       const { entries } = completion;
-      if (
-        isUnchecked &&
-        (entries?.[0]?.ballot ?? follower.previousBallot) === follower.previousBallot
-      ) {
+      if (isUnchecked && entries?.[0]?.ballot === follower.previousBallot) {
         this.advance(follower);
         return;
       }

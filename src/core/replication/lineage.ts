@@ -33,7 +33,7 @@ export interface LogPlace {
 }
 
 /** Sequence of the first entry of a log. */
-function firstOf(origins: readonly Origin[]): Sequence {
+export function firstOf(origins: readonly Origin[]): Sequence {
   return 1 + Math.max(0, ...origins.map(({ last }) => last));
 }
 

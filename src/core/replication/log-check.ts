@@ -1,5 +1,5 @@
 import type { ReplicaState } from './replica-state.js';
-import { addedBytes } from '../protocol/entry.js';
+import { addedBytes, type Entry } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import type { ReplicationContext } from './replication-context.js';
 import {
@@ -11,6 +11,7 @@ import {
   type Sequence,
 } from '../common/ids.js';
 import { type Tail, type TailRequest, reconfigure } from '../protocol/messages.js';
+import { firstOf } from './lineage.js';
 import { logRun } from './secondary.js';
 import { ABSENT_MS } from '../view/replica-set-changes.js';
 import { isExpected, isUp, learnersOf, type LogRow } from '../view/view.js';
@@ -44,9 +45,11 @@ export interface LogEnd {
  *   primary discards the replica's former acknowledgements. It probes a learner.
  * - The primary of an older view may be deposed. So until the view leader has registered it, a
  *   secondary also waits for the other secondaries, which answer only if they have no newer row.
+ * - All of them may be outdated, too. So their answers suffice only after `awaitsView`, and only
+ *   for that row: see `Replicas.compareAgain`.
  *
- * If the entries are no longer in the other log, or do not fit on the disk, the replica leaves the
- * set and is copied again.
+ * If the entries are no longer in the other log, do not continue the applied ones, or do not fit on
+ * the disk, the replica leaves the set and is copied again.
  */
 export class LogCheck {
   private readonly tails = new Map<Ordinal, Tail>();
@@ -174,6 +177,7 @@ export class LogCheck {
     // There may be a newer view, which this disk lacks. In it other servers may have continued
     // without this one, or a learner may be a replica.
     if (!host.isKnown && (isAlone || this.isLearner)) return true;
+    if (awaitsView(host)) return true;
     if (isAlone && !this.hasBeenAway && host.now - this.startedMs >= ALONE_MS) return false;
     return this.asked.some((server) => !this.tails.has(server));
   }
@@ -192,9 +196,10 @@ export class LogCheck {
     return all.reduce((best, other) => (isAhead(other[1], best[1]) ? other : best));
   }
 
-  private holds({ last, lastBallot }: Tail): boolean {
+  private holds({ last, lastBallot, isTruncated }: Tail): boolean {
     const { state } = this;
     if (this.leads) return !isAhead({ last, lastBallot }, endOf(state));
+    if (isTruncated) return false;
     // Equal ballots at one sequence mean equal logs up to there.
     return last < state.commitPoint || state.ballotAt(last) === lastBallot;
   }
@@ -217,6 +222,7 @@ export class LogCheck {
         log: state.id,
         ballot,
         after,
+        appliedBallot: after === state.commitPoint ? state.commitBallot : 0,
         last: end.last,
         lastBallot: end.lastBallot,
       });
@@ -246,6 +252,16 @@ export class LogCheck {
   }
 }
 
+/** True while a restarted server gives the view leader and its peers time to send a newer view. */
+export function awaitsView(host: ReplicationContext): boolean {
+  return !host.isKnown && host.now < host.lease.startedMs + host.settings.viewWaitMs;
+}
+
+/** True if the sender has applied entries beyond the end of this log. */
+export function lacksApplied(state: ReplicaState, { after, appliedBallot }: TailRequest): boolean {
+  return appliedBallot > 0 && isAhead({ last: after, lastBallot: appliedBallot }, endOf(state));
+}
+
 export function endOf(state: ReplicaState): LogEnd {
   const { last } = state;
   return { last, lastBallot: state.ballotAt(last) ?? 0 };
@@ -265,7 +281,7 @@ export function answerTail(
 ): void {
   const { last, lastBallot } = end;
   const { id, promised, clock } = state;
-  const { ballot } = request;
+  const { ballot, appliedBallot } = request;
   // Entries that both hold are not read, because the disk may not have them any more, and an
   // eviction would need the view leader (V3).
   const isPrefix = state.ballotAt(request.last) === request.lastBallot;
@@ -283,21 +299,38 @@ export function answerTail(
       clockMs: clock.at(host.now),
     });
   };
-  if (after >= last || !isAhead(end, request)) {
-    answer(false, null);
-    return;
-  }
-  const token = host.expect((completion) => {
-    if (completion.type !== 'logRead') return;
-    const { entries } = completion;
-    const wanted = entries?.filter(({ sequence }) => sequence <= last) ?? [];
-    const lacksSpace = evict !== undefined && !host.room.admits(from, addedBytes(wanted));
-    if (entries === null || lacksSpace) {
-      evict?.();
-      answer(true, null);
-    } else answer(false, wanted.length === 0 ? null : EntryRun.of(wanted));
-  });
-  host.outbox.readLog(token, id, after + 1, ANSWER_BYTES);
+  const refuse = (): void => {
+    evict?.();
+    answer(true, null);
+  };
+  const read = (
+    first: Sequence,
+    bytes: number,
+    done: (entries: readonly Entry[] | null) => void,
+  ): void => {
+    const token = host.expect((completion) => {
+      if (completion.type === 'logRead') done(completion.entries);
+    });
+    host.outbox.readLog(token, id, first, bytes);
+  };
+  // An outdated replica set may have committed other entries, which cannot be cut any more. If the
+  // entry `after` is gone here, only a next one with its ballot proves that the logs agree.
+  const continueFrom = (own: Ballot | undefined): void => {
+    if (own !== undefined && own !== appliedBallot) return refuse();
+    if (after >= last || !isAhead(end, request)) return answer(false, null);
+    return read(after + 1, ANSWER_BYTES, (entries) => {
+      const wanted = entries?.filter(({ sequence }) => sequence <= last) ?? [];
+      const differs = wanted.length > 0 && (own ?? wanted[0]!.ballot) !== appliedBallot;
+      const lacksSpace = evict !== undefined && !host.room.admits(from, addedBytes(wanted));
+      if (entries === null || differs || lacksSpace) refuse();
+      else answer(false, wanted.length === 0 ? null : EntryRun.of(wanted));
+    });
+  };
+  const prevails = evict !== undefined || isAhead(end, request);
+  const hasApplied = appliedBallot > 0 && after >= firstOf(state.origins);
+  if (isPrefix || !hasApplied || !prevails) continueFrom(appliedBallot);
+  else if (after >= state.commitPoint) continueFrom(state.ballotAt(after) ?? 0);
+  else read(after, 1, (found) => continueFrom(found?.[0]?.ballot));
 }
 
 /** The more complete of two logs is the one whose last entry has the higher ballot (Raft, §5.4). */

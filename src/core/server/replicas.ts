@@ -5,7 +5,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import { TakeoverWait } from '../replication/primary-lease.js';
 import { CatchUpReceiver } from '../replication/catch-up-receiver.js';
-import { answerTail, endOf, LogCheck } from '../replication/log-check.js';
+import { answerTail, endOf, lacksApplied, LogCheck } from '../replication/log-check.js';
 import {
   type ReplicaMeta,
   type HeldCopy,
@@ -199,9 +199,9 @@ export class Replicas {
 
   /**
    * Takes up the roles of the host's view. `before` is the view adopted last. Views between the two
-   * were skipped if their epochs are not consecutive.
+   * were skipped if their epochs are not consecutive. `wasKnown`: `isKnown` in that view.
    */
-  adopt(before: View): void {
+  adopt(before: View, wasKnown: boolean): void {
     const { view } = this.host;
     if (view.namespaces !== before.namespaces) {
       for (const primary of this.primaries) {
@@ -211,7 +211,7 @@ export class Replicas {
     }
     const skipped = view.epoch > before.epoch + 1;
     this.awaitPlan(skipped);
-    this.takeRoles(skipped);
+    this.takeRoles(skipped, wasKnown);
     for (const primary of this.primaries) primary.raiseVersion();
   }
 
@@ -231,7 +231,7 @@ export class Replicas {
   }
 
   /** Takes up the roles of the logs that are to run now. */
-  private takeRoles(skipped: boolean): void {
+  private takeRoles(skipped: boolean, wasKnown = true): void {
     const { running: before, ended: known } = this;
     this.ended = new Set();
     this.running = runningLogs(this.host.view, (group) => {
@@ -240,6 +240,9 @@ export class Replicas {
       if (isHeld || known.has(first)) this.ended.add(first);
       return this.ended.has(first);
     });
+    for (const [log, replica] of wasKnown ? [] : this.byLog) {
+      if (rowOf(this.running, log)?.epoch !== rowOf(before, log)?.epoch) this.compareAgain(replica);
+    }
     this.continued.clear();
     this.regroup(skipped);
     let wait: TakeoverWait | null = null;
@@ -414,6 +417,16 @@ export class Replicas {
       return;
     }
     const replica = this.byLog.get(log);
+    if (
+      row.replicas[0] === from &&
+      row.replicas.indexOf(host.self) > 0 &&
+      replica?.state.verified &&
+      lacksApplied(replica.state, message)
+    ) {
+      // A primary does not send the entries that it has committed in an outdated set.
+      this.compareAgain(replica);
+      this.takeRole(row, true, null);
+    }
     // Another secondary needs only the confirmation that there is no newer row here.
     const isSecondary = row.replicas.indexOf(from) > 0;
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
@@ -475,6 +488,19 @@ export class Replicas {
     if (promised > state.promised) state.promised = promised;
     this.endCheck(replica);
     this.takeRole(check.row, true, null);
+  }
+
+  /**
+   * Voids a finished check; `takeRole` begins the next. Without the view leader, a check proves
+   * nothing about a newer row, in which an earlier process may have acknowledged more (D2).
+   */
+  private compareAgain(replica: Replica): void {
+    const { state } = replica;
+    if (!state.verified) return;
+    this.endPrimary(replica);
+    state.verified = false;
+    // The check may replace the entries that are not applied.
+    state.committed = state.commitPoint;
   }
 
   private endCheck(replica: Replica): void {

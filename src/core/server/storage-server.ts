@@ -7,6 +7,7 @@ import { CausalServer } from '../causal/causal-server.js';
 import { isCausal } from '../protocol/causal-messages.js';
 import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
+import { awaitsView } from '../replication/log-check.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
 import { type Entry, EntryTooLarge } from '../protocol/entry.js';
@@ -753,7 +754,8 @@ export class StorageServer implements ReplicationContext {
    */
   private mayGrantLease(epoch: Epoch): boolean {
     const { view, lease, replicas } = this;
-    if (this.isKnown || this.now >= lease.startedMs + view.parameters.graceMs) return true;
+    const hasWaited = this.now >= lease.startedMs + view.parameters.graceMs && !awaitsView(this);
+    if (this.isKnown || hasWaited) return true;
     return epoch <= view.epoch && !replicas.isComparing;
   }
 
@@ -818,7 +820,7 @@ export class StorageServer implements ReplicationContext {
   private adopt(view: View): void {
     assert(view.epoch <= this.newestView.epoch, 'a view is logged before it is adopted');
     if (view.epoch <= this.view.epoch) return;
-    const before = this.view;
+    const { view: before, isKnown: wasKnown } = this;
     this.view = view;
     for (const [server, member] of view.members) {
       if (server !== this.self && hasLeft(member)) this.room.note(server, false);
@@ -830,7 +832,7 @@ export class StorageServer implements ReplicationContext {
     this.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
     this.release.adopt(before);
-    this.replicas.adopt(before);
+    this.replicas.adopt(before, wasKnown);
     this.causal.adopt(before);
     this.pace.adopt();
     this.beacons.send(this.replicas.primaries);

@@ -179,6 +179,7 @@ function drawAll(random: Prng): Settings {
       restAfterMs: random.fork('rest').pick([0, 50, 500]),
       heartbeatIntervalMs: random.pick([20, 50, 100]),
       resendMs: random.pick([20, 60, 200]),
+      viewWaitMs: 2000,
       gossipPaceMs: random.fork('gossip pace').pick([3, 10]),
       intentAgeMs: random.pick([50, 200, 500]),
       leaseCheckpointMs: random.fork('lease checkpoints').pick([10, 100, 5000]),

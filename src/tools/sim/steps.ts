@@ -52,6 +52,7 @@ function settingsOf(scene: string): Settings {
       tickMs: 20,
       heartbeatIntervalMs: 100,
       resendMs: 60,
+      viewWaitMs: 500,
       transfersAtOnce: 1,
       digestEveryMs: 60_000,
     },

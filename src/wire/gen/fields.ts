@@ -1338,6 +1338,7 @@ export const FIELDS = {
     after: [3, 'uint64'],
     last: [4, 'uint64'],
     lastBallot: [5, 'uint64'],
+    appliedBallot: [6, 'uint64'],
   },
   Tail: {
     log: [1, 'uint32'],

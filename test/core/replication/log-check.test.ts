@@ -4,6 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import { type Reconfigure } from '../../../src/core/protocol/messages.js';
 import { NOBODY } from '../../../src/core/common/ids.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { Cluster, type Node, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
@@ -253,6 +254,90 @@ describe('a secondary that the view leader has not registered', () => {
     else cluster.lost = () => false;
     cluster.pass(3000);
     expect(cluster.results.get(write)?.code).toBe(Code.Ok);
+  });
+});
+
+describe.each([
+  { outdated: [1, 2], present: [2, 3] },
+  { outdated: [1, 2], present: [3, 2] },
+  { outdated: [2, 1], present: [2, 3] },
+  { outdated: [2, 1], present: [3, 2] },
+])('an older disk with the set $outdated instead of $present', ({ outdated, present }) => {
+  // Server 4 is dead, so the ring of beacons does not lead from server 3 to the others.
+  const members = [...ALL, 4];
+  const newest = viewOf(3, rowOf(3, present), members);
+
+  /** Server 2 starts from its older disk, and reaches only server 1, which missed two views. */
+  function restored(values = ['newer', 'new']): Cluster {
+    const cluster = new Cluster(ALL);
+    cluster.viewWaitMs = DEFAULT_SERVER_SETTINGS.viewWaitMs;
+    cluster.adopt(viewOf(1, rowOf(1, outdated), members));
+    cluster.pass(1000);
+    cluster.run(2, cluster.set('k', 'old'));
+    const older = [...cluster.node(2).log];
+    cluster.lost = ({ from, to }) => from === 1 || to === 1;
+    cluster.adopt(viewOf(2, rowOf(2, [2], [2, 3]), members), [2, 3]);
+    cluster.pass(2000);
+    cluster.adopt(newest, [2, 3]);
+    cluster.pass(1000);
+    for (const value of values) expect(cluster.run(2, cluster.set('k', value))?.code).toBe(Code.Ok);
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.node(2).log = older;
+    cluster.restart(2, 2);
+    return cluster;
+  }
+
+  /** Ends the partition, and copies a replica again if a primary requests that. */
+  function heal(cluster: Cluster): void {
+    cluster.lost = () => false;
+    cluster.adopt(newest);
+    cluster.pass(2000);
+    const [request] = present.flatMap((server) => evictions(cluster.node(server)));
+    if (request !== undefined) {
+      expect(request.evict).toBe(2);
+      cluster.adopt(viewOf(4, rowOf(4, [3], present), members));
+      cluster.pass(3000);
+      cluster.adopt(viewOf(5, rowOf(5, present), members));
+      cluster.pass(1000);
+    }
+    expect(cluster.run(2, cluster.set('later', 'v'))?.code).toBe(Code.Ok);
+    cluster.pass(500);
+    expect(cluster.node(2).store.buckets).toEqual(cluster.node(3).store.buckets);
+  }
+
+  test('serves nothing while the view leader may still answer', () => {
+    const cluster = restored();
+    const requests = [cluster.get('k'), cluster.set('l', 'v')].map((one) => cluster.submit(2, one));
+    cluster.pass(1500);
+    expect(requests.filter((one) => cluster.results.has(one))).toEqual([]);
+    heal(cluster);
+    expect(text(cluster.run(2, cluster.get('k')))).toBe('new');
+  });
+
+  test('gets the newer view from a peer in time', () => {
+    const cluster = restored();
+    cluster.lost = ({ from, to }) => from + to === 4;
+    const read = cluster.submit(2, cluster.get('k'));
+    cluster.pass(1500);
+    expect(cluster.node(2).machine.view.epoch).toBe(newest.epoch);
+    expect(text(cluster.results.get(read))).not.toBe('old');
+  });
+
+  test.each([0, 1, 9])('harms no sound replica after %d writes of the outdated set', (writes) => {
+    const cluster = restored();
+    cluster.pass(3000);
+    for (let at = 0; at < writes; at += 1) cluster.run(2, cluster.set(`stray ${at}`, 'v'));
+    cluster.pass(500);
+    heal(cluster);
+    expect(text(cluster.run(2, cluster.get('k')))).toBe('new');
+  });
+
+  test('ends with equal replicas if only the outdated set has written', () => {
+    const cluster = restored([]);
+    cluster.pass(3000);
+    expect(cluster.run(2, cluster.set('stray', 'v'))?.code).toBe(Code.Ok);
+    cluster.pass(500);
+    heal(cluster);
   });
 });
 

@@ -229,7 +229,7 @@ export const restoreBesideDeposed: Injector = (world, random) => {
     const [successor, ...rest] = soundReplicas(world);
     const copy = successor && copies.get(successor.disk);
     if (successor === undefined || copy === undefined) return;
-    // Only a replica of the former set can reveal the newer view.
+    // After its wait, only a replica of the former set can reveal the newer view.
     if (!rest.some((host) => others.includes(host))) return;
     whenOthersHoldAll(world, successor, () => {
       const { node } = successor;

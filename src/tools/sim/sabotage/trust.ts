@@ -3,6 +3,7 @@ import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
 import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
 import { Primary } from '../../../core/replication/primary.js';
+import { Replicas } from '../../../core/server/replicas.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
 import {
   crashAfterCheck,
@@ -67,11 +68,15 @@ export const TRUST: readonly Sabotage[] = [
       chaosMs: 15_000,
       view: { ...onePair(drawn).view, replicaCount: 3 },
       leader: onePair(drawn).leader,
+      server: { ...drawn.server, viewWaitMs: 0 },
     })),
     faults: [restoreBesideDeposed],
     install: () =>
-      wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
-        self['leads'] ? original() : self.row.replicas.slice(0, 1),
+      together(
+        wrap(Replicas.prototype, 'adopt', (original, _, [before]) => original(before, true)),
+        wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
+          self['leads'] ? original() : self.row.replicas.slice(0, 1),
+        ),
       ),
   },
   {

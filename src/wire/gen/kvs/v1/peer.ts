@@ -205,6 +205,8 @@ export interface TailRequest {
   /** The last entry of the sender's log, and its ballot. */
   last: number;
   lastBallot: number;
+  /** Ballot of the entry `after` if the sender has applied it; otherwise 0. */
+  appliedBallot: number;
 }
 
 export interface Tail {
@@ -2425,7 +2427,7 @@ export const PrepareRefused: MessageFns<PrepareRefused> = {
 };
 
 function createBaseTailRequest(): TailRequest {
-  return { log: 0, ballot: 0, after: 0, last: 0, lastBallot: 0 };
+  return { log: 0, ballot: 0, after: 0, last: 0, lastBallot: 0, appliedBallot: 0 };
 }
 
 export const TailRequest: MessageFns<TailRequest> = {
@@ -2444,6 +2446,9 @@ export const TailRequest: MessageFns<TailRequest> = {
     }
     if (message.lastBallot !== 0) {
       writer.uint32(40).uint64(message.lastBallot);
+    }
+    if (message.appliedBallot !== 0) {
+      writer.uint32(48).uint64(message.appliedBallot);
     }
     return writer;
   },
@@ -2501,6 +2506,14 @@ export const TailRequest: MessageFns<TailRequest> = {
             message.lastBallot = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.appliedBallot = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2523,6 +2536,7 @@ export const TailRequest: MessageFns<TailRequest> = {
     message.after = object.after ?? 0;
     message.last = object.last ?? 0;
     message.lastBallot = object.lastBallot ?? 0;
+    message.appliedBallot = object.appliedBallot ?? 0;
     return message;
   },
 };
