@@ -13,7 +13,7 @@ import {
   type Namespace,
   USUAL_HISTORY,
 } from '../core/view/namespace.js';
-import { isDrained, MemberState, type View } from '../core/view/view.js';
+import { isDrained, MemberState, stageOf, type View } from '../core/view/view.js';
 import { clock } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { GetStatusResponse, GrantAccessRequest } from '../wire/gen/kvs/v1/leader.js';
@@ -348,7 +348,9 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
     if (member === undefined) return [];
     const { id, ordinal, address, zone, machine, drained } = member;
     const held = { empty: isDrained(member), buckets, primaries, records: rest.records, bytes };
-    const state = rest.isSilent ? 'down' : stateOf(member.state);
+    const seen = rest.isSilent ? MemberState.Down : member.state;
+    const stage = stageOf({ ...member, state: seen });
+    const state = stage === 'retired' || stage === 'removed' ? stage : stateOf(seen);
     return { id, ordinal, address, zone, machine, state, drained, ...held };
   });
   const {

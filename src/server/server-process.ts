@@ -292,9 +292,16 @@ export class ServerProcess {
         this.fail(refused);
       },
     );
-    if (known?.members.get(identity.ordinal)?.address === address && !this.storage.hasGoneBack) {
+    const former = known?.members.get(identity.ordinal)?.address;
+    if (former === address && !this.storage.hasGoneBack) {
       run(identity.ordinal, identity.clusterId, DEFAULT_SERVER_SETTINGS.heartbeatIntervalMs);
       settle(null);
+    } else if (former !== undefined) {
+      const why =
+        former === address
+          ? 'a newer build has used its data directory'
+          : `its address was ${former}, where a server with the same id may still run`;
+      this.options.log.info(`this server serves only once the view leader answers, because ${why}`);
     }
     this.link.start();
     const refused = await joined;

@@ -396,6 +396,23 @@ test.each([
   },
 );
 
+test('view change drains no server while a named address is unknown', async () => {
+  const sent: string[] = [];
+  const choose = (ids: string[]): object => ({ epoch: 5, replicas: sent.push(...ids) });
+  const { stderr } = await kvsClient(['view', 'change', '--servers=1,tpyo:2', '--no-wait'], {
+    status: {
+      ...status,
+      members: [1, 2].map((one) => ({
+        ...status.members[0]!,
+        member: member(one, MemberState.Up),
+      })),
+    },
+    client: { admin: { servers: { choose } } },
+  });
+  expect(stderr).toMatch(/tpyo:2.*nothing was changed/);
+  expect(sent).toEqual([]);
+});
+
 test('an address names the server that runs there, also if a newer one has had it', async () => {
   const returned = member(1, MemberState.Up);
   const { address } = returned;

@@ -10,7 +10,7 @@ import type { Ordinal } from '../../core/common/ids.js';
 import { murmur3 } from '../../core/common/hash.js';
 import { poolsOf } from '../../core/view/key-location.js';
 import { sha1 } from '../../core/common/sha1.js';
-import { type Member, MemberState, type View } from '../../core/view/view.js';
+import { MemberState, remainingMembers, type View } from '../../core/view/view.js';
 import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { addChangeCommand } from './view-change.js';
 import { leaderProblemIn, showStatus, silentIn } from './status.js';
@@ -197,7 +197,7 @@ function viewFields(view: View, rows = membersOfView(view)): Record<string, unkn
 }
 
 function viewLine(view: View): string {
-  const states = Array.from(view.members.values(), (member: Member) => member.state);
+  const states = remainingMembers(view).map(({ state }) => state);
   const up = states.filter((state) => state === MemberState.Up).length;
   const down = states.filter((state) => state === MemberState.Down).length;
   const at = new Date(view.atMs).toISOString();

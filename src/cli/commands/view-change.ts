@@ -1,9 +1,9 @@
 import { type Command, Option } from 'commander';
 
-import { hasLeft, isDraining, MemberState, stageOf } from '../../core/view/view.js';
+import { hasLeft, isDraining, isExpected, MemberState, stageOf } from '../../core/view/view.js';
 import type { ViewChangeStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { showPreview } from './rebalance.js';
-import { CommandError } from '../exit-code.js';
+import { CommandError, Exit } from '../exit-code.js';
 import { plural } from '../output.js';
 import { idsIn } from '../server-ids.js';
 import type { Session } from '../session.js';
@@ -44,6 +44,15 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
   const absent = all.filter((name) => /:\d+$/.test(name));
   const ids = all.filter((name) => !absent.includes(name));
   const notes = absent.map((address) => `no server has joined at ${address} yet`);
+  const drains = known.some(
+    ({ member }) => member && isExpected(member) && !member.drained && !ids.includes(member.id),
+  );
+  // A mistyped address would drain the server that it was meant to keep.
+  if (absent.length > 0 && drains) {
+    const what = `${notes.join('; ')}, and other servers would be drained; nothing was changed`;
+    const hint = 'compare the address with `kvs-client members`, or start that server first';
+    throw new CommandError('UNKNOWN_SERVER', what, hint, Exit.Refused);
+  }
   await session.withClient(async (client) => {
     const dryRun = options.dryRun === true;
     const { epoch, replicas, preview } = await client.admin.servers.choose(ids, { dryRun });

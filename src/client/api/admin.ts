@@ -391,8 +391,11 @@ export interface ServerStatus {
   readonly zone: string;
   /** The server's `--machine`. */
   readonly machine: string;
-  /** `replaced`: it stayed down, and its data is copied elsewhere. */
-  readonly state: 'up' | 'down' | 'replaced';
+  /**
+   * `replaced`: it stayed down, and its data is copied elsewhere. `retired`: it is stopped, and no
+   * longer needed. `removed`: it cannot return.
+   */
+  readonly state: 'up' | 'down' | 'replaced' | 'retired' | 'removed';
   /** True if it is to hold no data, from the start of its drain. */
   readonly drained: boolean;
   /** True if its drain has ended, so that it may be stopped for good. */

@@ -1,15 +1,7 @@
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat } from '../protocol/messages.js';
-import { hasCausal } from '../view/namespace.js';
-import {
-  candidates,
-  isSuccessor,
-  learnersOf,
-  type Member,
-  MemberState,
-  stageOf,
-} from '../view/view.js';
+import { candidates, isSuccessor, type Member, MemberState } from '../view/view.js';
 
 /**
  * Replaces each dead member at whose address an empty server runs, without waiting for
@@ -44,21 +36,4 @@ export function replacePredecessors(
     }
   }
   return true;
-}
-
-/**
- * Removes each replaced server for which causal namespaces wait although its disk is evidently
- * lost: another server runs at its address, all copies are complete, and it `staysAway`.
- */
-export function removePredecessors(draft: NextView, staysAway: (server: Ordinal) => boolean): void {
-  for (const { ordinal } of draft.view.members.values()) {
-    const former = draft.member(ordinal)!;
-    if (stageOf(former) !== 'replaced' || !hasCausal(draft.view) || !staysAway(ordinal)) continue;
-    const isTaken = draft
-      .members()
-      .some((one) => isSuccessor(one, former) && draft.isUp(one.ordinal));
-    const isWhole = draft.rows().every((row) => learnersOf(row).length === 0);
-    if (!isTaken || !isWhole || draft.holders().has(ordinal)) continue;
-    draft.removeMember(former, `server ${ordinal} is removed, as another one has taken its place`);
-  }
 }

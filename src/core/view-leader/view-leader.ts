@@ -21,7 +21,6 @@ import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
 import type { ConnectFailure, LeaderOutbox } from './outbox.js';
 import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
-import { removePredecessors } from './predecessors.js';
 import { Reachability } from './reachability.js';
 import {
   buildRefusal,
@@ -613,7 +612,6 @@ export class ViewLeader {
     this.settleLinks(now);
     const overdue = this.floors.overdue(now, (server) => this.detector.downForMs(server, now));
     this.replace(new Set([...replaced, ...overdue]), now);
-    removePredecessors(draft, (one) => this.absentMs(one, now) >= this.settings.replaceAfterMs);
   }
 
   /** Time since the last heartbeat of the server, at most since the start of this view leader. */

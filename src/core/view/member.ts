@@ -66,7 +66,7 @@ export interface Slowness {
  *     down, replaced → retired      it has no data that other servers lack, and is to get none
  *     retired       → down          the drain is undone, so it is expected back
  *     down, replaced, retired → up, draining or drained    it returns
- *     any           → removed       by `server remove` or `removePredecessors`; this is final
+ *     any           → removed       by `server remove`; this is final
  *
  * A server that is `down` keeps its share. One that is `replaced` may only be cut off, so causal
  * namespaces wait for its last writes. Nothing waits for one that is `retired` or `removed`.

@@ -208,8 +208,8 @@ describe('an empty server at the address of a member', () => {
 });
 
 describe('with a causal namespace, a dead server', () => {
-  function withoutSecond(replicaCount = 3): LeaderHarness {
-    const harness = found(new LeaderHarness(null, { replicaCount, minInSync: 1 }), 4);
+  function withoutSecond(): LeaderHarness {
+    const harness = found(new LeaderHarness(null, { replicaCount: 3, minInSync: 1 }), 4);
     harness.leader.namespaces.create('carts', Mode.Causal, 0, 0, null, false);
     harness.kill(2);
     return harness;
@@ -229,16 +229,11 @@ describe('with a causal namespace, a dead server', () => {
     );
   });
 
-  test('is removed after --replace-after if another server has its address', () => {
+  test('may return with its last writes although another server has its address', () => {
     const harness = withoutSecond();
     succeed(harness, 2);
-    expect([stageAfter(harness, 0), stageAfter(harness, 30_000)]).toEqual(['replaced', 'removed']);
-  });
-
-  test('is not removed with a last copy', () => {
-    const harness = withoutSecond(1);
-    succeed(harness, 2);
-    harness.pass(70_000);
-    expect(stageOf(harness.view.members.get(2))).toBe('replaced');
+    expect([stageAfter(harness, 0), stageAfter(harness, 70_000)]).toEqual(['replaced', 'replaced']);
+    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/has its address.*remove 2/);
+    expect(harness.register(2, { address: 'elsewhere:2', incarnation: 2 }).ok).toBe(true);
   });
 });

@@ -79,7 +79,15 @@ interface Way {
 /** The usual ways in which a server leaves for good. */
 export const MAIN_WAYS: readonly Way[] = [
   { name: 'dies and is removed', ends: 'removed', take: (one) => one.remove() },
-  { name: 'gets a new disk', ends: 'removed', waits: true, take: (one) => one.replaceDisk() },
+  {
+    name: 'gets a new disk and is removed',
+    ends: 'removed',
+    async take(one) {
+      await one.replaceDisk();
+      await one.cluster.settled(3);
+      await one.run('server', 'remove', one.id);
+    },
+  },
   {
     name: 'is drained and stopped',
     ends: 'retired',
@@ -108,15 +116,6 @@ export const FURTHER_WAYS: readonly Way[] = [
     take: (one) => one.remove('--accept-data-loss'),
   },
   {
-    name: 'gets a new disk and is removed',
-    ends: 'removed',
-    async take(one) {
-      await one.replaceDisk();
-      await one.cluster.settled(3);
-      await one.run('server', 'remove', one.id);
-    },
-  },
-  {
     name: 'is damaged and replaced',
     ends: 'removed',
     async take(one) {
@@ -133,7 +132,7 @@ export const FURTHER_WAYS: readonly Way[] = [
     async take(one) {
       await one.cluster.addServer();
       const others = one.cluster.servers.slice(1).map(({ listen }) => listen);
-      await one.run('view', 'change', '--servers', [...others, 'later:7411'].join());
+      await one.run('view', 'change', '--servers', others.join());
       await one.server.kill();
     },
   },
@@ -215,6 +214,8 @@ export async function checkWay({ ends, waits, take }: Way): Promise<void> {
   const { members, warnings } = await cluster.settled(running.length);
   const member = members.find((one) => one.member?.id === departure.id)!.member!;
   expect(stageOf(member)).toBe(ends);
+  const { servers } = await kvs.admin.status();
+  expect(servers.find(({ id }) => id === member.id)?.state).toBe(ends);
   expect(JSON.stringify(warnings)).not.toMatch(
     new RegExp(`${member.id}|server ${member.ordinal}\\b`),
   );

@@ -71,9 +71,12 @@ function replacedWriters(account: Account): string[] {
     const { ordinal } = member;
     if (stageOf(member) !== 'replaced' || missing.includes(member)) return [];
     const hasSuccessor = members.some((one) => isSuccessor(one, member) && isUp(one.ordinal));
-    if (hasSuccessor || observed.isUnreachable(ordinal)) return [];
+    if (observed.isUnreachable(ordinal)) return [];
     const what = `causal namespaces keep their tombstones, because server ${ordinal} may return`;
-    return sentence(what, howToStart(member.launch), howToRemove(account, member));
+    const start = hasSuccessor
+      ? 'another server has its address; if its disk is intact, start a server with that'
+      : howToStart(member.launch);
+    return sentence(what, start, howToRemove(account, member));
   });
 }
 
