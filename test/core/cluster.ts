@@ -129,6 +129,9 @@ export class MapStore implements StateStore {
   }
 }
 
+/** `StorageServer.verify` runs once in this number of steps. */
+const VERIFY_EVERY = 16;
+
 interface Packet {
   readonly from: Ordinal;
   readonly to: Ordinal;
@@ -142,6 +145,7 @@ export class Node implements Outbox {
   readonly toLeaderMessages: LeaderMessage[] = [];
   readonly alarms: Alarm[] = [];
   readonly deletions: IndirectDeletion[] = [];
+  steps = 0;
   /** The disk does nothing any more. */
   stuck = false;
   /** The log keeps no entries for others. */
@@ -435,6 +439,7 @@ export class Cluster {
     }
     for (const node of this.nodes.values()) {
       node.machine.flush(this.now, node);
+      if (++node.steps % VERIFY_EVERY === 0) node.machine.verify();
       node.finishWork();
     }
   }

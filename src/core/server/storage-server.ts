@@ -439,6 +439,14 @@ export class StorageServer implements ReplicationContext {
     return metas;
   }
 
+  /**
+   * Asserts the invariants that are too costly for production. The simulator and the tests call it
+   * between batches. It changes nothing, and must not throw when a failed `assert` returns.
+   */
+  verify(): void {
+    assert(this.inbox.length === 0, 'a step delivers the messages to its own server');
+  }
+
   /** True if this server would answer a read of the bucket now. For checkers. */
   servesReads(bucket: BucketId, now: number): boolean {
     this.now = now;

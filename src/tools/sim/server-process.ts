@@ -34,6 +34,8 @@ const MOST_ENTRIES = 20;
 const WHOLE_READ = 200;
 /** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
 const SLOW_ANSWER_MS = 2000;
+/** `StorageServer.verify` runs after each new view, and once in this number of batches. */
+const VERIFY_EVERY = 64;
 
 /** The records of one log in a snapshot. */
 interface KeptPart {
@@ -86,6 +88,8 @@ export class ServerProcess implements Outbox {
   private readonly forwards = new Map<number, (result: Result | null) => void>();
   private nextForward = 1;
   private flushing = false;
+  private batches = 0;
+  private verifiedEpoch = 0;
   /** The time for which the next tick is set, and the number of that timer. */
   private tickDueMs = -Infinity;
   private tickTimer = 0;
@@ -407,10 +411,18 @@ export class ServerProcess implements Outbox {
           this.flushing = false;
           this.machine.flush(this.nowMs, this.effects);
           this.permissions?.endBatch();
+          this.verifyIfDue();
           if (this.machine.ticks.dueMs < this.tickDueMs) this.tickAgain();
         });
       });
     });
+  }
+
+  private verifyIfDue(): void {
+    const { epoch } = this.machine.view;
+    if (++this.batches % VERIFY_EVERY !== 0 && epoch === this.verifiedEpoch) return;
+    this.verifiedEpoch = epoch;
+    this.machine.verify();
   }
 
   private readWall(): void {
