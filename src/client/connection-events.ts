@@ -29,7 +29,7 @@ export class ConnectionEvents extends EventEmitter {
   ) {
     super();
     this.isConnected = views.view !== null;
-    views.onDoubt = () => this.check();
+    views.onRevalidate = () => this.check();
   }
 
   /** Tries to get the first view, until that succeeds. */
@@ -54,7 +54,7 @@ export class ConnectionEvents extends EventEmitter {
     if (this.isChecking || !isWanted()) return;
     void this.repeat(async () => {
       // The servers may return at other addresses.
-      if (!this.isConnected) this.views.doubt();
+      if (!this.isConnected) this.views.revalidate();
       const isAnswered = await this.router.routes.isAnswered(isWanted);
       if (isWanted()) this.report(isAnswered);
       return isAnswered || !isWanted();

@@ -3,7 +3,7 @@ import { clock, type Timer } from '../runtime/clock.js';
 import type { BucketId, Epoch, LogId, Ordinal } from '../core/common/ids.js';
 import { holdersOf } from '../core/causal/gossip.js';
 import {
-  afterDoubt,
+  afterUncertainty,
   type Draft,
   isLongPoll,
   isRecordedAbort,
@@ -171,7 +171,7 @@ export interface Views {
   /** Called when `address` answered from a newer epoch. */
   newer(epoch: Epoch, address: string): void;
   /** Called when a server of the view is unreachable, because it may have a new address. */
-  doubt(): void;
+  revalidate(): void;
   /** Called when an attempt has had no answer for a second. */
   late?(): void;
   /** Called when the process at `address` belongs to another cluster. */
@@ -424,7 +424,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     this.silencesOf(call).delete(address);
     // An answer shows that the own cluster is back.
-    if (this.views.replaced !== undefined) this.views.doubt();
+    if (this.views.replaced !== undefined) this.views.revalidate();
     if (call.finished) return;
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {
@@ -472,7 +472,7 @@ export class Router implements CallKeeper, CallSender<Call> {
       if (clock.now() - call.deniedMs >= DENIED_MS) call.refusal = refusal;
     }
     this.broken.set(address, { untilMs: clock.now() + AVOID_MS, why });
-    this.views.doubt();
+    this.views.revalidate();
     if (!call.finished) this.proceed(call);
   }
 
@@ -499,7 +499,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     if (call.refusal !== null) {
       const { operation, refusal: final, uncertain } = call;
-      this.finish(call, uncertain ? afterDoubt(operation, final) : final);
+      this.finish(call, uncertain ? afterUncertainty(operation, final) : final);
       return;
     }
     const now = clock.now();

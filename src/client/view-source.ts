@@ -22,7 +22,7 @@ import { unknownNamespace } from './unknown-namespace.js';
 const LEADER_PORT = 7400;
 const BACKOFF_MS = { least: 100, most: 200 } as const;
 /** Shortest interval between two requests for a view because servers are unreachable, ms. */
-const DOUBT_MS = 1000;
+const REVALIDATE_MS = 1000;
 /**
  * Pings are rare, because those of hundreds of idle clients keep a machine busy. A client also
  * learns of new views from the answers of servers.
@@ -39,7 +39,7 @@ const NAMESPACE_MS = 500;
  */
 export class ViewSource extends ViewCache {
   /** Called when servers or the view leader may be unreachable. */
-  onDoubt: () => void = () => undefined;
+  onRevalidate: () => void = () => undefined;
   readonly gateways: readonly string[];
   /** The other addresses that the user gave. Each of them passes operations on to servers. */
   readonly entries: readonly string[];
@@ -52,8 +52,8 @@ export class ViewSource extends ViewCache {
   private readonly first: FirstView;
   private readonly stream: ViewStream;
   private refreshing = false;
-  private doubtedMs = -Infinity;
-  private doubts = 0;
+  private revalidatedMs = -Infinity;
+  private revalidations = 0;
 
   constructor(
     leader: string,
@@ -154,7 +154,7 @@ export class ViewSource extends ViewCache {
         return this.checked;
       }));
     if (view === null) throw this.contacts.unreachable('the cluster cannot be used');
-    this.stream.start(() => this.onDoubt());
+    this.stream.start(() => this.onRevalidate());
     return view;
   }
 
@@ -168,20 +168,20 @@ export class ViewSource extends ViewCache {
   }
 
   /** Requests a view from the given addresses, in turn, because servers are unreachable. */
-  doubt(): void {
+  revalidate(): void {
     const now = clock.now();
-    if (this.closed || now - this.doubtedMs < DOUBT_MS) return;
-    this.doubtedMs = now;
-    this.doubts += 1;
-    this.onDoubt();
-    void this.requests.fetch(this.doubts);
+    if (this.closed || now - this.revalidatedMs < REVALIDATE_MS) return;
+    this.revalidatedMs = now;
+    this.revalidations += 1;
+    this.onRevalidate();
+    void this.requests.fetch(this.revalidations);
     this.stream.hurry();
     this.identity.recheck();
   }
 
   /** Called when an operation is late. Its server may have died together with the view leader. */
   late(): void {
-    if (this.contacts.finder.isShared) this.doubt();
+    if (this.contacts.finder.isShared) this.revalidate();
   }
 
   /** Returns true if a server at this address answers. */

@@ -15,7 +15,7 @@ const IDLE_MS = 10_000;
 
 /** Counts one entry for the owner, and returns the function that gives it back. */
 export function takeShare(shares: Shares, owner: string): () => void {
-  if (!shares.hasRoom(owner)) throw KvsError.ofCode(Code.Overloaded, shares.refusal(owner));
+  if (!shares.hasCapacity(owner)) throw KvsError.ofCode(Code.Overloaded, shares.refusal(owner));
   shares.add(owner, 1);
   return () => shares.add(owner, -1);
 }

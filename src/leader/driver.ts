@@ -33,7 +33,7 @@ import { RecentEpochs } from './recent-epochs.js';
 import { RefusedServers } from './refused-servers.js';
 
 const NEARLY_FULL = "the view leader's disk is nearly full";
-const NO_ROOM = "the view leader's disk is full: the view cannot change";
+const DISK_IS_FULL = "the view leader's disk is full: the view cannot change";
 const STORE_FULL = 'the view nearly fills its store: remove users, permissions or tokens';
 
 /** What a tenure needs of the process that runs the election. */
@@ -69,7 +69,7 @@ export class LeaderDriver {
     readonly machine: ViewLeader,
     private readonly host: TenureHost,
     /** True if the disk has room for more than the changes that failures require. */
-    private readonly hasRoom: () => boolean = () => true,
+    private readonly hasSpace: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
   ) {
     this.connector = new Connector(guard.credentials, (server, address, why, failure) => {
@@ -290,7 +290,7 @@ export class LeaderDriver {
     const { problem } = this.host.election;
     if (problem === '') {
       if (this.host.isStoreFull) warnings.unshift(STORE_FULL);
-      if (this.hasRoom()) return status;
+      if (this.hasSpace()) return status;
       const warning = `${NEARLY_FULL}: it takes no commands that change anything; free up space`;
       return { ...status, warnings: [warning, ...warnings] };
     }
@@ -300,7 +300,7 @@ export class LeaderDriver {
     const late = rows.filter(({ replicas }, at) => replicas[0] !== next[at]?.replicas[0]).length;
     const effect = late === 0 ? '' : `, and ${late} buckets wait for another primary`;
     const warning = this.isDiskFull
-      ? `${NO_ROOM}${effect}; free up space`
+      ? `${DISK_IS_FULL}${effect}; free up space`
       : `the view cannot change${effect}: ${problem}`;
     return { ...status, epoch, reason, warnings: [warning, ...warnings] };
   }
@@ -354,7 +354,7 @@ export class LeaderDriver {
   /** Returns why no command can be stored now, or null. */
   private refusal(): OperatorRefusal | null {
     if (this.isOver) return DEPOSED;
-    if (this.isDiskFull || !this.hasRoom()) {
+    if (this.isDiskFull || !this.hasSpace()) {
       return cannot('DISK_FULL', `${NEARLY_FULL}; nothing was changed; free up space`);
     }
     const { problem } = this.host.election;

@@ -11,7 +11,7 @@ import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
 import { isLive } from '../transport/discovery/liveness.js';
-import { DiskWatch, type RoomLevel } from '../runtime/disk-watch.js';
+import { DiskWatch, type DiskSpaceLevel } from '../runtime/disk-watch.js';
 import { HttpListener, type Site } from '../transport/http-listener.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
@@ -100,15 +100,15 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const shared = isShared(options.viewStore);
   const audit = auditLogOf(options, log);
   const store = await openStore(options, log);
-  let room: RoomLevel = 'enough';
+  let diskSpace: DiskSpaceLevel = 'enough';
   const fullDisk = new LoggedProblem(log);
-  const onRoom = (level: RoomLevel, freeBytes: number): void => {
-    room = level;
+  const onDiskSpace = (level: DiskSpaceLevel, freeBytes: number): void => {
+    diskSpace = level;
     const what = `the disk of ${options.viewStore} is nearly full (${sizeText(freeBytes)} free)`;
     if (level === 'none') fullDisk.report('warn', `${what}: commands are refused; free up space`);
     else fullDisk.resolve('the disk has free space again');
   };
-  const disk = shared ? null : new DiskWatch(options.viewStore, MIN_FREE_BYTES, onRoom);
+  const disk = shared ? null : new DiskWatch(options.viewStore, MIN_FREE_BYTES, onDiskSpace);
   const guard: Guard = guardOf(
     options,
     () => gate.driver?.newestUsers ?? gate.view.users,
@@ -154,12 +154,12 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const relayed = new Shares(RELAYED_STREAMS);
     const shares = [watches, relayed];
     const metrics = new LeaderMetrics({ gate, listener, guard, audit, disk, shares });
-    const hasRoom = (): boolean => room !== 'none';
+    const hasSpace = (): boolean => diskSpace !== 'none';
     const begin = (view: View | null, isTakeover: boolean): LeaderDriver => {
       logBegin(options, store.name, view);
       const machine = new ViewLeader(settings, view, randomUUID(), performance.now(), isTakeover);
       machine.viewLeaders = () => gate.elected!.list().leaders.filter(isLive);
-      const driver = new LeaderDriver(machine, gate.elected!, hasRoom, guard);
+      const driver = new LeaderDriver(machine, gate.elected!, hasSpace, guard);
       driver.reportUsages(() => [
         ...listener.usages(),
         ...watches.nearlyFull(),

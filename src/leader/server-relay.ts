@@ -43,7 +43,7 @@ export function serverRelay(gate: RecoveryGate, credentials: Credentials, open: 
     exchange: (call: FrameCall) => {
       const { view } = gate;
       const owner = ownerOf(call.sender);
-      if (!open.hasRoom(owner)) {
+      if (!open.hasCapacity(owner)) {
         refuse(call, Code.Overloaded, open.refusal(owner));
         return;
       }

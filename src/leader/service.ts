@@ -120,7 +120,7 @@ export function leaderService(
       const driver = ready((error) => call.emit('error', error));
       if (driver === null) return;
       const user = ownerOf(senderOf(call));
-      if (!watches.hasRoom(user)) {
+      if (!watches.hasCapacity(user)) {
         call.emit('error', serviceError(Code.Overloaded, watches.refusal(user)));
         return;
       }

@@ -7,7 +7,7 @@ const SCARCE = 2;
 const AGAIN = 1.25;
 
 /** scarce: free what can be spared · none: accept no more data */
-export type RoomLevel = 'enough' | 'scarce' | 'none';
+export type DiskSpaceLevel = 'enough' | 'scarce' | 'none';
 
 /** Measures the free space on the disk of a directory. Its owner calls `look` at intervals. */
 export class DiskWatch {
@@ -18,7 +18,7 @@ export class DiskWatch {
   private extraBytes = 0;
   /** Called with each measurement. */
   onLook: (freeBytes: number, extraBytes: number) => void = () => undefined;
-  private room: RoomLevel = 'enough';
+  private level: DiskSpaceLevel = 'enough';
   private looking = false;
   private isStopped = false;
 
@@ -26,7 +26,7 @@ export class DiskWatch {
   constructor(
     private readonly directory: string,
     private readonly limitBytes: number,
-    private readonly onChange: (room: RoomLevel, freeBytes: number) => void,
+    private readonly onChange: (level: DiskSpaceLevel, freeBytes: number) => void,
   ) {
     void this.look();
   }
@@ -36,7 +36,7 @@ export class DiskWatch {
   }
 
   get isFull(): boolean {
-    return this.room === 'none';
+    return this.level === 'none';
   }
 
   stop(): void {
@@ -52,10 +52,10 @@ export class DiskWatch {
       const freeBytes = bavail * bsize;
       const isFirst = this.space === null;
       this.space = { freeBytes, sizeBytes: blocks * bsize };
-      const { room } = this;
+      const { level } = this;
       this.extraBytes = this.extraFor(freeBytes);
-      this.room = this.roomWith(freeBytes - this.extraBytes);
-      if (isFirst || this.room !== room) this.onChange(this.room, freeBytes);
+      this.level = this.levelWith(freeBytes - this.extraBytes);
+      if (isFirst || this.level !== level) this.onChange(this.level, freeBytes);
       this.onLook(freeBytes, this.extraBytes);
     } catch {
       // If statfs fails, the next write to the disk reports the cause.
@@ -63,9 +63,9 @@ export class DiskWatch {
     this.looking = false;
   }
 
-  private roomWith(freeBytes: number): RoomLevel {
-    const { room, limitBytes } = this;
-    if (freeBytes < limitBytes * (room === 'none' ? AGAIN : 1)) return 'none';
-    return freeBytes < SCARCE * limitBytes * (room === 'enough' ? 1 : AGAIN) ? 'scarce' : 'enough';
+  private levelWith(freeBytes: number): DiskSpaceLevel {
+    const { level, limitBytes } = this;
+    if (freeBytes < limitBytes * (level === 'none' ? AGAIN : 1)) return 'none';
+    return freeBytes < SCARCE * limitBytes * (level === 'enough' ? 1 : AGAIN) ? 'scarce' : 'enough';
   }
 }

@@ -6,7 +6,7 @@ import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../core/common/operation.js';
 import { isOfLog, isRead } from '../core/common/operation-kinds.js';
-import { causalHalves } from '../core/protocol/causal-record.js';
+import { causalStores } from '../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   type DigestOptions,
@@ -23,7 +23,7 @@ import { isOrdered, Mode, namespaceOf } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
-import type { RoomLevel } from '../runtime/disk-watch.js';
+import type { DiskSpaceLevel } from '../runtime/disk-watch.js';
 import type { Logger } from '../runtime/logger.js';
 import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
@@ -170,9 +170,9 @@ export class Driver implements Outbox {
     }
   }
 
-  onRoom(room: RoomLevel): void {
-    const isShort = room !== 'enough';
-    this.run(() => this.machine.room.note(this.machine.self, room === 'none', isShort));
+  onDiskSpace(level: DiskSpaceLevel): void {
+    const isShort = level !== 'enough';
+    this.run(() => this.machine.diskSpace.note(this.machine.self, level === 'none', isShort));
     if (isShort === this.storage.isShort) return;
     this.storage.isShort = isShort;
     // A checkpoint frees space.
@@ -239,7 +239,7 @@ export class Driver implements Outbox {
     const isCausal = view.namespaces.get(namespaceOf(operation.key))?.mode === Mode.Causal;
     const buckets = (isCausal ? view : running).rows[operation.bucket]?.buckets;
     if (buckets === undefined) return null;
-    return this.storage.store.sortForScan(isCausal ? causalHalves(buckets) : buckets);
+    return this.storage.store.sortForScan(isCausal ? causalStores(buckets) : buckets);
   }
 
   private enqueue(made: Arrived): void {

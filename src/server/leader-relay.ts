@@ -59,7 +59,7 @@ export function leaderRelay(
       if (DIRECT.has(name)) done(notLeader());
       else if (channel === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
       else if (!(channel instanceof Channel)) done(channel);
-      else if (!open.hasRoom(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
+      else if (!open.hasCapacity(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
       else {
         const fields = fieldsFor(senderOf(call));
         const timeoutMs = Number(call.getDeadline()) - ANSWER_MS - Date.now();

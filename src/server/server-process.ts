@@ -31,7 +31,7 @@ import { launchToWire, viewToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
-import { type RoomLevel, DiskWatch } from '../runtime/disk-watch.js';
+import { type DiskSpaceLevel, DiskWatch } from '../runtime/disk-watch.js';
 import { Inbound } from './inbound.js';
 import { recordDeletion } from './audited-operations.js';
 import { Driver } from './driver.js';
@@ -377,9 +377,9 @@ export class ServerProcess {
     this.options.log.info({ cluster: clusterId }, `serving as server ${ordinal}`);
     driver.start();
     const { dataDir, minFreeBytes } = this.options;
-    this.disk = new DiskWatch(dataDir, minFreeBytes, (room, freeBytes) => {
-      driver.onRoom(room);
-      this.onRoom(room, freeBytes);
+    this.disk = new DiskWatch(dataDir, minFreeBytes, (level, freeBytes) => {
+      driver.onDiskSpace(level);
+      this.onDiskSpace(level, freeBytes);
     });
     this.disk.extraFor = (freeBytes) => this.storage.extraFreeBytes(freeBytes, minFreeBytes);
     this.lookWithTicks(driver, this.disk);
@@ -406,10 +406,10 @@ export class ServerProcess {
     };
   }
 
-  private onRoom(room: RoomLevel, freeBytes: number): void {
+  private onDiskSpace(level: DiskSpaceLevel, freeBytes: number): void {
     const { fullDisk, options } = this;
     const what = `the disk of ${options.dataDir} is nearly full (${sizeText(freeBytes)} free)`;
-    if (room === 'none') fullDisk.report('error', `${what}: only deletes are accepted`);
+    if (level === 'none') fullDisk.report('error', `${what}: only deletes are accepted`);
     else fullDisk.resolve('the disk has free space again, and all writes are accepted');
   }
 

@@ -104,9 +104,9 @@ export class Reserve {
     const least = Math.min(last, Math.max(size, Math.floor((spareBytes + size) / 2)));
     const most = spareBytes < minFreeBytes / 2 ? least : 2 * share + last;
     // The reserve never makes a disk count as full.
-    const room =
+    const mostGrowth =
       spareBytes < minFreeBytes ? Infinity : Math.floor(spareBytes - 1.25 * minFreeBytes);
-    const wanted = Math.min(freeBytes > 2 * minFreeBytes ? most : least, size + room);
+    const wanted = Math.min(freeBytes > 2 * minFreeBytes ? most : least, size + mostGrowth);
     await (size > most ? truncate(file, most) : this.grow(size, wanted));
   }
 

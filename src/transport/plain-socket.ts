@@ -5,9 +5,9 @@ import { endpointOf } from './address.js';
 import { lookup } from './names.js';
 
 /** Least room for a read: twice the last read, within these limits. */
-const ROOM_BYTES = { least: 4 * 1024, most: 64 * 1024 } as const;
+const READ_BYTES = { least: 4 * 1024, most: 64 * 1024 } as const;
 /** Size of a block, as a multiple of that room. */
-const ROOMS = 3;
+const READS_PER_BLOCK = 3;
 
 /**
  * Connects without TLS. Add the listener for `data` at once, because nothing is buffered for it.
@@ -18,16 +18,16 @@ const ROOMS = 3;
  */
 export function connectPlain(host: string, port: number): Socket {
   let free = Buffer.alloc(0);
-  let roomBytes: number = ROOM_BYTES.least;
+  let readBytes: number = READ_BYTES.least;
   const buffer = (): Buffer => {
-    if (free.length < roomBytes) free = Buffer.allocUnsafeSlow(ROOMS * roomBytes);
+    if (free.length < readBytes) free = Buffer.allocUnsafeSlow(READS_PER_BLOCK * readBytes);
     return free;
   };
   const callback = (bytes: number, filled: Uint8Array): boolean => {
     // Bun reads into a buffer of its own.
     const chunk = filled.subarray(0, bytes);
     free = free.subarray(bytes);
-    roomBytes = Math.min(ROOM_BYTES.most, Math.max(ROOM_BYTES.least, 2 * bytes));
+    readBytes = Math.min(READ_BYTES.most, Math.max(READ_BYTES.least, 2 * bytes));
     socket.emit('data', chunk);
     return true;
   };

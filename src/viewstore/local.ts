@@ -125,7 +125,7 @@ export class LocalViewStore implements ViewStore {
       // Writes to removed files succeed.
       await access(join(database.location, MARK));
     } catch (error) {
-      if (!isForRoom(error)) {
+      if (!isOutOfSpace(error)) {
         const message = `cannot write the view in ${this.name}: ${String(error)}`;
         const hint =
           systemCode(error) === 'ENOENT'
@@ -158,11 +158,11 @@ async function checkFiles(path: string): Promise<void> {
 }
 
 /** True if an error was caused by a full disk. The engine reports that only in its text. */
-function isForRoom(error: unknown): boolean {
+function isOutOfSpace(error: unknown): boolean {
   const { code, message, cause } = error as { code?: string; message?: string; cause?: unknown };
   if (code === 'ENOSPC' || code === 'EDQUOT') return true;
   if (/No space left|quota exceeded/i.test(message ?? '')) return true;
-  return cause !== undefined && cause !== null && isForRoom(cause);
+  return cause !== undefined && cause !== null && isOutOfSpace(cause);
 }
 
 function sealed(version: number, bytes: Uint8Array): Buffer {
@@ -182,7 +182,7 @@ function openError(path: string, error: unknown): ViewStoreError {
     return new ViewStoreError('IN_USE', `${path} is in use by another process`, hint, error);
   }
   const why = cause?.message ?? String(error);
-  if (isForRoom(error)) {
+  if (isOutOfSpace(error)) {
     const hint = 'free up disk space, then start the view leader again';
     return new ViewStoreError('DISK_FULL', `cannot open ${path}: ${why}`, hint, error);
   }

@@ -137,7 +137,7 @@ function encodingOf(run: KeptRun): NonNullable<KeptRun['encoded']> {
   if (run.encoded !== null) return run.encoded;
   const starts = [0];
   for (const version of run.versions) {
-    writeAnew(writer, Result.versions, version);
+    writeUncached(writer, Result.versions, version);
     starts.push(writer.at);
   }
   // In memory of its own, because short buffers share theirs.
@@ -159,11 +159,11 @@ function writeVersions(out: ProtobufWriter, tag: number, versions: readonly KeyV
       const encoded = version.encoded ?? encode(version);
       out.reserve(encoded.length + OVERHEAD_BYTES);
       out.message(tag, encoded);
-    } else writeAnew(out, tag, version);
+    } else writeUncached(out, tag, version);
   }
 }
 
-function writeAnew(out: ProtobufWriter, tag: number, version: KeyVersion): void {
+function writeUncached(out: ProtobufWriter, tag: number, version: KeyVersion): void {
   const guess = version.key.length + (version.value?.length ?? 0) + VERSION_BYTES;
   out.reserve(guess + OVERHEAD_BYTES);
   const start = out.begin(tag, guess);

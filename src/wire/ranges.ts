@@ -1,4 +1,4 @@
-import { causalHalf } from '../core/protocol/causal-record.js';
+import { causalStore } from '../core/protocol/causal-record.js';
 import { MOST_SIZES } from '../core/protocol/namespace-sizes.js';
 import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import { MAX_EPOCH, MAX_INCARNATION, MAX_ORDINAL } from '../core/common/ids.js';
@@ -121,7 +121,7 @@ const SERVERS = many(MOST_MEMBERS, SERVER);
 const SERVER_IDS = many(MOST_MEMBERS, TEXT);
 const LOGS = many(MOST_BUCKETS, LOG);
 /** Logs and the causal records of each bucket, which count as buckets of their own. */
-const HALVES = many(2 * MOST_BUCKETS, whole(0, causalHalf(MOST_BUCKETS)));
+const STORE_IDS = many(2 * MOST_BUCKETS, whole(0, causalStore(MOST_BUCKETS)));
 const EACH_BUCKET = many(MOST_BUCKETS);
 const ROW_BOUND = size(0, ROW_NAME.most + 1);
 const RECORDS = many(65_536);
@@ -399,7 +399,7 @@ const LEADER = {
     primaryRecords: SUM,
     transfers: many(2 ** 20),
     unheard: SERVERS,
-    damaged: HALVES,
+    damaged: STORE_IDS,
     differences: EACH_BUCKET,
     census: EACH_BUCKET,
     sizes: many(MOST_SIZES),
@@ -646,7 +646,7 @@ const PEERS = {
   Decide: { ...TRANSACTION, version: NUMBER },
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, fingerprint: SMALL },
-  Release: { since: EPOCH, buckets: HALVES, damaged: HALVES },
+  Release: { since: EPOCH, buckets: STORE_IDS, damaged: STORE_IDS },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {
     ...STAMP,

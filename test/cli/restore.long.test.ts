@@ -354,7 +354,7 @@ test.each([
   ['often', 'key often'],
   [Row.state, 'the history'],
   [blockRow(42), 'the history'],
-  [Row.sweep, 'the last large delete of namespace ordered; the backup may have its keys'],
+  [Row.rangeTombstone, 'the last large delete of namespace ordered; the backup may have its keys'],
 ])('a backup names the lost row %j, and has the intact keys (D7)', async (row, named) => {
   const from = source();
   const keys = keysOf(from.run(1, asked(read()))).filter((key) => key !== row);

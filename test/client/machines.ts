@@ -62,7 +62,7 @@ export class Machines {
   }
 
   newer(): void {}
-  doubt(): void {}
+  revalidate(): void {}
   suspect(): void {}
 
   adopt(epoch: number, rows: readonly LogRow[]): void {

@@ -68,7 +68,7 @@ function routerOf(...addresses: string[]): { router: Router; views: Views & { as
     view: known,
     asked,
     newer: (epoch: number) => asked.push(epoch),
-    doubt: () => undefined,
+    revalidate: () => undefined,
     suspect: () => undefined,
   };
   const router = new Router(views, []);
@@ -374,7 +374,7 @@ test('a link that breaks after a second attempt counts against its own server', 
   undo.push(() => linkOf.mockRestore());
   // The next operation begins at once, because a server is avoided only for a while.
   let next: Promise<Result> | undefined;
-  Object.assign(views, { doubt: () => (next ??= ask(router, causalWrite)) });
+  Object.assign(views, { revalidate: () => (next ??= ask(router, causalWrite)) });
   first!.crash();
   await until(() => next !== undefined);
   expect(linkOf.mock.calls[0]![0]).toBe(addresses[1 - first!.at]);
@@ -390,8 +390,8 @@ test('in a replaced cluster a write that was sent stays unknown, and others are 
 
 test('a cluster that counted as replaced is checked again when one of its servers answers', async () => {
   const { router, views } = routerOf(await serverOf((_, answer) => answer(resultOf(Code.Ok))));
-  const doubt = (): void => void Object.assign(views, { replaced: undefined });
-  Object.assign(views, { replaced: 'another cluster answers', doubt });
+  const revalidate = (): void => void Object.assign(views, { replaced: undefined });
+  Object.assign(views, { replaced: 'another cluster answers', revalidate });
   await ask(router, write);
   expect(views.replaced).toBeUndefined();
 });

@@ -9,7 +9,7 @@ import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import { ballotEpoch, makeBallot, MAX_INCARNATION } from '../../src/core/common/ids.js';
 import { PrimaryLease } from '../../src/core/replication/primary-lease.js';
 import { FailureDetector } from '../../src/core/view-leader/failure-detector.js';
-import { afterDoubt, Operation, Result } from '../../src/core/common/operation.js';
+import { afterUncertainty, Operation, Result } from '../../src/core/common/operation.js';
 import { PreparedEntries } from '../../src/core/replication/prepared-entries.js';
 import { Code, CODES } from '../../src/core/common/codes.js';
 import {
@@ -45,8 +45,8 @@ describe('refusals', () => {
     const operation = (kind: 1 | 2): Operation => Operation.of({ kind, key: 'k' });
     for (const code of Object.values(Code)) {
       const result = Result.of({ code, detail: 'why' });
-      expect(afterDoubt(operation(1), result)).toBe(result);
-      const told = afterDoubt(operation(2), result).code;
+      expect(afterUncertainty(operation(1), result)).toBe(result);
+      const told = afterUncertainty(operation(2), result).code;
       expect(told).toBe(CODES[code].noEffect ? Code.OutcomeUnknown : code);
     }
   });

@@ -10,7 +10,7 @@ import { Operation, Result } from '../../src/core/common/operation.js';
 import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { LogReplay } from '../../src/core/server/log-replay.js';
 import { Code } from '../../src/core/common/codes.js';
-import { causalHalves } from '../../src/core/protocol/causal-record.js';
+import { causalStores } from '../../src/core/protocol/causal-record.js';
 import { keyIn, Mode } from '../../src/core/view/namespace.js';
 import { makeLogger } from '../../src/runtime/make-logger.js';
 import { Driver } from '../../src/server/driver.js';
@@ -127,7 +127,7 @@ test.each([
     const replaced = jest.replaceProperty(machine, 'view', view as never);
     jest.spyOn(machine, 'running', 'get').mockReturnValue(view as never);
     jest.spyOn(machine, 'flush').mockReturnValue();
-    const read = mode === 'Causal' ? causalHalves(buckets) : buckets;
+    const read = mode === 'Causal' ? causalStores(buckets) : buckets;
     for (let at = 0; at < 5000; at += 1) {
       store.put(read[at % 2]!, { key: keyIn(1, `${at}`), value: new Uint8Array(1), version: 1 });
     }

@@ -8,7 +8,7 @@ import { expect, test } from '@jest/globals';
 import { Prng } from '../../src/tools/checkers/prng.js';
 import { ReplicaState } from '../../src/core/replication/replica-state.js';
 import {
-  causalHalf,
+  causalStore,
   type CausalRecord,
   fromStored,
   toStored,
@@ -286,18 +286,18 @@ test('a causal write that was under way replaces the row of the checkpoint', asy
     const stamp = { clock: number, origin: 1, writer: 1, number };
     return { key: 'key', value, ...stamp, past: new Map(), epoch: 1, expires: 0, ended: 0 };
   };
-  storage.store.put(causalHalf(1), toStored(write(1)));
+  storage.store.put(causalStore(1), toStored(write(1)));
   const known = [[1, 2]] as const;
   const rest = { marked: [], number: 2, clock: 2, horizon: 0, whole: true };
   const causal = { known, former: [], unsafe: [write(2)], ...rest };
-  await storage.checkpoint(new Map([[causalHalf(1), { ...meta(0), causal }]]), view(1));
+  await storage.checkpoint(new Map([[causalStore(1), { ...meta(0), causal }]]), view(1));
   const copy = await copyOf(path);
   await storage.close();
   const again = await openStorage(copy, SETTINGS, { onFatal: noFatal });
   const recovery = new LogReplay(again.metas, again.view, again.store, 1);
   await again.replay((position, record) => recovery.replay(position, record));
   recovery.finish();
-  const stored = again.store.get(causalHalf(1), 'key');
+  const stored = again.store.get(causalStore(1), 'key');
   expect(stored === undefined ? null : fromStored(stored).number).toBe(2);
   await again.close();
 });

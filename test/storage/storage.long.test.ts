@@ -61,7 +61,7 @@ describe('storage', () => {
   test('a checkpoint keeps the reads that releases wait for (M1, M2)', async () => {
     const path = await temporaryDirectory();
     let storage = await open(path);
-    for (const unread of [[{ halves: [1, 2], due: 'backfill' as const }], []]) {
+    for (const unread of [[{ storeIds: [1, 2], due: 'backfill' as const }], []]) {
       await storage.checkpoint(new Map(), view(1), unread);
       storage = await reopened(storage, path);
       expect(storage.store.saved.loadUnread()).toEqual(unread);

@@ -256,15 +256,15 @@ describe('frames', () => {
     const stream = { write: (_: Buffer, done: () => void) => written.push(done) > 0 };
     const outflow = new Outflow(stream, () => (told += 1));
     for (let frame = 1; frame <= STREAM_LIMITS.framesInFlight; frame += 1) {
-      expect(outflow.room).toBe(true);
+      expect(outflow.hasCapacity).toBe(true);
       outflow.write(Buffer.alloc(10 * frame));
     }
-    expect(outflow.room).toBe(false);
+    expect(outflow.hasCapacity).toBe(false);
     expect(outflow.bytes).toBe(30);
     written[0]?.();
-    expect([outflow.room, outflow.bytes, told]).toEqual([true, 20, 1]);
+    expect([outflow.hasCapacity, outflow.bytes, told]).toEqual([true, 20, 1]);
     written[1]?.();
-    expect([outflow.room, outflow.bytes, told]).toEqual([true, 0, 2]);
+    expect([outflow.hasCapacity, outflow.bytes, told]).toEqual([true, 0, 2]);
     outflow.write(Buffer.alloc(10));
     written[2]?.(new Error('the connection broke'));
     expect(told).toBe(2);

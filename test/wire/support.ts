@@ -115,7 +115,7 @@ const meta = fc.record({
   intents: some(entry),
   decisions: some(entry),
   origins: some(fc.record({ log: small, first: whole, last: whole, buckets: some(small) })),
-  // The causal half never travels in a snapshot.
+  // The causal store never travels in a snapshot.
   causal: fc.constant(null),
 });
 

@@ -126,7 +126,9 @@ export class Backup {
       // The damage may be in the number, so only a namespace that was deleted does not count.
       if (view.namespaces.get(namespaceOf(stored))?.deleted === true) continue;
       const what = describeRecord(stored, view, (key) => printable(fromBinary(key)));
-      places.add(plainKey(stored) === Row.sweep ? `${what}; the backup may have its keys` : what);
+      places.add(
+        plainKey(stored) === Row.rangeTombstone ? `${what}; the backup may have its keys` : what,
+      );
     }
     for (const place of places) this.callbacks.note(`left out because of damage: ${place}`);
     return places.size;

@@ -13,11 +13,11 @@ import {
   revisionOfPart,
   Row,
   type SpaceState,
-  type Sweep,
+  type RangeTombstone,
   unpackFormer,
   unpackLease,
   unpackState,
-  unpackSweep,
+  unpackRangeTombstone,
   unpackVersion,
   valueRow,
 } from '../../core/ordered/rows.js';
@@ -71,7 +71,7 @@ export class HistoryReader {
   private readonly prefix: Key;
   private readonly bucket: number;
   private state: SpaceState | null = null;
-  private sweep: Sweep | null = null;
+  private rangeTombstone: RangeTombstone | null = null;
   private oldest: Revision = 0;
 
   constructor(
@@ -87,15 +87,16 @@ export class HistoryReader {
 
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
-    const rows = await this.rowsNamed([Row.restore, Row.state, Row.sweep]);
-    const [row, sweep] = [rows.get(Row.state), rows.get(Row.sweep)];
-    this.sweep = sweep === undefined ? null : unpackSweep(sweep);
+    const rows = await this.rowsNamed([Row.restore, Row.state, Row.rangeTombstone]);
+    const [row, rangeTombstone] = [rows.get(Row.state), rows.get(Row.rangeTombstone)];
+    this.rangeTombstone =
+      rangeTombstone === undefined ? null : unpackRangeTombstone(rangeTombstone);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gaps, revision } = this.state ?? NO_STATE;
     // The transactions of a backup follow each other without a gap.
     this.oldest = Math.max(compacted, gaps.at(-1)?.end ?? 0);
     if (this.isBroken) {
-      this.oldest = Math.max(revision, this.sweep?.revision ?? 0);
+      this.oldest = Math.max(revision, this.rangeTombstone?.revision ?? 0);
       for await (const { modified } of this.newestKeys())
         this.oldest = Math.max(this.oldest, modified);
     }
@@ -142,7 +143,7 @@ export class HistoryReader {
     }
     for await (const found of this.newestKeys()) {
       if (this.state === null && !this.isBroken) throw new BrokenHistory(this.namespace);
-      const isOldest = found.modified <= oldest && !isHidden(this.sweep, found, oldest);
+      const isOldest = found.modified <= oldest && !isHidden(this.rangeTombstone, found, oldest);
       if (found.present ? !this.isInChange(found) : isOldest) yield found;
     }
   }
@@ -169,7 +170,7 @@ export class HistoryReader {
   private async *newestKeys(): AsyncGenerator<Found> {
     for await (const { name, value } of this.rows(BEFORE_KEYS, '')) {
       const found = foundIn(name, value, true);
-      yield isHidden(this.sweep, found) ? { ...found, present: false } : found;
+      yield isHidden(this.rangeTombstone, found) ? { ...found, present: false } : found;
     }
   }
 
@@ -227,7 +228,7 @@ export class HistoryReader {
       const value = version.value === APART ? rows.get(valueRow(key, modified)) : version.value;
       if (value === undefined && this.isBroken) return [];
       if (value === undefined) throw new BrokenHistory(this.namespace);
-      const mayBeNewest = this.isInChange(version) && !isHidden(this.sweep, version);
+      const mayBeNewest = this.isInChange(version) && !isHidden(this.rangeTombstone, version);
       const row = mayBeNewest ? rows.get(newestRow(key)) : undefined;
       const isNewest = row !== undefined && unpackVersion(key, row).modified === modified;
       return [{ version: versionToWire({ ...version, value }), present: present || isNewest }];

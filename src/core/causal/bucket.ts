@@ -3,7 +3,7 @@ import { type CausalChange, type Gone, SKIPPED } from '../protocol/causal-change
 import {
   recordWireBytes,
   type CausalRecord,
-  causalHalf,
+  causalStore,
   fromStored,
   isLater,
   isLost,
@@ -39,7 +39,7 @@ function bytesOf({ key }: Own): number {
 }
 
 /**
- * One replica of the causal half of a bucket. The store has the last-writer-wins records, this
+ * One replica of the causal store of a bucket. The store has the last-writer-wins records, this
  * object their summary. Only `apply` and `Marks` change it, so a replay of the log restores it.
  */
 export class CausalBucket {
@@ -64,14 +64,14 @@ export class CausalBucket {
   horizon = 0;
   /**
    * True while this server has held the bucket since it was an in-sync replica. It then serves the
-   * causal half even while the view leader has it out of the in-sync set.
+   * causal store even while the view leader has it out of the in-sync set.
    */
   whole = false;
   /**
    * True while writes that this server knows may be missing here, because a record was damaged. Its
    * version vector then proves nothing to others.
    */
-  isHurt = false;
+  isDamaged = false;
   /** Changed since the last checkpoint. */
   dirty = false;
   /** The damaged records that writes have met, until the server takes them. */
@@ -131,7 +131,7 @@ export class CausalBucket {
   }
 
   get(key: Key, store: StateStore): CausalRecord | null {
-    const stored = store.get(causalHalf(this.id), key);
+    const stored = store.get(causalStore(this.id), key);
     return stored === undefined ? null : fromStored(stored);
   }
 
@@ -155,7 +155,7 @@ export class CausalBucket {
 
   /** Returns the lost record for a key whose record is damaged. */
   lost(key: Key, store: StateStore): CausalRecord {
-    const fingerprint = store.fingerprint(causalHalf(this.id), key);
+    const fingerprint = store.fingerprint(causalStore(this.id), key);
     return lostRecord(key, this.self, { known: this.stored(), clock: this.clock, fingerprint });
   }
 
@@ -208,7 +208,7 @@ export class CausalBucket {
     const { records, gone, known, former, dropped, whole } = change;
     this.dirty = true;
     if (dropped) {
-      if (!fresh) store.clear(causalHalf(this.id));
+      if (!fresh) store.clear(causalStore(this.id));
       this.known.clear();
       this.marked = NOTHING_SEEN;
       this.former.clear();
@@ -222,7 +222,7 @@ export class CausalBucket {
     for (const record of records) this.merge(record, store, fresh);
     for (const stamp of gone) {
       if (isLost(stamp)) this.endLoss(stamp.key, store);
-      else if (this.holds(stamp, store)) store.remove(causalHalf(this.id), stamp.key);
+      else if (this.holds(stamp, store)) store.remove(causalStore(this.id), stamp.key);
       // Also if it is no longer held, because a replay finds the store as it was later.
       this.horizon = Math.max(this.horizon, stamp.clock);
     }
@@ -318,13 +318,14 @@ export class CausalBucket {
   }
 
   private write(record: CausalRecord, store: StateStore): void {
-    const half = causalHalf(this.id);
+    const storeId = causalStore(this.id);
     const held = this.held(record.key, store);
     if (held !== null && (isLost(held) || isLost(record))) {
-      const fingerprintOf = (one: CausalRecord): number => store.fingerprintOf(half, toStored(one));
+      const fingerprintOf = (one: CausalRecord): number =>
+        store.fingerprintOf(storeId, toStored(one));
       const whole = this.held(record.key, store, false)!;
-      store.put(half, toStored(mergedWithLoss(whole, record, fingerprintOf)));
-    } else if (held === null || replaces(record, held)) store.put(half, toStored(record));
+      store.put(storeId, toStored(mergedWithLoss(whole, record, fingerprintOf)));
+    } else if (held === null || replaces(record, held)) store.put(storeId, toStored(record));
     this.clock = Math.max(this.clock, latestOf(record));
   }
 
@@ -333,15 +334,15 @@ export class CausalBucket {
     const held = this.held(key, store, false);
     if (held === null || !isLost(held)) return;
     const intact = intactOf(held);
-    if (intact === null) store.remove(causalHalf(this.id), key);
-    else store.put(causalHalf(this.id), toStored(intact));
+    if (intact === null) store.remove(causalStore(this.id), key);
+    else store.put(causalStore(this.id), toStored(intact));
   }
 
   /** Returns what the key holds: a lost record if that is damaged. `isHead`: without its value. */
   private held(key: Key, store: StateStore, isHead = true): CausalRecord | null {
     try {
-      const half = causalHalf(this.id);
-      const stored = isHead ? store.peek(half, key, true) : store.get(half, key);
+      const storeId = causalStore(this.id);
+      const stored = isHead ? store.peek(storeId, key, true) : store.get(storeId, key);
       return stored === undefined ? null : fromStored(stored);
     } catch (error) {
       if (!(error instanceof DamagedBucket)) throw error;

@@ -1,6 +1,12 @@
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
-import { causalHalf, fromStored, isLost, strongHalf, toStored } from '../protocol/causal-record.js';
+import {
+  causalStore,
+  fromStored,
+  isLost,
+  strongStore,
+  toStored,
+} from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';
@@ -12,7 +18,7 @@ import { holdersOf } from './gossip.js';
 const MOST_KEYS = 65_536;
 
 /**
- * Fetches damaged records of causal halves from other holders (D7). Until then a lost record stands
+ * Fetches damaged records of causal stores from other holders (D7). Until then a lost record stands
  * in the place of each: if the key were absent, the others would take it for deleted.
  */
 export class CausalRepair {
@@ -24,7 +30,7 @@ export class CausalRepair {
   private readonly compared = new Map<BucketId, Set<Ordinal>>();
   /** Buckets of which rows have vanished, so that the store's counts are wrong. */
   private readonly miscounted = new Set<BucketId>();
-  /** Causal halves with an alarm that is not resolved. */
+  /** Causal stores with an alarm that is not resolved. */
   readonly alarmed = new Set<BucketId>();
 
   constructor(
@@ -34,14 +40,14 @@ export class CausalRepair {
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
-    private readonly onMended: (bucket: BucketId) => void,
+    private readonly onRepaired: (bucket: BucketId) => void,
   ) {}
 
-  onDamage({ bucket: half, key, message }: DamagedBucket): Outlook {
+  onDamage({ bucket: storeId, key, message }: DamagedBucket): Outlook {
     const { host } = this;
-    const id = strongHalf(half);
+    const id = strongStore(storeId);
     if (key === undefined) {
-      host.readAgain(half);
+      host.readAgain(storeId);
       this.miscounted.add(id);
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
@@ -54,9 +60,9 @@ export class CausalRepair {
     // The store may have an intact record only in memory.
     if (held === 'damaged') {
       const bucket = this.buckets.get(id) ?? new CausalBucket(id, host.self);
-      host.readAgain(half);
-      host.store.put(half, toStored(bucket.lost(key, host.store)));
-    } else if (held !== undefined && !wasLost) host.store.put(half, held);
+      host.readAgain(storeId);
+      host.store.put(storeId, toStored(bucket.lost(key, host.store)));
+    } else if (held !== undefined && !wasLost) host.store.put(storeId, held);
     const isInVain = wasLost && keys.get(key) === true;
     // Reads of a lost key must neither stop comparisons nor hide the vector, which learners need.
     if (!wasLost || !keys.has(key)) this.begin(id, message);
@@ -73,12 +79,12 @@ export class CausalRepair {
     // A comparison that is under way may have passed the key.
     this.sync.stop(id);
     const bucket = this.buckets.get(id);
-    if (bucket !== undefined) bucket.isHurt = true;
+    if (bucket !== undefined) bucket.isDamaged = true;
     this.damaged.set(id, new Set());
     this.compared.set(id, new Set());
-    if (this.alarmed.has(causalHalf(id))) return;
-    this.alarmed.add(causalHalf(id));
-    const where = { bucket: causalHalf(id), server: host.self, sequence: 0 };
+    if (this.alarmed.has(causalStore(id))) return;
+    this.alarmed.add(causalStore(id));
+    const where = { bucket: causalStore(id), server: host.self, sequence: 0 };
     host.outbox.alarm({ kind: 'damaged', ...where, detail: message });
   }
 
@@ -86,7 +92,7 @@ export class CausalRepair {
   get needsOthers(): boolean {
     return Array.from(this.damaged).some(([id, asked]) => {
       const isLeft = (one: Ordinal): boolean => isUp(this.host.view, one) && !asked.has(one);
-      return this.buckets.get(id)?.isHurt === true && this.others(id).some(isLeft);
+      return this.buckets.get(id)?.isDamaged === true && this.others(id).some(isLeft);
     });
   }
 
@@ -112,13 +118,13 @@ export class CausalRepair {
       }
       this.askNext(bucket, asked);
     }
-    for (const half of this.alarmed) {
-      const id = strongHalf(half);
-      if (!this.isMended(id)) continue;
-      this.alarmed.delete(half);
+    for (const storeId of this.alarmed) {
+      const id = strongStore(storeId);
+      if (!this.isRepaired(id)) continue;
+      this.alarmed.delete(storeId);
       this.compared.delete(id);
-      this.onMended(id);
-      const where = { bucket: half, server: this.host.self, sequence: 0 };
+      this.onRepaired(id);
+      const where = { bucket: storeId, server: this.host.self, sequence: 0 };
       const detail = 'the damaged records are replaced';
       this.host.outbox.alarm({ kind: 'repaired', ...where, detail });
     }
@@ -133,7 +139,7 @@ export class CausalRepair {
   }
 
   /** True if no holder is being asked, and no key is lost. Forgets the keys that were replaced. */
-  private isMended(id: BucketId): boolean {
+  private isRepaired(id: BucketId): boolean {
     if (this.damaged.has(id) && this.others(id).length > 0) return false;
     const keys = this.keys.get(id);
     for (const key of keys?.keys() ?? []) {
@@ -176,14 +182,14 @@ export class CausalRepair {
   }
 
   private heal(bucket: CausalBucket): void {
-    bucket.isHurt = false;
+    bucket.isDamaged = false;
     this.damaged.delete(bucket.id);
     this.keys.set(bucket.id, new Map(this.stillLost(bucket.id).map((key) => [key, true])));
     const { host } = this;
     host.parking.retryAll();
     if (!this.miscounted.delete(bucket.id)) return;
     const token = host.expect(() => undefined);
-    host.outbox.digest(token, [causalHalf(bucket.id)], { recounts: true });
+    host.outbox.digest(token, [causalStore(bucket.id)], { recounts: true });
   }
 
   /** The other holders that are not given up. */
@@ -196,7 +202,7 @@ export class CausalRepair {
 
   private held(id: BucketId, key: Key): StoredRecord | 'damaged' | undefined {
     try {
-      return this.host.store.get(causalHalf(id), key);
+      return this.host.store.get(causalStore(id), key);
     } catch (error) {
       if (error instanceof DamagedBucket) return 'damaged';
       throw error;

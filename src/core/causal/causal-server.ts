@@ -19,7 +19,7 @@ import type {
   CausalMessage,
   CausalPush,
 } from '../protocol/causal-messages.js';
-import { causalHalf, isLost } from '../protocol/causal-record.js';
+import { causalStore, isLost } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import { CausalRepair } from './causal-repair.js';
 import { CausalOperations } from './operations.js';
@@ -89,7 +89,7 @@ export class CausalServer {
   private readonly marked = new Set<Ordinal>();
   private readonly clock: CausalClock;
   private readonly reads: CausalReads;
-  private readonly graves: Tombstones;
+  private readonly tombstones: Tombstones;
   private readonly learners: LearnerAdmission;
   private readonly antiEntropy: AntiEntropy;
   private readonly starts: PeerStarts;
@@ -164,7 +164,7 @@ export class CausalServer {
     this.learners = new LearnerAdmission(host, this.gossip, this.probes);
     this.sync = new RecordComparison(host, this.starts, this.probes, this.intake, {
       bucketCount: () => this.buckets.size,
-      tombstoneFor: (bucket, key) => this.graves.standingFor(bucket, key),
+      tombstoneFor: (bucket, key) => this.tombstones.standingFor(bucket, key),
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
       onPartial: (bucket, from, isWhole) => {
@@ -173,7 +173,9 @@ export class CausalServer {
       },
     });
     // A lost record may have hidden a tombstone.
-    this.repair = new CausalRepair(host, this.buckets, this.sync, (id) => this.graves.search(id));
+    this.repair = new CausalRepair(host, this.buckets, this.sync, (id) =>
+      this.tombstones.search(id),
+    );
     this.antiEntropy = new AntiEntropy(
       host,
       this.buckets,
@@ -184,20 +186,20 @@ export class CausalServer {
       this.intake,
       () => this.givenUp,
     );
-    this.graves = new Tombstones(host, this.clock, this.buckets, {
+    this.tombstones = new Tombstones(host, this.clock, this.buckets, {
       change: (bucket, change) => this.change(bucket, change),
       allKnow: (bucket, vector) => this.gossip.allKnow(bucket, vector),
       allToldIn: (bucket, epoch) => this.gossip.allToldIn(bucket, epoch),
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       onLost: (bucket, key) => {
-        this.onDamage(new DamagedBucket(causalHalf(bucket), 'a record is still lost', key));
+        this.onDamage(new DamagedBucket(causalStore(bucket), 'a record is still lost', key));
       },
     });
     for (const bucket of this.buckets.values()) {
       bucket.begin();
       this.proofs.onVector(joined(bucket.known, bucket.marked));
-      this.graves.search(bucket.id);
+      this.tombstones.search(bucket.id);
       this.gossip.touch(bucket.id);
       this.antiEntropy.suspect(bucket.id);
     }
@@ -238,7 +240,7 @@ export class CausalServer {
   }
 
   /**
-   * True if this server serves the causal half of the bucket: as a replica, and also while the view
+   * True if this server serves the causal store of the bucket: as a replica, and also while the view
    * leader has it out of the in-sync set because other servers do not receive its beacons.
    */
   private serves(id: BucketId, row: LogRow): boolean {
@@ -375,9 +377,9 @@ export class CausalServer {
     this.probes.flush();
   }
 
-  /** Call when the log records durably that the bucket's causal half is dropped. */
+  /** Call when the log records durably that the bucket's causal store is dropped. */
   onDropped(bucket: BucketId): void {
-    this.host.store.clear(causalHalf(bucket));
+    this.host.store.clear(causalStore(bucket));
     this.dropping.delete(bucket);
     const row = this.host.view.rows[bucket];
     // The bucket may have come back to this server meanwhile.
@@ -406,7 +408,7 @@ export class CausalServer {
     this.shareMarks();
     this.repair.tick();
     this.antiEntropy.tick();
-    this.graves.tick();
+    this.tombstones.tick();
   }
 
   adopt(before: View): void {
@@ -415,7 +417,7 @@ export class CausalServer {
     this.reads.onAdopting();
     this.reads.marks.keepIn(this.buckets, before);
     if (view.namespaces !== before.namespaces) {
-      for (const id of this.buckets.keys()) this.graves.search(id);
+      for (const id of this.buckets.keys()) this.tombstones.search(id);
     }
     const [wasCausal, isCausal] = [hasCausal(before), hasCausal(view)];
     // Once for all buckets, because each horizon advances the clock.
@@ -469,7 +471,7 @@ export class CausalServer {
     this.gossip.onGivenUp();
     for (const bucket of this.buckets.values()) {
       this.antiEntropy.suspect(bucket.id);
-      this.graves.reconsider(bucket.id);
+      this.tombstones.reconsider(bucket.id);
     }
   }
 
@@ -520,13 +522,13 @@ export class CausalServer {
     // Write numbers must continue even if no bucket is left to store them.
     const nothing = { known: [], marked: [], former: [], unsafe: [], horizon: 0, whole: false };
     const none = { ...nothing, number, clock };
-    for (const id of this.dropped) metas.set(causalHalf(id), metaOf(none));
+    for (const id of this.dropped) metas.set(causalStore(id), metaOf(none));
     this.dropped.clear();
     this.reads.marks.keepIn(this.buckets, this.host.view);
     for (const bucket of this.buckets.values()) {
       if (!bucket.dirty) continue;
       bucket.dirty = false;
-      metas.set(causalHalf(bucket.id), metaOf(bucket.meta(number, clock)));
+      metas.set(causalStore(bucket.id), metaOf(bucket.meta(number, clock)));
     }
   }
 
@@ -556,7 +558,7 @@ export class CausalServer {
     this.proofs.onChange(whole);
     const { ownLast } = bucket;
     for (const record of whole.records) {
-      if (isLost(record)) host.readAgain(causalHalf(bucket.id));
+      if (isLost(record)) host.readAgain(causalStore(bucket.id));
     }
     this.intake.onChange(bucket, whole);
     bucket.apply(whole, host.store, fresh);
@@ -565,7 +567,7 @@ export class CausalServer {
     if (whole.dropped) return;
     if (whole.records.length > 0) this.antiEntropy.onWritten(bucket.id);
     else this.antiEntropy.suspect(bucket.id);
-    this.graves.onRecords(bucket, whole.records);
+    this.tombstones.onRecords(bucket, whole.records);
     this.reads.onKnown(bucket.id);
     if (fresh) return;
     // Own writes came back, which other holders may lack.
@@ -633,7 +635,7 @@ export class CausalServer {
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 
-  /** Call when a record of a causal half is damaged. */
+  /** Call when a record of a causal store is damaged. */
   onDamage(error: DamagedBucket): Outlook {
     return this.repair.onDamage(error);
   }
@@ -672,7 +674,7 @@ export class CausalServer {
       this.change(bucket, { former, whole, horizon });
     }
     this.learners.adopt(bucket.id, row, stayed);
-    this.graves.reconsider(bucket.id);
+    this.tombstones.reconsider(bucket.id);
     // A writer that has failed may have reached only some holders.
     this.antiEntropy.suspect(bucket.id);
     // Most views change only the roles of the holders.
@@ -709,10 +711,10 @@ export class CausalServer {
         continue;
       }
       const isAwaited = this.gossip.awaited(bucket).length > 0;
-      if (isAwaited || !this.host.isReleased(causalHalf(bucket.id))) continue;
+      if (isAwaited || !this.host.isReleased(causalStore(bucket.id))) continue;
       this.drop(bucket);
       this.gossip.forget(bucket.id);
-      this.graves.forget(bucket.id);
+      this.tombstones.forget(bucket.id);
       this.antiEntropy.forget(bucket.id);
     }
   }
@@ -722,7 +724,7 @@ export class CausalServer {
     if (this.buckets.get(id)?.dirty) this.dropped.add(id);
     this.buckets.delete(id);
     this.gossip.forget(id);
-    this.graves.forget(id);
+    this.tombstones.forget(id);
     this.antiEntropy.forget(id);
   }
 

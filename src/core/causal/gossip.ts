@@ -60,7 +60,7 @@ interface Link {
   bytes: number;
 }
 
-/** The causal half of the server, as gossip uses it. */
+/** The causal store of the server, as gossip uses it. */
 interface Callbacks {
   /** Own writes up to this number are durable. */
   durable(): number;
@@ -124,7 +124,7 @@ export class CausalGossip {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox' | 'room'
+      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox' | 'diskSpace'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly probes: Probes,
@@ -393,7 +393,7 @@ export class CausalGossip {
     const isRepeated = peer.pauseMs > host.settings.resendMs && since < durable;
     const most = { records: PUSH_RECORDS, bytes: PUSH_BYTES };
     const own =
-      isRepeated && host.room.isFull(to) ? null : bucket.ownSince(since, most, host.store);
+      isRepeated && host.diskSpace.isFull(to) ? null : bucket.ownSince(since, most, host.store);
     // The next write is not durable yet.
     if (own?.upTo === since && !leaving) return false;
     if (peer.sent === peer.acked) peer.unackedMs = host.now;

@@ -26,7 +26,7 @@ export class Intake {
   private readonly lagging = new Map<BucketId, Map<Ordinal, number>>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'now' | 'room' | 'settings' | 'store'>,
+    private readonly host: Pick<ServerContext, 'self' | 'now' | 'diskSpace' | 'settings' | 'store'>,
   ) {}
 
   /** True while no values are stored. */
@@ -35,18 +35,18 @@ export class Intake {
   }
 
   private exceeds(bytes: number): boolean {
-    const { room, self, settings } = this.host;
-    return room.isFull(self) && bytes >= CHUNKS_WHILE_FULL * settings.chunkBytes;
+    const { diskSpace, self, settings } = this.host;
+    return diskSpace.isFull(self) && bytes >= CHUNKS_WHILE_FULL * settings.chunkBytes;
   }
 
-  hasRoomForTombstone(bucket: CausalBucket, key: Key): boolean {
+  hasSpaceForTombstone(bucket: CausalBucket, key: Key): boolean {
     return !this.exceeds(this.tombstoneBytes) || bucket.has(key, this.host.store);
   }
 
   /** Call before the change is applied. */
   onChange(bucket: CausalBucket, { records, gone }: CausalChange): void {
-    const { room, self, store } = this.host;
-    if (!room.isFull(self)) return;
+    const { diskSpace, self, store } = this.host;
+    if (!diskSpace.isFull(self)) return;
     let bytes = this.tombstoneBytes;
     for (const record of records.filter(isTombstone)) {
       const isAdded = !bucket.has(record.key, store) && !bucket.hasRemoved(record);
@@ -57,14 +57,14 @@ export class Intake {
   }
 
   tick(): void {
-    if (this.host.room.isFull(this.host.self)) return;
+    if (this.host.diskSpace.isFull(this.host.self)) return;
     this.spentBytes = this.tombstoneBytes = 0;
     this.lagging.clear();
   }
 
   /** Returns the records that may be stored. The last message may exceed the budget. */
   admit(bucket: CausalBucket, records: readonly CausalRecord[]): readonly CausalRecord[] {
-    if (!this.host.room.isFull(this.host.self)) return records;
+    if (!this.host.diskSpace.isFull(this.host.self)) return records;
     if (!this.isClosed) {
       for (const record of records)
         if (!isTombstone(record)) this.spentBytes += recordWireBytes(record);
@@ -72,7 +72,7 @@ export class Intake {
     }
     const passes = (record: CausalRecord): boolean =>
       bucket.isRepairedBy(record, this.host.store) ||
-      (isTombstone(record) && this.hasRoomForTombstone(bucket, record.key));
+      (isTombstone(record) && this.hasSpaceForTombstone(bucket, record.key));
     // A lost record and the tombstone that it hides are taken together, or not at all.
     const keys = new Set(records.filter((record) => !passes(record)).map(({ key }) => key));
     return records.filter(({ key }) => !keys.has(key));

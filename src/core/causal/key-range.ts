@@ -15,7 +15,7 @@ const MOST_LEAVES = 64;
 /** Approximate bytes of a stamp on the wire, without its key. */
 const STAMP_BYTES = 32;
 
-/** Stamps of the records that a server holds in a range of keys of a causal half. */
+/** Stamps of the records that a server holds in a range of keys of a causal store. */
 export interface RangeStamps {
   readonly stamps: readonly KeyStamp[];
   /** Last key of the range, or '' for the end of the bucket. */

@@ -17,7 +17,7 @@ interface Need {
   isTold: boolean;
 }
 
-/** Tracks which learners have the causal half of their bucket, on its primary. */
+/** Tracks which learners have the causal store of their bucket, on its primary. */
 export class LearnerAdmission {
   private readonly needs = new Map<BucketId, Map<Ordinal, Need>>();
 

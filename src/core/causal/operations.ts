@@ -26,7 +26,7 @@ interface CausalBuckets {
   readonly knownByOthers: (id: BucketId) => Vector;
   readonly confirmation: Confirmation;
   readonly proofs: ContextProofs;
-  /** True if this server serves the causal half of the bucket. */
+  /** True if this server serves the causal store of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
   readonly intake: Intake;
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
@@ -147,8 +147,8 @@ export class CausalOperations {
     // A signed clock is that of a stored write, which may never reach this server's buckets.
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
       host.refuse(request, bucket, Code.Invalid, excess);
-    } else if (this.isDeleteWithoutRoom(operation, bucket)) {
-      const why = `${host.room.objectionTo([host.self])}, and it has no record of that key`;
+    } else if (this.isDeleteWithoutSpace(operation, bucket)) {
+      const why = `${host.diskSpace.objectionTo([host.self])}, and it has no record of that key`;
       if (this.mayPass(operation, row)) this.pass(request, operation, bucket, row);
       else host.refuse(request, bucket, Code.DiskFull, why);
     } else if (isWrite(operation)) {
@@ -156,9 +156,9 @@ export class CausalOperations {
     } else this.reads.submit(request, operation, bucket);
   }
 
-  private isDeleteWithoutRoom({ kind, key }: Operation, id: BucketId): boolean {
+  private isDeleteWithoutSpace({ kind, key }: Operation, id: BucketId): boolean {
     const { intake, bucket } = this.buckets;
-    return kind === OperationKind.Delete && !intake.hasRoomForTombstone(bucket(id), key);
+    return kind === OperationKind.Delete && !intake.hasSpaceForTombstone(bucket(id), key);
   }
 
   /** Call with each tick. Retries what waited. */

@@ -7,7 +7,13 @@ import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
 import { bucketOf } from '../view/key-location.js';
 import { type Completion, DamagedBucket, damageMark } from '../protocol/outbox.js';
-import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
+import {
+  causalStore,
+  causalStores,
+  fromStored,
+  isLive,
+  isLost,
+} from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
@@ -32,11 +38,11 @@ interface Waiting {
   readonly untilMs: number;
 }
 
-/** The causal half of the server, as reads use it. */
+/** The causal store of the server, as reads use it. */
 interface Callbacks {
   bucket(id: BucketId): CausalBucket;
   known(id: BucketId): Vector;
-  /** True if this server serves the causal half of the bucket. */
+  /** True if this server serves the causal store of the bucket. */
   serves(id: BucketId, row: LogRow): boolean;
   /** Number up to which this server has its own writes to the bucket, if `want` is needed. */
   ownUpTo(bucket: CausalBucket, want: number): number;
@@ -142,7 +148,7 @@ export class CausalReads {
       this.callbacks.answer(request, bucket.id, NOTHING, context);
       return;
     }
-    if (isLost(record)) throw new DamagedBucket(causalHalf(bucket.id), LOST, key);
+    if (isLost(record)) throw new DamagedBucket(causalStore(bucket.id), LOST, key);
     const time = this.clock.timeFor(context);
     const found = isLive(record, time);
     const { value, clock: version, expires } = record;
@@ -208,7 +214,7 @@ export class CausalReads {
     };
     host.outbox.scan(host.expect(onRead), {
       ...step,
-      buckets: causalHalves(buckets),
+      buckets: causalStores(buckets),
       passesDamage: true,
     });
   }
@@ -218,7 +224,7 @@ export class CausalReads {
     const { host } = this;
     const damage = records
       .filter((record) => record.version === 0 && isLost(fromStored(record)))
-      .map(({ key }) => new DamagedBucket(causalHalf(bucketOf(key, host.view)), LOST, key));
+      .map(({ key }) => new DamagedBucket(causalStore(bucketOf(key, host.view)), LOST, key));
     for (const error of damage) host.noteDamage(error);
     return host.areLost(damage);
   }
@@ -228,7 +234,7 @@ export class CausalReads {
     const { bucket } = operation;
     const isCounted = (stored: StoredRecord): boolean =>
       isLive(fromStored(stored), this.clock.timeFor(context));
-    countStep(host, causalHalves(row.buckets), operation, { isCounted }, (step) => {
+    countStep(host, causalStores(row.buckets), operation, { isCounted }, (step) => {
       if (step === null) host.onDamaged(request, operation, bucket);
       else if (!this.servesAll(row.buckets)) host.route(request, operation);
       else {

@@ -100,7 +100,7 @@ interface Work {
   goneTo: number;
 }
 
-/** The causal half of the server, as the comparison uses it. */
+/** The causal store of the server, as the comparison uses it. */
 interface Callbacks {
   /** Number of buckets on this server. */
   bucketCount(): number;
@@ -200,7 +200,7 @@ export class RecordComparison {
       with: from,
       round: this.lastRound,
       known: bucket.stored(),
-      showsKnown: !bucket.isHurt,
+      showsKnown: !bucket.isDamaged,
       theirs: null,
       horizon: 0,
       isPartial: false,
@@ -249,7 +249,7 @@ export class RecordComparison {
   onDigest(from: Ordinal, message: CausalDigest, bucket: CausalBucket): void {
     const { after, end, round } = message;
     const { horizon } = bucket;
-    const known = bucket.isHurt ? NOTHING_SEEN : bucket.stored();
+    const known = bucket.isDamaged ? NOTHING_SEEN : bucket.stored();
     const former = Array.from(bucket.former);
     const { host } = this;
     this.answeredMs.set(bucket.id, host.now);
@@ -260,7 +260,7 @@ export class RecordComparison {
       return;
     }
     this.reading.set(name, message);
-    const walks = bucket.isHurt ? this.wholes : this.heads;
+    const walks = bucket.isDamaged ? this.wholes : this.heads;
     readRange(walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
       if (this.reading.get(name) !== message) return;
       this.reading.delete(name);
@@ -424,7 +424,7 @@ export class RecordComparison {
   /** False for a lost record of another server, if this one has applied all that it stands for. */
   private isNews(record: CausalRecord, bucket: CausalBucket): boolean {
     if (!isLost(record) || !hasSeenLoss(bucket.known, record)) return true;
-    return bucket.isHurt && bucket.get(record.key, this.host.store) === null;
+    return bucket.isDamaged && bucket.get(record.key, this.host.store) === null;
   }
 
   /** Returns the records to merge, and the losses that they end. `known`: the sender's vector. */

@@ -2,7 +2,7 @@ import { bucketInPool } from '../common/hash.js';
 import type { BucketId, Key } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { KeyRange } from '../common/ordered.js';
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { DamagedBucket } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { WALK_PAGE } from '../records/scan-pages.js';
@@ -24,7 +24,7 @@ interface Pass {
   readonly damaged: Set<Walk>;
   /** The key of the last damaged record. */
   lastDamaged: Key | undefined;
-  /** The causal halves that are read. */
+  /** The causal stores that are read. */
   buckets: readonly BucketId[];
 }
 
@@ -62,7 +62,7 @@ export class SharedWalks {
     const walks = this.waiting.filter(isInPool);
     this.waiting = this.waiting.filter((walk) => !isInPool(walk));
     this.isReading = true;
-    const buckets = halvesOf(walks);
+    const buckets = storesOf(walks);
     this.read({ walks, open: walks, damaged: new Set(), lastDamaged: undefined, buckets }, '');
   }
 
@@ -80,7 +80,7 @@ export class SharedWalks {
       .map((walk) => walk.end)
       .reduce((a, b) => (a === '' || (b !== '' && a > b) ? a : b));
     // The store sorts its newest writes again for each other set of buckets.
-    if (2 * open.length <= pass.buckets.length) pass.buckets = halvesOf(open);
+    if (2 * open.length <= pass.buckets.length) pass.buckets = storesOf(open);
     const token = this.host.expect((completion) => {
       if (completion.type === 'damaged') {
         noteDamage(pass, completion.error);
@@ -125,16 +125,16 @@ export class SharedWalks {
  * others: a lost file damages thousands. They end if the record could not be replaced.
  */
 function noteDamage(pass: Pass, { bucket, key }: DamagedBucket): void {
-  const isHurt = (walk: Walk): boolean => causalHalf(walk.bucket) === bucket;
-  for (const walk of pass.open.filter(isHurt)) pass.damaged.add(walk);
+  const isDamaged = (walk: Walk): boolean => causalStore(walk.bucket) === bucket;
+  for (const walk of pass.open.filter(isDamaged)) pass.damaged.add(walk);
   if (key === undefined || key === pass.lastDamaged) {
-    pass.open = pass.open.filter((walk) => !isHurt(walk));
-    pass.buckets = halvesOf(pass.open);
+    pass.open = pass.open.filter((walk) => !isDamaged(walk));
+    pass.buckets = storesOf(pass.open);
   }
   pass.lastDamaged = key;
 }
 
-function halvesOf(walks: readonly Walk[]): BucketId[] {
-  const halves = new Set(walks.map(({ bucket }) => causalHalf(bucket)));
-  return Array.from(halves).toSorted((left, right) => left - right);
+function storesOf(walks: readonly Walk[]): BucketId[] {
+  const storeIds = new Set(walks.map(({ bucket }) => causalStore(bucket)));
+  return Array.from(storeIds).toSorted((left, right) => left - right);
 }

@@ -3,7 +3,7 @@ import type { CausalChange, Gone } from '../protocol/causal-change.js';
 import { type CausalClock, TIME_ERROR } from './clock.js';
 import {
   type CausalRecord,
-  causalHalf,
+  causalStore,
   fromStored,
   isLost,
   replaces,
@@ -21,14 +21,14 @@ const RECORDS_PER_TICK = 100_000;
 /** Number of records that one log record removes. */
 const GONE_AT_ONCE = 1024;
 /** Tombstones remembered for a bucket. A new sweep finds the rest when these are gone. */
-const MOST_TOMBS = 8192;
+const MOST_TOMBSTONES = 8192;
 /** Memory for the tombstones of all buckets, which get equal shares. */
 const ALL_BYTES = 128 * 1024 * 1024;
 /** Estimated memory of a tombstone without its key. */
-const TOMB_BYTES = 256;
+const TOMBSTONE_BYTES = 256;
 
 /** A tombstone, or an expired record that counts as one. */
-interface Tomb {
+interface Tombstone {
   readonly record: CausalRecord;
   /** Vector that all holders must have before it is removed, so that none accepts older writes. */
   readonly need: Vector;
@@ -37,22 +37,22 @@ interface Tomb {
 }
 
 /** The tombstones of a bucket, oldest first. */
-class Tombs extends Map<Key, Tomb> {
+class TombstoneMap extends Map<Key, Tombstone> {
   bytes = 0;
 
-  override set(key: Key, tomb: Tomb): this {
-    if (!this.has(key)) this.bytes += TOMB_BYTES + key.length;
-    return super.set(key, tomb);
+  override set(key: Key, tombstone: Tombstone): this {
+    if (!this.has(key)) this.bytes += TOMBSTONE_BYTES + key.length;
+    return super.set(key, tombstone);
   }
 
   override delete(key: Key): boolean {
     const had = super.delete(key);
-    if (had) this.bytes -= TOMB_BYTES + key.length;
+    if (had) this.bytes -= TOMBSTONE_BYTES + key.length;
     return had;
   }
 }
 
-/** The causal half of the server, as tombstones use it. */
+/** The causal store of the server, as tombstones use it. */
 interface Callbacks {
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /** True when the vector of every holder covers `vector`. */
@@ -76,7 +76,7 @@ interface Callbacks {
  * becomes a tombstone first, because the holder with that disk may lack writes for a long time.
  */
 export class Tombstones {
-  private readonly tombs = new Map<BucketId, Tombs>();
+  private readonly pending = new Map<BucketId, TombstoneMap>();
   /** Earliest time at which a record of the bucket may be removed. */
   private readonly due = new Map<BucketId, number>();
   /** Buckets with more tombstones than are remembered. */
@@ -88,7 +88,10 @@ export class Tombstones {
   private isShort = false;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect' | 'room'>,
+    private readonly host: Pick<
+      ServerContext,
+      'view' | 'store' | 'outbox' | 'expect' | 'diskSpace'
+    >,
     private readonly clock: Pick<CausalClock, 'time'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
@@ -103,11 +106,11 @@ export class Tombstones {
 
   /** Call when the holders of the bucket, or the former holders it waits for, have changed. */
   reconsider(bucket: BucketId): void {
-    for (const tomb of this.tombs.get(bucket)?.values() ?? []) tomb.rest = null;
+    for (const tombstone of this.pending.get(bucket)?.values() ?? []) tombstone.rest = null;
   }
 
   forget(bucket: BucketId): void {
-    this.tombs.delete(bucket);
+    this.pending.delete(bucket);
     this.due.delete(bucket);
     this.crowded.delete(bucket);
   }
@@ -129,7 +132,7 @@ export class Tombstones {
    */
   standingFor(bucket: CausalBucket, key: Key): CausalRecord | null {
     const { store } = this.host;
-    const stored = store.peek(causalHalf(bucket.id), key, true);
+    const stored = store.peek(causalStore(bucket.id), key, true);
     const head = stored === undefined ? null : fromStored(stored);
     if (head === null || isLost(head) || (head.value !== null && !this.hasExpired(head)))
       return null;
@@ -138,9 +141,9 @@ export class Tombstones {
 
   /** Call about once a second. */
   tick(): void {
-    const { room, view } = this.host;
+    const { diskSpace, view } = this.host;
     const isShort =
-      room.isAnyFull || Array.from(view.members.values(), stageOf).includes('replaced');
+      diskSpace.isAnyFull || Array.from(view.members.values(), stageOf).includes('replaced');
     if (isShort && !this.isShort) for (const id of this.buckets.keys()) this.search(id);
     this.isShort = isShort;
     this.owed -= RECORDS_PER_TICK;
@@ -156,7 +159,7 @@ export class Tombstones {
     }
     if (this.walks.isIdle) return;
     for (const id of this.buckets.keys())
-      this.owed += this.host.store.counts(causalHalf(id)).records;
+      this.owed += this.host.store.counts(causalStore(id)).records;
     this.walks.flush();
   }
 
@@ -176,17 +179,18 @@ export class Tombstones {
   }
 
   private bury(id: BucketId, record: CausalRecord, need: Vector): void {
-    const tombs = this.tombs.get(id) ?? new Tombs();
-    this.tombs.set(id, tombs);
+    const pending = this.pending.get(id) ?? new TombstoneMap();
+    this.pending.set(id, pending);
     const { key } = record;
-    const present = tombs.get(key);
+    const present = pending.get(key);
     // A late write that was superseded needs no tombstone.
     if (present !== undefined && !replaces(record, present.record)) return;
-    tombs.delete(key);
-    const isFull = tombs.size >= MOST_TOMBS || tombs.bytes >= ALL_BYTES / this.buckets.size;
+    pending.delete(key);
+    const isFull =
+      pending.size >= MOST_TOMBSTONES || pending.bytes >= ALL_BYTES / this.buckets.size;
     if (isFull) this.crowded.add(id);
     // An expired value may be large, and is not needed here.
-    else tombs.set(key, { record: { ...record, value: null, past: need }, need, rest: null });
+    else pending.set(key, { record: { ...record, value: null, past: need }, need, rest: null });
   }
 
   private sweep(bucket: CausalBucket): void {
@@ -226,9 +230,9 @@ export class Tombstones {
   }
 
   private dropTombs(bucket: CausalBucket): void {
-    const tombs = this.tombs.get(bucket.id);
+    const pending = this.pending.get(bucket.id);
     // A server that left may still have a write that a tombstone must supersede.
-    if (tombs === undefined || bucket.former.size > 0) return;
+    if (pending === undefined || bucket.former.size > 0) return;
     // Vectors with provisional writes do not show which writes a holder lacks.
     if (!this.callbacks.isConfirmed(bucket) || bucket.provisionalWriters.length > 0) return;
     const gone: Gone[] = [];
@@ -236,8 +240,8 @@ export class Tombstones {
     const stored = bucket.stored();
     let rest: Vector | null = null;
     const early: CausalRecord[] = [];
-    for (const [key, tomb] of tombs) {
-      const { need, record } = tomb;
+    for (const [key, tombstone] of pending) {
+      const { need, record } = tombstone;
       // A tombstone may arrive before the vector that stands for it, as on a full disk.
       const { writer, number } = record;
       if ((need.get(writer) ?? 0) < number && !this.isSettled(bucket.id, writer)) {
@@ -246,23 +250,23 @@ export class Tombstones {
       }
       // Later tombstones need at least the same vector.
       if (!covers(stored, need) || !this.callbacks.allKnow(bucket.id, need)) break;
-      tomb.rest ??= rest ??= this.callbacks.knownByOthers(bucket.id);
-      if (!covers(stored, tomb.rest)) break;
-      tombs.delete(key);
+      tombstone.rest ??= rest ??= this.callbacks.knownByOthers(bucket.id);
+      if (!covers(stored, tombstone.rest)) break;
+      pending.delete(key);
       // The clock may have been corrected since the record was found.
       if (record.expires > 0 && !this.hasExpired(record)) this.note(bucket.id, record);
       else gone.push(record);
     }
     const known = early.length === 0 ? stored : new Map(bucket.known);
     for (const record of early) {
-      tombs.delete(record.key);
+      pending.delete(record.key);
       this.bury(bucket.id, record, known);
     }
     for (let at = 0; at < gone.length; at += GONE_AT_ONCE) {
       this.callbacks.change(bucket, { gone: gone.slice(at, at + GONE_AT_ONCE) });
     }
-    if (tombs.size > 0) return;
-    this.tombs.delete(bucket.id);
+    if (pending.size > 0) return;
+    this.pending.delete(bucket.id);
     if (this.crowded.delete(bucket.id)) this.search(bucket.id);
   }
 }

@@ -170,11 +170,11 @@ export class CausalWrites {
     return writer === this.host.self && number > this.durable;
   }
 
-  /** Returns why a replica of the bucket has no room for more data, or ''. */
+  /** Returns why a replica of the bucket has no space for more data, or ''. */
   private objectionOfDisks(bucket: BucketId): string {
-    const { room, view, self } = this.host;
-    if (!room.isAnyFull) return '';
-    return room.objectionTo([self, ...(view.rows[bucket]?.replicas ?? [])]);
+    const { diskSpace, view, self } = this.host;
+    if (!diskSpace.isAnyFull) return '';
+    return diskSpace.objectionTo([self, ...(view.rows[bucket]?.replicas ?? [])]);
   }
 
   /** Assigns the next number to the write and logs it. */
@@ -187,7 +187,7 @@ export class CausalWrites {
   ): void {
     const { self, view, outbox } = this.host;
     const { identity: user } = operation;
-    if (!this.unsafe.hasRoom(user)) {
+    if (!this.unsafe.hasCapacity(user)) {
       const why = `the disk is behind: ${this.unsafe.refusal(user)}`;
       this.host.refuse(request, bucket.id, Code.Overloaded, why);
       return;

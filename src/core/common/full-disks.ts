@@ -3,7 +3,7 @@ import type { Ordinal } from './ids.js';
 /** What a full disk still takes from another server, in multiples of `chunkBytes`. */
 export const CHUNKS_WHILE_FULL = 64;
 
-/** Servers whose disks have no room for more data: this one, and those that answer its beacons. */
+/** Servers whose disks have no space for more data: this one, and those that answer its beacons. */
 export class FullDisks {
   /** With the bytes that each was allowed since it became full. */
   private readonly full = new Map<Ordinal, number>();

@@ -441,7 +441,7 @@ export function isRecordedAbort(operation: Operation, { code, participants }: Re
  * Returns the answer to an operation of which an earlier attempt may have taken effect, or may
  * still. A refusal proves "no effect" for its own attempt only, so the outcome is unknown (D4).
  */
-export function afterDoubt(operation: Operation, result: Result): Result {
+export function afterUncertainty(operation: Operation, result: Result): Result {
   if (!isWrite(operation) || !CODES[result.code].noEffect) return result;
   if (isRecordedAbort(operation, result)) return result;
   const { code, epoch, bucket, server } = result;

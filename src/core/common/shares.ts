@@ -85,7 +85,7 @@ export class Shares {
    * True while the user is below its limit, so its last entry may exceed it. `coming`: an amount of
    * the user that is not counted yet.
    */
-  hasRoom(user: string, coming = 0): boolean {
+  hasCapacity(user: string, coming = 0): boolean {
     return this.heldBy(user) + coming < this.limitOf(user);
   }
 

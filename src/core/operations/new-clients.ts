@@ -33,7 +33,7 @@ export class NewClients {
     if (view.epoch !== this.epoch) owners.narrow(boundOf(view.rows[this.log.buckets[0]!]!, view));
     this.epoch = view.epoch;
     const owner = ownerOf(client);
-    if (owners.hasRoom(owner, this.coming.heldBy(owner))) return '';
+    if (owners.hasCapacity(owner, this.coming.heldBy(owner))) return '';
     // Refused writes log nothing, so the table would never notice that time passes.
     if (now - this.sweptMs >= SWEEP_MS) {
       this.sweptMs = now;

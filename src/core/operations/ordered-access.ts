@@ -83,13 +83,13 @@ export class OrderedAccess implements OrderedLog {
   }
 
   get isDiskFull(): boolean {
-    return this.primary.lackOfRoom !== '';
+    return this.primary.lackOfSpace !== '';
   }
 
   get isDiskShort(): boolean {
-    const { room, self } = this.host;
+    const { diskSpace, self } = this.host;
     const counted = Array.from(this.primary.followers.values()).filter((one) => one.counted);
-    return room.isShort(self) || counted.some(({ ordinal }) => room.isShort(ordinal));
+    return diskSpace.isShort(self) || counted.some(({ ordinal }) => diskSpace.isShort(ordinal));
   }
 
   get servedMs(): number {

@@ -819,7 +819,7 @@ export class Serving {
     const { primary, host } = this;
     const { id } = primary.state;
     if (this.parksIfClosed(request, operation, 'for a write')) return false;
-    if (operation.client === '') return this.admitsIfRoom(request, operation);
+    if (operation.client === '') return this.admitsIfSpace(request, operation);
     if (operation.client === LOST_REQUESTS.client) {
       host.refuse(request, id, Code.Invalid, 'this client id is reserved; use 16 random bytes');
       return false;
@@ -846,7 +846,7 @@ export class Serving {
     if (sequence === undefined) {
       if (operation.after !== null && !this.admitsInTurn(request, operation)) return false;
       const why = this.newClients.objection(operation.client, host.now);
-      if (why === '') return this.admitsIfRoom(request, operation);
+      if (why === '') return this.admitsIfSpace(request, operation);
       host.refuse(request, id, Code.Overloaded, why);
       return false;
     }
@@ -884,7 +884,7 @@ export class Serving {
     return false;
   }
 
-  private admitsIfRoom(request: number, operation: Operation): boolean {
+  private admitsIfSpace(request: number, operation: Operation): boolean {
     const { bytes, last } = this.keptValues;
     if (
       bytes > KEPT_VALUE_BYTES &&
@@ -900,7 +900,7 @@ export class Serving {
     // A lease takes a row, too.
     const puts = ordered?.type === 'grant' ? [{ value: EMPTY }] : ordered && putsOf(ordered);
     const writes = puts ?? own;
-    const detail = this.primary.noRoomFor(writes);
+    const detail = this.primary.noSpaceFor(writes);
     if (detail === '') return this.host.quotas.admits(request, operation);
     this.host.refuse(request, this.primary.state.id, Code.DiskFull, detail);
     return false;

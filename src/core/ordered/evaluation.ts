@@ -21,7 +21,7 @@ import {
   type Step,
   type StepResult,
 } from '../common/ordered.js';
-import { compared, numberOf, Page, Room, signOf } from './page.js';
+import { compared, numberOf, Page, PageBudget, signOf } from './page.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import { deletionOf, including, NO_RANGES } from '../records/range-lists.js';
 
@@ -44,7 +44,7 @@ const NO_COUNTS: ReadonlyMap<number, number> = new Map();
 export interface LargeDeletes {
   /** Most keys of ranges that it lists. A delete that would exceed this is a range tombstone. */
   readonly listedKeys: number;
-  /** For a retry: see `Sweep`. */
+  /** For a retry: see `RangeTombstone`. */
   readonly counts?: ReadonlyMap<number, number>;
 }
 
@@ -60,7 +60,7 @@ export class Evaluation {
   readonly changed = new Map<Key, KeyVersion>();
   /** See `Changes`. If it has a range, `changed` is not empty. */
   deleted = NO_RANGES;
-  /** See `Sweep`. */
+  /** See `RangeTombstone`. */
   counts = NO_COUNTS;
   /** See `Changes`. */
   readonly grown = new Map<Key, number>();
@@ -72,7 +72,7 @@ export class Evaluation {
   unreadable: Revision = 0;
   private readonly before: KeyState;
   private readonly now: KeyState;
-  private readonly room: Room;
+  private readonly budget: PageBudget;
   /** The new versions of all steps, in their order. */
   private written: KeyVersion[] = [];
   /** Indexes of the steps that have changed keys. */
@@ -90,7 +90,7 @@ export class Evaluation {
     this.revision = base.revision;
     this.before = new KeyState(base);
     this.now = new KeyState(base, 0, this);
-    this.room = new Room(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
+    this.budget = new PageBudget(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
   }
 
   /** What the transaction logs: see `Change.versions`. */
@@ -128,7 +128,7 @@ export class Evaluation {
     if (key !== null && changed.size === 0)
       changed.set(key, deletionOf(key, this.base.revision + 1));
     const isLarge =
-      LIMITS.getrBytes - this.room.bytes > KEPT_BYTES &&
+      LIMITS.getrBytes - this.budget.bytes > KEPT_BYTES &&
       this.transaction.isPaged === true &&
       this.writers.length > 0;
     if (hasShort || isLarge) this.placeRests();
@@ -191,7 +191,7 @@ export class Evaluation {
       case 'read': {
         const { range, options = PLAIN_READ } = step;
         const keys = options.revision > 0 ? new KeyState(this.base, options.revision) : this.now;
-        const result = yield* select(keys, range, options, this.room);
+        const result = yield* select(keys, range, options, this.budget);
         return result ?? this.refuse(Code.Invalid, NO_CURSOR);
       }
       case 'delete':
@@ -284,7 +284,7 @@ export class Evaluation {
     const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range));
     const page = new Page(
       this.isBare(step) ? WITHOUT_VALUES : PLAIN_READ,
-      this.room,
+      this.budget,
       this.base.whole,
     );
     if (countOnly !== true) {
@@ -319,7 +319,7 @@ export class Evaluation {
     }
     const page = new Page(
       this.isBare(step) ? WITHOUT_VALUES : PLAIN_READ,
-      this.room,
+      this.budget,
       this.base.whole,
     );
     versions.every((version) => page.take(version));

@@ -56,7 +56,7 @@ export class FormerVersions {
     isBare = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
-    const { sweep } = this.rows.stateOf(space, true);
+    const { rangeTombstone } = this.rows.stateOf(space, true);
     let found = row;
     let later = Infinity;
     while (found !== null && found.length > 0) {
@@ -68,7 +68,7 @@ export class FormerVersions {
       later = version.revision;
       if (version.revision <= revision) {
         const { lease } = version;
-        if (isHidden(sweep, { key, modified: later, lease }, revision)) return undefined;
+        if (isHidden(rangeTombstone, { key, modified: later, lease }, revision)) return undefined;
         return isBare ? versionFrom(key, found, () => APART) : this.versionIn(space, key, found);
       }
       // The oldest of them is the last one.

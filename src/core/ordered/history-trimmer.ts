@@ -146,8 +146,8 @@ export class HistoryTrimmer {
     return this.isSweepTooLarge(space, state) && state.parts > state.trimmedParts;
   }
 
-  private isSweepTooLarge({ prefix }: Space, { sweep }: SpaceState): boolean {
-    return sweep !== null && (this.whenFull.get(prefix)?.partBytes ?? 0) > SPARE_BYTES;
+  private isSweepTooLarge({ prefix }: Space, { rangeTombstone }: SpaceState): boolean {
+    return rangeTombstone !== null && (this.whenFull.get(prefix)?.partBytes ?? 0) > SPARE_BYTES;
   }
 
   private isTooLarge(space: KeptSpace, state = this.spaces.rows.stateOf(space, false)): boolean {
@@ -155,7 +155,7 @@ export class HistoryTrimmer {
     if (state.historyBytes > Math.min(space.historyBytes, whenFull + SPARE_BYTES)) return true;
     if (!this.isSweepTooLarge(space, state)) return false;
     // Parts leave the history in order, each with the transaction that deleted its keys.
-    return state.trimmed < state.sweep!.revision;
+    return state.trimmed < state.rangeTombstone!.revision;
   }
 
   /** Removes the oldest blocks that are not kept. Returns true if there may be more. */

@@ -64,8 +64,8 @@ export class KeyOperations {
       return;
     }
     if (this.leases.awaitsExpired(request, operation, space, key)) return;
-    const { revision, sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null) spaces.sweep(space, [key]);
+    const { revision, rangeTombstone } = spaces.rows.stateOf(space, false);
+    if (rangeTombstone !== null) spaces.sweep(space, [key]);
     const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);

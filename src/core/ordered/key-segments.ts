@@ -196,7 +196,7 @@ export class KeySegments implements Cache, DerivedState {
 
   /** Throws DamagedBucket. */
   private addPage(range: KeyRange, records: readonly StoredRecord[], load: Load): void {
-    const { sweep } = load.state;
+    const { rangeTombstone } = load.state;
     const parts: KeySegment[] = [];
     for (let at = 0; at === 0 || at < records.length; at += SEGMENT_KEYS) {
       const next = records[at + SEGMENT_KEYS];
@@ -206,7 +206,7 @@ export class KeySegments implements Cache, DerivedState {
     }
     const note = (part: KeySegment, key: Key, record: StoredRecord): void => {
       const version = unpackVersion(key, record.value, STAMP_BYTES);
-      if (isHidden(sweep, version)) return;
+      if (isHidden(rangeTombstone, version)) return;
       part.count += 1;
       part.changedAt = Math.max(part.changedAt, version.created);
     };

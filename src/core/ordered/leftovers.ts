@@ -60,9 +60,9 @@ export class Leftovers {
 
   private begin(space: Space): Search {
     const { rows } = this.spaces;
-    const { revision, sweep } = rows.stateOf(space, false);
-    const after = rows.has(space, Row.sweep) ? Row.newer : null;
-    const until = newerRow('', sweep?.revision ?? revision + 1);
+    const { revision, rangeTombstone } = rows.stateOf(space, false);
+    const after = rows.has(space, Row.rangeTombstone) ? Row.newer : null;
+    const until = newerRow('', rangeTombstone?.revision ?? revision + 1);
     // Pages have only committed rows.
     const search = { after, until, sequence: rows.pendingIn(space) };
     this.searches.set(space.prefix, search);

@@ -58,7 +58,7 @@ export class NewestReader {
       begun.waiting.push(onLoaded);
       return;
     }
-    const { sweep } = this.rows.stateOf(space, true);
+    const { rangeTombstone } = this.rows.stateOf(space, true);
     const load: Load = { prefix: space.prefix, changed: new Set(), waiting: [onLoaded] };
     this.loads.set(id, load);
     const done = (isLoaded: boolean): void => {
@@ -73,7 +73,7 @@ export class NewestReader {
       for (const { name, bytes } of found ?? []) {
         const key = keyOfNewest(name);
         const version = unpackVersion(key, bytes);
-        if (key < start || version.value === null || isHidden(sweep, version)) continue;
+        if (key < start || version.value === null || isHidden(rangeTombstone, version)) continue;
         if (version.value === APART) {
           end = key;
           break;

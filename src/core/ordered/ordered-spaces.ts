@@ -43,10 +43,10 @@ import {
   type Former,
   newestRow,
   packState,
-  packSweep,
+  packRangeTombstone,
   Row,
   skippedTo,
-  type Sweep,
+  type RangeTombstone,
 } from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
@@ -420,7 +420,7 @@ export class OrderedSpaces implements SpaceWriter {
     former?: Former | null,
   ): Entry {
     const { prefix } = space;
-    if (former === undefined && this.rows.stateOf(space, false).sweep !== null) {
+    if (former === undefined && this.rows.stateOf(space, false).rangeTombstone !== null) {
       // The history of each key has its deletion before its next version.
       this.sweep(
         space,
@@ -441,17 +441,20 @@ export class OrderedSpaces implements SpaceWriter {
     operation: Operation | null,
     space: Space,
     versions: readonly KeyVersion[],
-    large: Partial<Sweep> & Pick<Sweep, 'ranges' | 'counts'>,
+    large: Partial<RangeTombstone> & Pick<RangeTombstone, 'ranges' | 'counts'>,
     answer: Partial<OrderedAnswer> = {},
     more: readonly EntryWrite[] = [],
   ): Entry {
     const { prefix, user = '' } = space;
     const { ranges } = large;
     const before = this.before(space);
-    assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
+    assert(before.state.rangeTombstone === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
     const written = rowsOf(versions, before, this.host.wallMs, ranges);
-    const tombstone = { key: Row.sweep, value: packSweep({ user, ...large, revision }) };
+    const tombstone = {
+      key: Row.rangeTombstone,
+      value: packRangeTombstone({ user, ...large, revision }),
+    };
     for (const { key, value } of [tombstone, ...more]) {
       written.push({ key: prefix + key, value });
     }
@@ -462,24 +465,31 @@ export class OrderedSpaces implements SpaceWriter {
 
   sweep(space: Space, named: readonly Key[]): Entry | null {
     const { rows, host } = this;
-    const { sweep, revision } = rows.stateOf(space, false);
-    if (sweep === null) return null;
+    const { rangeTombstone, revision } = rows.stateOf(space, false);
+    if (rangeTombstone === null) return null;
     const keys = Array.from(new Set(named)).filter((key) => {
-      const former = covers(sweep.ranges, key) ? rows.formerOf(space, newestRow(key)) : null;
-      if (former === null || former.created === 0 || former.revision >= sweep.revision)
+      const former = covers(rangeTombstone.ranges, key)
+        ? rows.formerOf(space, newestRow(key))
+        : null;
+      if (former === null || former.created === 0 || former.revision >= rangeTombstone.revision)
         return false;
-      return deletes(sweep.ranges, key, former.lease);
+      return deletes(rangeTombstone.ranges, key, former.lease);
     });
     if (keys.length === 0) return null;
     const written = partRowsOf(keys, this.before(space), this.host.wallMs);
     const entry = this.logStored(null, space, written, answerAt(revision), null);
     this.history.onPart(space, written[0]!.value!.length);
-    const { lease = 0 } = sweep.ranges[0]!;
+    const { lease = 0 } = rangeTombstone.ranges[0]!;
     host.outbox.deleted({
-      cause: lease === 0 ? 'DeleteRange' : sweep.isExpiry === true ? 'ExpireLease' : 'RevokeLease',
-      user: sweep.user,
+      cause:
+        lease === 0
+          ? 'DeleteRange'
+          : rangeTombstone.isExpiry === true
+            ? 'ExpireLease'
+            : 'RevokeLease',
+      user: rangeTombstone.user,
       keys: keys.map((key) => space.prefix + key),
-      revision: sweep.revision,
+      revision: rangeTombstone.revision,
       lease,
       isSwept: true,
     });

@@ -17,7 +17,7 @@ const LEAST_BYTES = 32;
 const SPARE_KEYS = 16;
 
 /** What is left of an answer: bytes for all of its results, and keys for each. */
-export class Room {
+export class PageBudget {
   bytes: number = LIMITS.getrBytes;
 
   constructor(readonly keys: number = LIMITS.rangeKeys) {}
@@ -31,18 +31,18 @@ export class Page {
   /** `whole`: returns a version with its value, if that has not been read yet. */
   constructor(
     private readonly options: Pick<ReadOptions, 'limit' | 'keysOnly' | 'namesOnly' | 'withLengths'>,
-    private readonly room = new Room(),
+    private readonly budget = new PageBudget(),
     private readonly whole: (version: KeyVersion) => KeyVersion = same,
   ) {}
 
   /** Returns false if the page is full. */
   take(version: KeyVersion): boolean {
-    const { options, room, versions } = this;
-    if (versions.length < mostOf(options.limit, room.keys)) {
+    const { options, budget, versions } = this;
+    if (versions.length < mostOf(options.limit, budget.keys)) {
       const shown = options.keysOnly ? this.withoutValue(version) : this.whole(version);
       const bytes = answerBytes(shown);
-      if (bytes <= room.bytes) {
-        room.bytes -= bytes;
+      if (bytes <= budget.bytes) {
+        budget.bytes -= bytes;
         versions.push(shown);
         return true;
       }

@@ -146,7 +146,7 @@ export class RangeReader {
     if (this.continuing === user) {
       this.continuing = null;
       begin();
-    } else if (this.underWay.hasRoom(user)) begin();
+    } else if (this.underWay.hasCapacity(user)) begin();
     else this.waiting.add({ user, begin });
   }
 
@@ -167,7 +167,7 @@ export class RangeReader {
 
   private beginWaiting(): void {
     while (!this.waiting.isEmpty) {
-      const next = this.waiting.take((user) => this.underWay.hasRoom(user));
+      const next = this.waiting.take((user) => this.underWay.hasCapacity(user));
       if (next === undefined) return;
       next.begin();
     }
@@ -186,17 +186,19 @@ export class RangeReader {
     { isReverse = false }: { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
-    const { sweep, revision: newest } = this.rows.stateOf(space, true);
+    const { rangeTombstone, revision: newest } = this.rows.stateOf(space, true);
     const mostRows = revision === newest ? LIMITS.scanRecords : MOST_ROWS;
     const visitRow = ({ name, bytes, damage }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       // A lost row is read again, which throws unless it was repaired since.
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
-      return version === undefined || isHidden(sweep, version, revision) || visit(version);
+      return version === undefined || isHidden(rangeTombstone, version, revision) || visit(version);
     };
     const isSwept =
-      sweep !== null && sweep.revision <= revision && sweep.ranges[0]!.lease === undefined;
-    const hidden = isSwept ? inside(sweep.ranges, range) : [];
+      rangeTombstone !== null &&
+      rangeTombstone.revision <= revision &&
+      rangeTombstone.ranges[0]!.lease === undefined;
+    const hidden = isSwept ? inside(rangeTombstone.ranges, range) : [];
     const parts = [...hidden, ...outside(hidden, range)].toSorted((one, other) =>
       one.start < other.start === isReverse ? 1 : -1,
     );
@@ -215,7 +217,7 @@ export class RangeReader {
       const readAll = () => this.keys(space, revision, { from, until, limit, isReverse }, onPage);
       if (!hidden.includes(part)) return readAll();
       const rest = last === null ? part : restOf(part, keyOfNewest(last), isReverse);
-      this.newerKeys(space, sweep!.revision, { ...rest, limit, isReverse }, (page) =>
+      this.newerKeys(space, rangeTombstone!.revision, { ...rest, limit, isReverse }, (page) =>
         page === null ? readAll() : onPage(page),
       );
     };
@@ -228,17 +230,21 @@ export class RangeReader {
    */
   private newerKeys(
     space: Space,
-    sweep: Revision,
+    rangeTombstone: Revision,
     { start, end, limit, isReverse }: KeyRange & Pick<PageOfKeys, 'limit' | 'isReverse'>,
     done: OnKeys,
   ): void {
-    const head = newerRow('', sweep);
+    const head = newerRow('', rangeTombstone);
     const first = space.prefix + head;
     const range = { start: first + start, end: end === '' ? justAfter(first) : first + end };
     const records = Math.min(limit, MOST_ROWS);
     this.scan(space, { ...range, isReverse, records, passesDamage: true }, (found, hasMore) => {
       const page = this.unlessDamaged(() => {
-        if (found === null || this.rows.stateOf(space, true).sweep?.revision !== sweep) return null;
+        if (
+          found === null ||
+          this.rows.stateOf(space, true).rangeTombstone?.revision !== rangeTombstone
+        )
+          return null;
         const names = found.map(({ name }) => newestRow(name.slice(head.length)));
         const rows = names.flatMap((name) => {
           const bytes = this.rows.rowOf(space, name);

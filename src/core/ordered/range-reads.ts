@@ -16,7 +16,7 @@ import { LATE_SCAN, restOf } from '../records/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
-import { mostOf, Page, Room } from './page.js';
+import { mostOf, Page, PageBudget } from './page.js';
 import type { Outcome, Readings, Sources } from './readings.js';
 import { readableFrom, type ReadReach, seenBy, type SpaceState } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
@@ -50,7 +50,7 @@ export class RangeReads {
     if (!this.admitsRevision(request, operation, space, revision)) return;
     if (options.holdsHistory === true) this.hold(space, Math.max(revision, state.trimmed));
     const key = onlyKeyOf(range);
-    const isHidden = state.sweep !== null && key === null && options.after === undefined;
+    const isHidden = state.rangeTombstone !== null && key === null && options.after === undefined;
     if (isHidden && this.sources.counts.isEmpty(space, revision, range)) {
       const result = { versions: [], count: 0 };
       this.answer(request, space, { asked, revision, result, hasMore: false });
@@ -110,7 +110,7 @@ export class RangeReads {
     { revision, loads }: { readonly revision: Revision; readonly loads: number },
   ): void {
     const { range, options } = asked;
-    const begin = (base: Base) => select(new KeyState(base), range, options, new Room());
+    const begin = (base: Base) => select(new KeyState(base), range, options, new PageBudget());
     const onRead = (found: StepResult | null): void => {
       if (found === null) this.host.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
       else {

@@ -177,7 +177,7 @@ export class Restores {
       }
       if (revision < next) continue;
       if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;
-      if (state.sweep !== null && ranges !== undefined) return SWEEPING;
+      if (state.rangeTombstone !== null && ranges !== undefined) return SWEEPING;
       if (ranges === undefined) this.spaces.write(null, space, versions);
       else this.spaces.writeWithRanges(null, space, versions, { ranges, counts: new Map() });
     }

@@ -33,7 +33,7 @@ import { STAMP_BYTES } from '../records/stored-value.js';
  *   00 00 s              the state: see `SpaceState`
  *   00 00 h REVISION     transactions from this one on: see `records/history-block.ts`
  *   00 00 p NUMBER       a part of the keys of deleted ranges: see there, too
- *   00 00 w              the latest range tombstone: see `Sweep`
+ *   00 00 w              the latest range tombstone: see `RangeTombstone`
  *   00 00 n REVISION KEY a key in its ranges that is newer than it: see `newerRow`
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
@@ -45,7 +45,7 @@ export const Row = {
   state: '\0\0s',
   block: BLOCK,
   part: PART,
-  sweep: '\0\0w',
+  rangeTombstone: '\0\0w',
   newer: '\0\0n',
   deleted: DELETED,
   value: '\0\0v',
@@ -77,7 +77,7 @@ export type BareOf = (record: StoredRecord) => Uint8Array;
  * entry lists. Their rows are hidden from then on, until `Sweeps` or a write of the key moves them
  * into the history. A namespace has one at a time.
  */
-export interface Sweep {
+export interface RangeTombstone {
   readonly revision: Revision;
   /** Empty once no row is hidden any more. */
   readonly ranges: RangeList;
@@ -90,22 +90,33 @@ export interface Sweep {
 
 /** True if the version in the row of a key is deleted at a revision, by default the newest one. */
 export function isHidden(
-  sweep: Sweep | null,
+  rangeTombstone: RangeTombstone | null,
   { key, modified, lease }: Pick<KeyVersion, 'key' | 'modified' | 'lease'>,
   revision = Infinity,
 ): boolean {
-  if (sweep === null || modified >= sweep.revision || revision < sweep.revision) return false;
-  return deletes(sweep.ranges, key, lease);
+  if (
+    rangeTombstone === null ||
+    modified >= rangeTombstone.revision ||
+    revision < rangeTombstone.revision
+  )
+    return false;
+  return deletes(rangeTombstone.ranges, key, lease);
 }
 
-export function packSweep({ revision, ranges, counts, user, isExpiry = false }: Sweep): Uint8Array {
+export function packRangeTombstone({
+  revision,
+  ranges,
+  counts,
+  user,
+  isExpiry = false,
+}: RangeTombstone): Uint8Array {
   packRanges(packer.stamp().number(revision), ranges).text(user);
   packer.number(Number(isExpiry)).number(counts.size);
   for (const [index, count] of counts) packer.number(index).number(count);
   return packer.take();
 }
 
-export function unpackSweep(bytes: Uint8Array): Sweep {
+export function unpackRangeTombstone(bytes: Uint8Array): RangeTombstone {
   const from = new Unpacker(bytes);
   const [revision, ranges, user] = [from.number(), unpackRanges(from), from.text()];
   const isExpiry = from.number() > 0;
@@ -155,7 +166,7 @@ export interface SpaceState {
   readonly parts: number;
   readonly trimmedParts: number;
   /** Null unless rows are hidden. It is stored in a row of its own. */
-  readonly sweep: Sweep | null;
+  readonly rangeTombstone: RangeTombstone | null;
 }
 
 export const NO_STATE: SpaceState = {
@@ -171,7 +182,7 @@ export const NO_STATE: SpaceState = {
   gaps: [],
   parts: 0,
   trimmedParts: 0,
-  sweep: null,
+  rangeTombstone: null,
 };
 
 /** Returns the state that continues at `revision`, if that is later. */
@@ -334,8 +345,8 @@ export function valueRow(key: Key, revision: Revision): string {
  * Name of the empty row that a key gets if it is created in the ranges of an open sweep. Reads find
  * the keys of those ranges by these rows.
  */
-export function newerRow(key: Key, sweep: Revision): string {
-  return Row.newer + ascending(sweep) + key;
+export function newerRow(key: Key, rangeTombstone: Revision): string {
+  return Row.newer + ascending(rangeTombstone) + key;
 }
 
 /** Name of the empty row of the backup that is being restored. */
@@ -421,7 +432,7 @@ export function unpackState(bytes: Uint8Array): SpaceState {
       after: from.number(),
       end: from.number(),
     })),
-    sweep: null,
+    rangeTombstone: null,
   };
 }
 
@@ -593,6 +604,6 @@ function describeRow(stored: Key, show: (key: Key) => string): string {
   if (isUserKey(stored)) return `key ${show(keyOfNewest(row))}`;
   if (row.startsWith(Row.value)) return `a value of key ${show(versionIn(row).key)}`;
   if (row.startsWith(Row.deleted)) return `the deletion of key ${show(keyOfNewest(nameIn(row)))}`;
-  if (row === Row.sweep) return 'the last large delete';
+  if (row === Row.rangeTombstone) return 'the last large delete';
   return row.startsWith(Row.lease) ? `lease ${leaseIn(row)}` : 'the history';
 }

@@ -12,7 +12,7 @@ import {
 } from '../common/ordered.js';
 import { COMPARED_BYTES } from '../protocol/slices.js';
 import { restOf } from '../records/scan-pages.js';
-import { mostOf, orderOf, Page, passes, Ranking, type Room } from './page.js';
+import { mostOf, orderOf, Page, passes, Ranking, type PageBudget } from './page.js';
 import { covers, NO_RANGES, outside, type RangeList } from '../records/range-lists.js';
 
 /** Returns false to end a walk. A large value is missing until `Base.whole` reads it. */
@@ -148,10 +148,10 @@ export function* select(
   keys: KeyState,
   range: KeyRange,
   options: ReadOptions,
-  room: Room,
+  budget: PageBudget,
 ): Reading<StepResult | null> {
   if (options.countOnly) return { versions: [], count: yield* keys.count(range) };
-  const page = new Page(options, room, keys.base.whole);
+  const page = new Page(options, budget, keys.base.whole);
   const seen = yield* (options.sortBy === undefined ? inKeyOrder : sorted)(
     keys,
     range,

@@ -21,11 +21,11 @@ import {
   skippedTo,
   type SpaceState,
   storedKey,
-  type Sweep,
+  type RangeTombstone,
   unpackFormer,
   unpackLease,
   unpackState,
-  unpackSweep,
+  unpackRangeTombstone,
   unpackVersion,
   valueRow,
 } from './rows.js';
@@ -155,7 +155,7 @@ export class SpaceRows {
     if (known !== undefined) return known;
     const state = {
       ...this.storedState(space),
-      sweep: openSweep(this.committed(space, Row.sweep)),
+      rangeTombstone: openRangeTombstone(this.committed(space, Row.rangeTombstone)),
     };
     this.committedStates.set(prefix, state);
     return state;
@@ -189,14 +189,14 @@ export class SpaceRows {
     isCommitted: boolean,
   ): KeyVersion | undefined {
     if (version === undefined) return undefined;
-    return isHidden(this.stateOf(space, isCommitted).sweep, version) ? undefined : version;
+    return isHidden(this.stateOf(space, isCommitted).rangeTombstone, version) ? undefined : version;
   }
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     // First, because it may read the store, which ends the validity of a value.
-    const { sweep } = this.stateOf(space, isCommitted);
-    if (sweep !== null) return this.versionOf(space, key, isCommitted);
+    const { rangeTombstone } = this.stateOf(space, isCommitted);
+    if (rangeTombstone !== null) return this.versionOf(space, key, isCommitted);
     if (isCommitted) {
       // The way of every get, with as few objects as possible.
       const record = this.store().peek(space.bucket, storedKey(space.prefix, newestRow(key)));
@@ -257,7 +257,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
     const { block, effects } = headOf(write);
     if (block < 0) return state;
     const { length } = write.value;
-    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep } = state;
+    const { compacted, trimmed, kept, gaps, parts, trimmedParts, rangeTombstone } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -272,16 +272,16 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       gaps,
       parts,
       trimmedParts,
-      sweep,
+      rangeTombstone,
     };
   }
   if (value === null) return state;
-  if (key.startsWith(Row.sweep, SPACE_BYTES)) {
-    return { ...state, sweep: openSweep(value.subarray(STAMP_BYTES)) };
+  if (key.startsWith(Row.rangeTombstone, SPACE_BYTES)) {
+    return { ...state, rangeTombstone: openRangeTombstone(value.subarray(STAMP_BYTES)) };
   }
   if (!key.startsWith(Row.state, SPACE_BYTES)) return state;
-  const { sweep } = state;
-  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep };
+  const { rangeTombstone } = state;
+  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), rangeTombstone };
   if (stored.block === 0) return stored;
   const { revision, blockBytes, deleted } = state;
   const historyBytes = stored.historyBytes + blockBytes;
@@ -289,9 +289,9 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
 }
 
 /** Returns the sweep in a row, unless it has ended. */
-function openSweep(row: Uint8Array | null): Sweep | null {
-  const sweep = row && unpackSweep(row);
-  return sweep !== null && sweep.ranges.length > 0 ? sweep : null;
+function openRangeTombstone(row: Uint8Array | null): RangeTombstone | null {
+  const rangeTombstone = row && unpackRangeTombstone(row);
+  return rangeTombstone !== null && rangeTombstone.ranges.length > 0 ? rangeTombstone : null;
 }
 
 /** Returns the state after the transactions of the newest block. `block`: without its stamp. */

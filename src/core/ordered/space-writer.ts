@@ -1,6 +1,6 @@
 import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
 import type { Key, Sequence } from '../common/ids.js';
-import type { Former, Sweep } from './rows.js';
+import type { Former, RangeTombstone } from './rows.js';
 import type { Operation } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { RangeList } from '../records/range-lists.js';
@@ -39,7 +39,7 @@ export interface SpaceWriter {
     operation: Operation | null,
     space: Space,
     versions: readonly KeyVersion[],
-    large: Partial<Sweep> & Pick<Sweep, 'ranges' | 'counts'>,
+    large: Partial<RangeTombstone> & Pick<RangeTombstone, 'ranges' | 'counts'>,
     answer?: Partial<OrderedAnswer>,
     more?: readonly EntryWrite[],
   ): Entry;

@@ -9,7 +9,7 @@ import {
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, packSweep, Row, unpackFormer } from './rows.js';
+import { beforeNewest, keyOfNewest, packRangeTombstone, Row, unpackFormer } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** Keys of an entry. Each replica reads their rows in one step, which takes about 10 ms. */
@@ -56,7 +56,7 @@ interface SweepCallbacks {
 }
 
 /**
- * Moves the keys that a range tombstone hides into the history: see `Sweep`. One page or one entry
+ * Moves the keys that a range tombstone hides into the history: see `RangeTombstone`. One page or one entry
  * of a namespace is under way at a time, so other requests get their turns. A new primary begins at
  * the first range again, where it finds only the rows that are left.
  *
@@ -104,20 +104,23 @@ export class Sweeps {
   private advance(space: Space): void {
     const { spaces, log, host, running } = this;
     const state = spaces.rows.stateOf(space, false);
-    const { sweep } = state;
+    const { rangeTombstone } = state;
     // Pages have only committed rows.
-    if (sweep === null || spaces.rows.pendingAt(space, Row.sweep) > 0) {
+    if (rangeTombstone === null || spaces.rows.pendingAt(space, Row.rangeTombstone) > 0) {
       running.delete(space.prefix);
       return;
     }
-    const { revision } = sweep;
+    const { revision } = rangeTombstone;
     const known = running.get(space.prefix);
     const progress: Progress = known?.revision === revision ? known : { ...BEGUN, space, revision };
     running.set(space.prefix, progress);
     if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
-    const range = sweep.ranges[progress.range];
+    const range = rangeTombstone.ranges[progress.range];
     if (range === undefined) {
-      const end = { key: Row.sweep, value: packSweep({ ...sweep, ranges: [] }) };
+      const end = {
+        key: Row.rangeTombstone,
+        value: packRangeTombstone({ ...rangeTombstone, ranges: [] }),
+      };
       spaces.logRows(null, space, [end], answerAt(state.revision));
       this.callbacks.onEnded(space);
       return;

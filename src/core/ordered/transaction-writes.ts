@@ -98,11 +98,11 @@ export function rowsOf(
     const next = packState({ ...state, revision, historyBytes, block, blockBytes });
     rows.push({ key: prefix + Row.state, value: next });
   }
-  const sweep = deleted.length > 0 ? { revision, ranges: deleted } : state.sweep;
-  if (sweep !== null) {
+  const rangeTombstone = deleted.length > 0 ? { revision, ranges: deleted } : state.rangeTombstone;
+  if (rangeTombstone !== null) {
     for (const { key, created } of versions) {
-      if (created !== revision || !covers(sweep.ranges, key)) continue;
-      rows.push({ key: prefix + newerRow(key, sweep.revision), value: EMPTY_ROW });
+      if (created !== revision || !covers(rangeTombstone.ranges, key)) continue;
+      rows.push({ key: prefix + newerRow(key, rangeTombstone.revision), value: EMPTY_ROW });
     }
   }
   const key = storedKey(prefix, newestRow(versions[0]!.key));
@@ -112,7 +112,7 @@ export function rowsOf(
 /** Returns the rows that move hidden keys into the next part of the history. */
 export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): EntryWrite[] {
   const { prefix, state } = before;
-  const { revision } = state.sweep!;
+  const { revision } = state.rangeTombstone!;
   const parts = state.parts + 1;
   const versions = keys.map((key) => deletionOf(key, revision));
   const rows = [{ key: prefix + Row.state, value: packState({ ...state, parts }) }];

@@ -14,7 +14,7 @@ import {
   type Step,
   stepsIn,
 } from '../common/ordered.js';
-import { newestRow, readableFrom, Row, unpackSweep } from './rows.js';
+import { newestRow, readableFrom, Row, unpackRangeTombstone } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, Result } from '../common/operation.js';
@@ -81,8 +81,8 @@ export class OrderedTransactions {
       this.host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, queue);
       return;
     }
-    const { sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null && this.awaited.get(operation) === sweep.revision) {
+    const { rangeTombstone } = spaces.rows.stateOf(space, false);
+    if (rangeTombstone !== null && this.awaited.get(operation) === rangeTombstone.revision) {
       spaces.awaitSweep(request, operation, space);
       spaces.release(space, request);
       return;
@@ -166,9 +166,9 @@ export class OrderedTransactions {
     const run = { space, revision: base, untilMs: host.now + operation.timeoutMs };
     // Counting millions of keys in the history would outlast each attempt.
     const { rows } = this.spaces;
-    const row = hasChanged ? rows.committed(space, Row.sweep) : null;
-    const sweep = row && unpackSweep(row);
-    const known = sweep?.revision === revision ? { counts: sweep.counts } : {};
+    const row = hasChanged ? rows.committed(space, Row.rangeTombstone) : null;
+    const rangeTombstone = row && unpackRangeTombstone(row);
+    const known = rangeTombstone?.revision === revision ? { counts: rangeTombstone.counts } : {};
     reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
       if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id, true);
       else if (outcome.type === 'late') reads.onFailed(request, operation, space, outcome);
@@ -212,7 +212,8 @@ export class OrderedTransactions {
     const { host, log, spaces } = this;
     if (spaces.rows.bareVersionOf(space, lock.key, false)?.created === lock.created) return false;
     const { rows } = spaces;
-    const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
+    const pending =
+      rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.rangeTombstone);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
     else if (!log.parksIfUnleased(request, operation)) {
       host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
@@ -292,9 +293,9 @@ export class OrderedTransactions {
 
   /** Lets the transaction wait, and returns true, if rows of the namespace are hidden. */
   private awaitsSweep(request: number, operation: Operation, space: Space): boolean {
-    const { sweep } = this.spaces.rows.stateOf(space, false);
-    if (sweep === null) return false;
-    this.awaited.set(operation, sweep.revision);
+    const { rangeTombstone } = this.spaces.rows.stateOf(space, false);
+    if (rangeTombstone === null) return false;
+    this.awaited.set(operation, rangeTombstone.revision);
     this.spaces.awaitSweep(request, operation, space);
     return true;
   }

@@ -53,7 +53,7 @@ interface Place {
   /** The buckets that the team has got. */
   readonly buckets: BucketId[];
   /** Number of buckets that it can still take. */
-  room: number;
+  vacancies: number;
 }
 
 /** Gives each bucket a team. */
@@ -70,11 +70,15 @@ class Distribution {
   ) {
     this.sets = Array.from({ length: bucketCount }, () => []);
     for (const { members, size } of apart) {
-      const place = { members: members.map(({ ordinal }) => ordinal), buckets: [], room: size };
+      const place = {
+        members: members.map(({ ordinal }) => ordinal),
+        buckets: [],
+        vacancies: size,
+      };
       for (const member of place.members) this.places.set(member, place);
     }
     for (const { members, size } of overlapping) {
-      this.places.set(members[0]!, { members, buckets: [], room: size });
+      this.places.set(members[0]!, { members, buckets: [], vacancies: size });
     }
   }
 
@@ -83,13 +87,13 @@ class Distribution {
     const take = (bucket: BucketId, place: Place): void => {
       place.buckets.push(bucket);
       sets[bucket] = [...place.members];
-      place.room -= 1;
-      if (place.room === 0) this.close(place, ring);
+      place.vacancies -= 1;
+      if (place.vacancies === 0) this.close(place, ring);
     };
-    for (const place of places.values()) if (place.room === 0) this.close(place, ring);
+    for (const place of places.values()) if (place.vacancies === 0) this.close(place, ring);
     for (const [bucket, before] of (previous ?? []).entries()) {
       const place = places.get(before[0] ?? 0);
-      if (place === undefined || place.room === 0) continue;
+      if (place === undefined || place.vacancies === 0) continue;
       if (copiesIn(place, before) >= Math.min(before.length, place.members.length) - 1) {
         take(bucket, place);
       }

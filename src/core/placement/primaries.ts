@@ -26,25 +26,25 @@ export function placePrimaries(
   const isShared = new Set(own.map(([head]) => head)).size > 1;
   const isBusy = servers.some((server) => server.isBusy ?? isShared);
   const leaders = (isBusy ? order : order.slice(0, 1)).map(({ ordinal }) => ordinal);
-  const room = new Map(
+  const vacancies = new Map(
     leaders.map((leader, at) => {
       return [leader, Math.ceil((sets.length - at) / leaders.length)] as const;
     }),
   );
   const give = (set: Ordinal[], leader: Ordinal): void => {
-    room.set(leader, room.get(leader)! - 1);
+    vacancies.set(leader, vacancies.get(leader)! - 1);
     const others = servers.map(({ ordinal }) => ordinal).filter((one) => one !== leader);
     set.splice(0, set.length, leader, ...others.toSorted((a, b) => a - b));
   };
   const open = sets.filter((set, at) => {
     const [leader = 0] = previous?.[at] ?? [];
-    if ((room.get(leader) ?? 0) === 0) return true;
+    if ((vacancies.get(leader) ?? 0) === 0) return true;
     give(set, leader);
     return false;
   });
   for (const set of open)
     give(
       set,
-      leaders.find((leader) => room.get(leader)! > 0)!,
+      leaders.find((leader) => vacancies.get(leader)! > 0)!,
     );
 }

@@ -8,7 +8,7 @@ export const SKIPPED: Ordinal = 0;
 /** A record that is removed. */
 export type Gone = Pick<CausalRecord, 'key' | 'clock' | 'writer' | 'number'>;
 
-/** Change of a bucket's causal half: one record of the server's log. */
+/** Change of a bucket's causal store: one record of the server's log. */
 export interface CausalChange {
   /** Records to merge, each by its stamp. */
   readonly records: readonly CausalRecord[];
@@ -24,7 +24,7 @@ export interface CausalChange {
   readonly whole: boolean | null;
   /** Replaces `CausalBucket.former`; null: unchanged. */
   readonly former: readonly Ordinal[] | null;
-  /** The server does not hold the causal half any more. */
+  /** The server does not hold the causal store any more. */
   readonly dropped: boolean;
 }
 

@@ -85,33 +85,33 @@ export function isLost({ number }: Pick<Stamp, 'number'>): boolean {
 }
 
 /** True if an intact record of the state store is a `lostRecord`. */
-export function isStoredAsLost(half: BucketId, record: StoredRecord): boolean {
-  return isCausalHalf(half) && record.version === 0 && isLost(fromStored(record));
+export function isStoredAsLost(storeId: BucketId, record: StoredRecord): boolean {
+  return isCausalStore(storeId) && record.version === 0 && isLost(fromStored(record));
 }
 
-export function isCausalHalf(bucket: BucketId): boolean {
-  return bucket >= HALF;
+export function isCausalStore(bucket: BucketId): boolean {
+  return bucket >= CAUSAL_OFFSET;
 }
 
 /** Bucket number under which the state store keeps the causal records of a bucket. */
-export function causalHalf(bucket: BucketId): BucketId {
-  return bucket + HALF;
+export function causalStore(bucket: BucketId): BucketId {
+  return bucket + CAUSAL_OFFSET;
 }
 
-const halves = new WeakMap<readonly BucketId[], readonly BucketId[]>();
+const storeIds = new WeakMap<readonly BucketId[], readonly BucketId[]>();
 
 /** Returns the same list for the same list, because the store caches by it. */
-export function causalHalves(buckets: readonly BucketId[]): readonly BucketId[] {
-  if (!halves.has(buckets)) halves.set(buckets, buckets.map(causalHalf));
-  return halves.get(buckets)!;
+export function causalStores(buckets: readonly BucketId[]): readonly BucketId[] {
+  if (!storeIds.has(buckets)) storeIds.set(buckets, buckets.map(causalStore));
+  return storeIds.get(buckets)!;
 }
 
-/** The bucket that a causal half belongs to. */
-export function strongHalf(half: BucketId): BucketId {
-  return half - HALF;
+/** The bucket that a causal store belongs to. */
+export function strongStore(storeId: BucketId): BucketId {
+  return storeId - CAUSAL_OFFSET;
 }
 
-const HALF = MOST_BUCKETS + 1;
+const CAUSAL_OFFSET = MOST_BUCKETS + 1;
 
 const HEADER_BYTES = 51;
 const SEEN_BYTES = 12;

@@ -116,7 +116,7 @@ export interface BeaconAnswer {
   /** That of the beacon. */
   readonly sentMs: number;
   readonly epoch: Epoch;
-  /** The sender's disk has no room for more data. */
+  /** The sender's disk has no space for more data. */
   readonly isFull: boolean;
   /** See `FullDisks.isShort`. */
   readonly isShort: boolean;
@@ -180,7 +180,7 @@ export interface DedupRow {
   readonly results: readonly (readonly [clientSequence: number, result: DedupResult])[];
 }
 
-/** State of a bucket's causal half beside its records. */
+/** State of a bucket's causal store beside its records. */
 export interface CausalMeta {
   readonly known: readonly (readonly [Ordinal, number])[];
   readonly marked: readonly (readonly [Ordinal, number])[];
@@ -228,7 +228,7 @@ export interface ReplicaMeta {
   readonly decisions: readonly Entry[];
   /** Logs from which this one continues, for watches: see `replication/lineage.ts`. */
   readonly origins: readonly Origin[];
-  /** Set for a causal half, which has nothing else; otherwise null. */
+  /** Set for a causal store, which has nothing else; otherwise null. */
   readonly causal: CausalMeta | null;
 }
 
@@ -322,7 +322,7 @@ export interface ReleaseRequest {
   readonly type: 'releaseRequest';
   /** An epoch with the present target. Only a receiver that has adopted it answers. */
   readonly since: Epoch;
-  /** Buckets and causal halves. */
+  /** Buckets and causal stores. */
   readonly buckets: readonly BucketId[];
 }
 
@@ -578,7 +578,7 @@ export class Heartbeat {
   readonly copies: readonly HeldCopy[] = [];
   /** Servers that sent it a beacon, a probe or an answer within two leases. */
   readonly heard: readonly Ordinal[] = [];
-  /** Its disk has no room for more data. */
+  /** Its disk has no space for more data. */
   readonly isFull: boolean = false;
   /** It has no processor time left. */
   readonly isBusy: boolean = false;

@@ -3,7 +3,7 @@ import { bucketOf, firstOf } from '../view/key-location.js';
 import { logsInPool } from '../view/log-layout.js';
 import { keyIn, liveNamespaces, Mode, type Namespace } from '../view/namespace.js';
 import type { LogRow, View } from '../view/view.js';
-import { causalHalf } from './causal-record.js';
+import { causalStore } from './causal-record.js';
 import type { LogSize } from './messages.js';
 import type { RecordCounts, StateStore } from './outbox.js';
 
@@ -45,7 +45,7 @@ export function sizeIn(
 ): RecordCounts {
   let [records, bytes] = [0, 0];
   for (const bucket of history === undefined ? buckets : [bucketOf(keyIn(number, ''), view)]) {
-    const counts = store.countsIn(mode === Mode.Causal ? causalHalf(bucket) : bucket, number);
+    const counts = store.countsIn(mode === Mode.Causal ? causalStore(bucket) : bucket, number);
     records += counts.records;
     bytes += counts.bytes;
   }

@@ -17,7 +17,7 @@ import type { View, ViewDelta } from '../view/view.js';
  * - copied: the partial copy is complete, and its records are durable in the state store
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
  * - regrouped: the ended logs continue in new ones, which have all of their buckets
- * - causal: a change of the bucket's causal half
+ * - causal: a change of the bucket's causal store
  * - unread: a read that a release waits for has become due, or has ended
  * - view, viewDelta: this view is to be adopted
  */
@@ -47,8 +47,8 @@ export type LogRecord =
 
 /** Records that a server has to read before it releases the copy of another one (M2). */
 export interface Unread {
-  /** Buckets and causal halves. */
-  readonly halves: readonly BucketId[];
+  /** Buckets and causal stores. */
+  readonly storeIds: readonly BucketId[];
   /** pass: they must be read · backfill: a backfill may do that instead · none: they are read */
   readonly due: 'pass' | 'backfill' | 'none';
 }
@@ -141,7 +141,7 @@ export function fingerprintIn(mark: StoredRecord): number {
 
 /** Selects a page of the records with keys in a range. */
 export interface PageRequest extends KeyRange {
-  /** Buckets that are read in one key order: either strong ones, or causal halves. */
+  /** Buckets that are read in one key order: either strong ones, or causal stores. */
   readonly buckets: readonly BucketId[];
   readonly isReverse?: boolean;
   /** True if only the heads of the values are needed (`headOfValue`). The rest may be missing. */

@@ -49,7 +49,7 @@ export interface ServerSettings {
   readonly cacheBytes: number;
   /** Work for waiting operations in one batch of inputs: see `Slices`. */
   readonly sliceBytes: number;
-  /** Keys of a range delete in one entry, at most `LIMITS.scanRecords`: see `Sweep`. */
+  /** Keys of a range delete in one entry, at most `LIMITS.scanRecords`: see `RangeTombstone`. */
   readonly deletedAtOnce: number;
   readonly bounds: ResourceBounds;
 }
@@ -100,7 +100,7 @@ export interface ServerContext {
   readonly self: Ordinal;
   readonly settings: ServerSettings;
   readonly store: StateStore;
-  readonly room: FullDisks;
+  readonly diskSpace: FullDisks;
   readonly quotas: {
     /** Call before a new write is logged. Returns false if the write was refused, or waits. */
     admits(request: number, operation: Operation): boolean;
@@ -132,7 +132,7 @@ export interface ServerContext {
   /** Routes an operation as if it had just arrived. */
   route(request: number, operation: Operation): void;
   /** Notes that an operation may take effect, so that no refusal of it claims otherwise (D4). */
-  doubt(request: number, operation: Operation): void;
+  markUncertain(request: number, operation: Operation): void;
   /** Routes an operation that may have taken effect already, or may still. */
   reroute(request: number, operation: Operation): void;
   answer(request: number, result: Result): void;
@@ -152,17 +152,17 @@ export interface ServerContext {
   /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
   isLost(key: Key, isHead?: boolean): boolean;
   /** Logs that releases wait for a read, so that a restart may forget the damage (M2). */
-  readAgain(half: BucketId): void;
-  /** Buckets and causal halves with damage that is not repaired yet. */
+  readAgain(storeId: BucketId): void;
+  /** Buckets and causal stores with damage that is not repaired yet. */
   readonly damaged: readonly BucketId[];
-  /** True if no other server needs this one's copy of a bucket or causal half (M2). */
-  isReleased(half: BucketId): boolean;
+  /** True if no other server needs this one's copy of a bucket or causal store (M2). */
+  isReleased(storeId: BucketId): boolean;
   /** Does work that no operation waits for. A damaged record must not end the process (D7). */
   guarded(work: () => void): void;
   refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
   /** Hands an operation on a bucket with that row to another server. */
   forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
-  /** True when the learner has the causal half of the bucket; if not, its copy is hastened. */
+  /** True when the learner has the causal store of the bucket; if not, its copy is hastened. */
   causalReady(bucket: BucketId, learner: Ordinal): boolean;
   /** Sends beacons at the next tick, due or not. */
   hastenBeacons(): void;

@@ -1,5 +1,5 @@
 import type { BucketId } from '../common/ids.js';
-import { headerBytesOf, isCausalHalf } from '../protocol/causal-record.js';
+import { headerBytesOf, isCausalStore } from '../protocol/causal-record.js';
 import { STAMP_BYTES } from './stored-value.js';
 
 /**
@@ -8,5 +8,5 @@ import { STAMP_BYTES } from './stored-value.js';
  * read a large value.
  */
 export function headOfValue(bucket: BucketId, value: Uint8Array): Uint8Array {
-  return value.subarray(0, isCausalHalf(bucket) ? headerBytesOf(value) : STAMP_BYTES);
+  return value.subarray(0, isCausalStore(bucket) ? headerBytesOf(value) : STAMP_BYTES);
 }

@@ -177,8 +177,8 @@ export class Backfill {
   }
 
   private advanceAll(): void {
-    const { now, view, room, self, settings, throttle } = this.host;
-    if (room.isFull(self) || this.unwrittenBytes >= 2 * WRITE_BACK_BYTES) return;
+    const { now, view, diskSpace, self, settings, throttle } = this.host;
+    if (diskSpace.isFull(self) || this.unwrittenBytes >= 2 * WRITE_BACK_BYTES) return;
     const idle = Array.from(this.passes).filter((one) => !one.pending && !one.waitsForDisk);
     let running = this.passes.size - idle.length;
     for (const pass of idle) {

@@ -36,8 +36,8 @@ export class BeaconSender {
 
   /** Returns the answer of a secondary to its primary. */
   answerTo({ sentMs }: Beacon): BeaconAnswer {
-    const { view, room, self } = this.host;
-    const [isFull, isShort] = [room.isFull(self), room.isShort(self)];
+    const { view, diskSpace, self } = this.host;
+    const [isFull, isShort] = [diskSpace.isFull(self), diskSpace.isShort(self)];
     return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull, isShort };
   }
 

@@ -78,7 +78,7 @@ export class CatchUpSender {
     follower.sentMs = -Infinity;
     // A learner that is down would keep a permit from other transfers.
     if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
-    follower.needsSpace &&= host.room.isClosed(follower.ordinal);
+    follower.needsSpace &&= host.diskSpace.isClosed(follower.ordinal);
     if (primary.isEnding || follower.needsSpace) return;
     follower.permit = host.throttle.begin();
     // Commits wait for a counted learner, and other catch-ups may hold all permits.
@@ -98,8 +98,10 @@ export class CatchUpSender {
    * learner, the writes themselves are refused instead.
    */
   fits({ counted, ordinal }: FollowerProgress, run: EntryRun): boolean {
-    const { room } = this.host;
-    return counted || !room.isFull(ordinal) || room.admits(ordinal, addedBytes(run.entries));
+    const { diskSpace } = this.host;
+    return (
+      counted || !diskSpace.isFull(ordinal) || diskSpace.admits(ordinal, addedBytes(run.entries))
+    );
   }
 
   /** Aborts the catch-up of this follower. */
@@ -233,7 +235,7 @@ export class CatchUpSender {
       }
       if (follower.match < follower.countedFrom) continue;
       if (host.now - follower.proposedMs < host.settings.resendMs) continue;
-      if (!this.hasCausalHalves(follower) || !this.mayPropose()) continue;
+      if (!this.hasCausalStores(follower) || !this.mayPropose()) continue;
       assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
       const { ordinal, causalSent, copy } = follower;
@@ -254,7 +256,7 @@ export class CatchUpSender {
   }
 
   /** True when the learner has the causal records of all buckets. Counts those that it has. */
-  private hasCausalHalves(follower: FollowerProgress): boolean {
+  private hasCausalStores(follower: FollowerProgress): boolean {
     const { host } = this;
     const { buckets } = this.primary.state;
     if (host.now - follower.lackedCausalMs < host.settings.resendMs) return false;
@@ -287,8 +289,8 @@ export class CatchUpSender {
 
   /** True when counting the learner, whose disk is full, would needlessly stop writes. */
   private wouldEndWrites({ ordinal }: FollowerProgress): boolean {
-    const { room, view } = this.host;
-    if (!room.isFull(ordinal)) return false;
+    const { diskSpace, view } = this.host;
+    if (!diskSpace.isFull(ordinal)) return false;
     const row = rowOf(view, this.primary.state.id);
     return row !== undefined && row.replicas.length >= view.parameters.minInSync;
   }
@@ -308,7 +310,9 @@ export class CatchUpSender {
 
   /** True when the learner needs a snapshot, and could not fetch the records now. */
   private snapshotWaits({ needsSnapshot, counted, ordinal }: FollowerProgress): boolean {
-    return needsSnapshot && !counted && (this.host.room.isFull(ordinal) || this.moveWaits(ordinal));
+    return (
+      needsSnapshot && !counted && (this.host.diskSpace.isFull(ordinal) || this.moveWaits(ordinal))
+    );
   }
 
   private moveWaits(learner: Ordinal): boolean {

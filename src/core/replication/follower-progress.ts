@@ -1,4 +1,4 @@
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { RecordCounts, StateStore } from '../protocol/outbox.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import type { CopyProgress, SnapshotChunk } from '../protocol/messages.js';
@@ -132,7 +132,7 @@ export interface Transfer {
 export function causalCounts(store: StateStore, buckets: readonly BucketId[]): RecordCounts {
   const sum = { records: 0, bytes: 0 };
   for (const bucket of buckets) {
-    const { records, bytes } = store.counts(causalHalf(bucket));
+    const { records, bytes } = store.counts(causalStore(bucket));
     sum.records += records;
     sum.bytes += bytes;
   }

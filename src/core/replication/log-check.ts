@@ -121,7 +121,10 @@ export class LogCheck {
     if (best.isTruncated) this.giveUp(source);
     else if (best.run === null || from !== source) {
       if (wasWaiting) this.ask();
-    } else if (this.leads && !this.host.room.admits(this.host.self, addedBytes(best.run.entries))) {
+    } else if (
+      this.leads &&
+      !this.host.diskSpace.admits(this.host.self, addedBytes(best.run.entries))
+    ) {
       this.giveUp(source);
     } else {
       const before = this.after;
@@ -291,7 +294,7 @@ export function answerTail(
     if (completion.type !== 'logRead') return;
     const { entries } = completion;
     const wanted = entries?.filter(({ sequence }) => sequence <= last) ?? [];
-    const lacksSpace = evict !== undefined && !host.room.admits(from, addedBytes(wanted));
+    const lacksSpace = evict !== undefined && !host.diskSpace.admits(from, addedBytes(wanted));
     if (entries === null || lacksSpace) {
       evict?.();
       answer(true, null);

@@ -142,17 +142,17 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.replicas.length >= this.row.floor;
   }
 
-  /** Why a replica that commits wait for has no room for more data, or ''. */
-  get lackOfRoom(): string {
-    const { room, self } = this.host;
-    if (!room.isAnyFull) return '';
+  /** Why a replica that commits wait for has no space for more data, or ''. */
+  get lackOfSpace(): string {
+    const { diskSpace, self } = this.host;
+    if (!diskSpace.isAnyFull) return '';
     const counted = Array.from(this.followers.values()).filter((follower) => follower.counted);
-    return room.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)]);
+    return diskSpace.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)]);
   }
 
-  /** Like `lackOfRoom`, but deletes are accepted on a full disk, because they free space. */
-  noRoomFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
-    const lack = this.lackOfRoom;
+  /** Like `lackOfSpace`, but deletes are accepted on a full disk, because they free space. */
+  noSpaceFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
+    const lack = this.lackOfSpace;
     return lack === '' || writes.every(({ value }) => value === null) ? '' : lack;
   }
 
@@ -229,9 +229,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
    */
   private logBegin(): Sequence {
     const { state, row } = this;
-    const isAnew = ballotEpoch(state.newestBallot) < row.founded;
+    const followsLoss = ballotEpoch(state.newestBallot) < row.founded;
     const { versionFloor = 0 } = this.host.view.parameters;
-    if (!isAnew) this.logTime(Math.max(state.version, versionFloor));
+    if (!followsLoss) this.logTime(Math.max(state.version, versionFloor));
     else if (!state.ended) {
       const version = versionAfterLoss(state.version, versionFloor);
       this.serving.note(EntryKind.Begin, version, LOST_REQUESTS);
@@ -453,7 +453,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       const { next } = follower;
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
       // While the log takes only deletes, they free the disk of a learner, too.
-      if (!follower.counted && this.lackOfRoom === '' && !this.catchUp.fits(follower, run)) return;
+      if (!follower.counted && this.lackOfSpace === '' && !this.catchUp.fits(follower, run)) return;
       this.sendEntries(follower, run, run.last === state.last);
     }
     if (follower.next <= state.commitPoint) {

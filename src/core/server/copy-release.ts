@@ -1,5 +1,5 @@
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
-import { causalHalf, isCausalHalf, strongHalf } from '../protocol/causal-record.js';
+import { causalStore, isCausalStore, strongStore } from '../protocol/causal-record.js';
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
 import type { Unread } from '../protocol/outbox.js';
 import type { ReplicaState } from '../replication/replica-state.js';
@@ -7,7 +7,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { LogRow, View } from '../view/view.js';
 import { applyUnread, type Recovered } from './log-replay.js';
 
-/** A bucket or causal half that this server has, and that its target no longer wants here. */
+/** A bucket or causal store that this server has, and that its target no longer wants here. */
 interface Leaving {
   readonly target: readonly Ordinal[];
   /** See `ReleaseRequest`. */
@@ -29,9 +29,9 @@ export class CopyRelease {
 
   constructor(private readonly host: ReplicationContext) {}
 
-  isReleased(half: BucketId): boolean {
-    const isAwaited = (this.leaving.get(half)?.awaited.size ?? 0) > 0;
-    return !isAwaited || this.host.store.counts(half).records === 0;
+  isReleased(storeId: BucketId): boolean {
+    const isAwaited = (this.leaving.get(storeId)?.awaited.size ?? 0) > 0;
+    return !isAwaited || this.host.store.counts(storeId).records === 0;
   }
 
   /** Logs that are to leave this server, and only wait for their release. */
@@ -47,9 +47,9 @@ export class CopyRelease {
 
   private logsOf(isWanted: (copy: Leaving) => boolean): LogId[] {
     const logs = new Set<LogId>();
-    for (const [half, copy] of this.leaving) {
-      const row = rowOfHalf(this.host.view, half)!;
-      if (isWanted(copy) && isDue(row) && !this.isReleased(half)) logs.add(row.log);
+    for (const [storeId, copy] of this.leaving) {
+      const row = rowOfStore(this.host.view, storeId)!;
+      if (isWanted(copy) && isDue(row) && !this.isReleased(storeId)) logs.add(row.log);
     }
     return Array.from(logs);
   }
@@ -60,15 +60,15 @@ export class CopyRelease {
     for (const [bucket, row] of view.rows.entries()) {
       if (row === before.rows[bucket]) continue;
       const { target, replicas } = row;
-      for (const half of [bucket, causalHalf(bucket)]) {
-        const known = this.leaving.get(half);
-        this.leaving.delete(half);
+      for (const storeId of [bucket, causalStore(bucket)]) {
+        const known = this.leaving.get(storeId);
+        this.leaving.delete(storeId);
         if (target.includes(self)) continue;
-        if (!replicas.includes(self) && store.counts(half).records === 0) continue;
+        if (!replicas.includes(self) && store.counts(storeId).records === 0) continue;
         // A skipped view may have had another target.
         const isSame = view.epoch === before.epoch + 1 && known && isSameSet(known.target, target);
         const [awaited, damaged] = [new Set(target), new Set<Ordinal>()];
-        this.leaving.set(half, isSame ? known : { target, since: view.epoch, awaited, damaged });
+        this.leaving.set(storeId, isSame ? known : { target, since: view.epoch, awaited, damaged });
       }
     }
     this.askedMs = -Infinity;
@@ -80,18 +80,19 @@ export class CopyRelease {
     if (this.leaving.size === 0 || host.now - this.askedMs < host.settings.resendMs) return;
     this.askedMs = host.now;
     const requests = new Map<string, { to: Ordinal; since: Epoch; buckets: BucketId[] }>();
-    for (const [half, copy] of this.leaving) {
-      const row = rowOfHalf(host.view, half)!;
-      if (this.isReleased(half)) {
-        const isGone = !row.replicas.includes(host.self) && host.store.counts(half).records === 0;
-        if (isGone) this.leaving.delete(half);
+    for (const [storeId, copy] of this.leaving) {
+      const row = rowOfStore(host.view, storeId)!;
+      if (this.isReleased(storeId)) {
+        const isGone =
+          !row.replicas.includes(host.self) && host.store.counts(storeId).records === 0;
+        if (isGone) this.leaving.delete(storeId);
         continue;
       }
       const { since, awaited } = copy;
       for (const to of isDue(row) ? awaited : []) {
         const request = requests.get(`${to} ${since}`) ?? { to, since, buckets: [] };
         requests.set(`${to} ${since}`, request);
-        request.buckets.push(half);
+        request.buckets.push(storeId);
       }
     }
     for (const { to, ...request } of requests.values()) {
@@ -101,13 +102,13 @@ export class CopyRelease {
 
   /** Returns true if a copy is released by all servers now. */
   onRelease(from: Ordinal, { since, buckets, damaged }: Release): boolean {
-    for (const half of damaged) {
-      const copy = this.leaving.get(half);
+    for (const storeId of damaged) {
+      const copy = this.leaving.get(storeId);
       if (copy?.awaited.has(from) === true && since >= copy.since) copy.damaged.add(from);
     }
     let isNews = false;
-    for (const half of buckets) {
-      const copy = this.leaving.get(half);
+    for (const storeId of buckets) {
+      const copy = this.leaving.get(storeId);
       if (copy === undefined || since < copy.since || !copy.awaited.delete(from)) continue;
       copy.damaged.delete(from);
       isNews ||= copy.awaited.size === 0;
@@ -125,7 +126,7 @@ export class CopyRelease {
  */
 export class CopyCheck {
   private readonly due: Map<BucketId, Unread['due']>;
-  /** Buckets and halves to read. Requests share a pass, as each passes all rows. */
+  /** Stores to read. Requests share a pass, as each passes all rows. */
   private readonly wanted = new Set<BucketId>();
   /** Those of the pass under way that have not become due again since; null without a pass. */
   private reading: Set<BucketId> | null = null;
@@ -137,8 +138,8 @@ export class CopyCheck {
   constructor(
     private readonly host: ReplicationContext,
     recovered: Recovered['unread'],
-    /** Lets repairs use a server that leaves. Returns the halves that they cannot repair. */
-    private readonly repairFrom: (donor: Ordinal, halves: readonly BucketId[]) => BucketId[],
+    /** Lets repairs use a server that leaves. Returns the stores that they cannot repair. */
+    private readonly repairFrom: (donor: Ordinal, storeIds: readonly BucketId[]) => BucketId[],
   ) {
     this.due = new Map(recovered);
   }
@@ -148,7 +149,7 @@ export class CopyCheck {
     return Array.from(new Set(this.due.values()), (due) => {
       return {
         due,
-        halves: Array.from(this.due.keys()).filter((one) => this.due.get(one) === due),
+        storeIds: Array.from(this.due.keys()).filter((one) => this.due.get(one) === due),
       };
     });
   }
@@ -161,22 +162,23 @@ export class CopyCheck {
       const row = view.rows[bucket];
       if (row === old) continue;
       const planned = this.plannedCopies(bucket, old, row);
-      const halves = [bucket, causalHalf(bucket)];
+      const storeIds = [bucket, causalStore(bucket)];
       if (row?.target.includes(self) !== true) continue;
-      if (!isSameSet(row.target, old.target)) for (const half of halves) this.searched.delete(half);
+      if (!isSameSet(row.target, old.target))
+        for (const storeId of storeIds) this.searched.delete(storeId);
       const had = [old.target, old.replicas, row.before].some((all) => all.includes(self));
       // A server that was about to leave may take the place of another one in a set that shrinks.
       const former = old.target.includes(self) ? planned : row.replicas.length;
       if (!had) {
         added.push(bucket);
         // A comparison reads only the heads of the causal records that are left of a former copy.
-        const half = causalHalf(bucket);
-        (store.counts(half).records > 0 ? fewer : added).push(half);
+        const storeId = causalStore(bucket);
+        (store.counts(storeId).records > 0 ? fewer : added).push(storeId);
       } else if (row.target.length < former) {
-        fewer.push(...halves.filter((half) => store.counts(half).records > 0));
+        fewer.push(...storeIds.filter((storeId) => store.counts(storeId).records > 0));
       }
     }
-    const fresh = added.filter((half) => this.due.get(half) !== 'pass');
+    const fresh = added.filter((storeId) => this.due.get(storeId) !== 'pass');
     this.mark(fresh, 'backfill');
     this.mark(fewer, 'pass');
   }
@@ -194,63 +196,63 @@ export class CopyCheck {
 
   /** Call at the end of a backfill, which has read all records. */
   onCopied({ buckets }: ReplicaState): void {
-    const halves = [...buckets, ...buckets.map(causalHalf)];
-    const read = halves.filter((half) => this.due.get(half) === 'backfill');
+    const storeIds = [...buckets, ...buckets.map(causalStore)];
+    const read = storeIds.filter((storeId) => this.due.get(storeId) === 'backfill');
     this.mark(read, 'none');
   }
 
   /** See `ServerContext.readAgain`. */
-  readAgain(half: BucketId): void {
-    this.mark([half], 'pass');
+  readAgain(storeId: BucketId): void {
+    this.mark([storeId], 'pass');
   }
 
   onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {
     const { host, due, searched } = this;
     const { view, self } = host;
     if (view.epoch < since) return;
-    const own = asked.filter((half) => rowOfHalf(view, half)?.replicas.includes(self));
-    const hurt = new Set(host.damaged);
+    const own = asked.filter((storeId) => rowOfStore(view, storeId)?.replicas.includes(self));
+    const unrepaired = new Set(host.damaged);
     const buckets: BucketId[] = [];
-    for (const half of own) {
-      if (!hurt.has(half)) searched.delete(half);
-      if (!hurt.has(half) && !due.has(half)) buckets.push(half);
-      else if (!searched.has(half)) this.wanted.add(half);
+    for (const storeId of own) {
+      if (!unrepaired.has(storeId)) searched.delete(storeId);
+      if (!unrepaired.has(storeId) && !due.has(storeId)) buckets.push(storeId);
+      else if (!searched.has(storeId)) this.wanted.add(storeId);
     }
-    const damaged = this.repairFrom(from, own).filter((half) => searched.has(half));
+    const damaged = this.repairFrom(from, own).filter((storeId) => searched.has(storeId));
     this.read();
     if (buckets.length + damaged.length === 0) return;
     host.outbox.sendAfter(from, { type: 'release', since, buckets, damaged });
   }
 
   private mark(all: readonly BucketId[], due: Unread['due']): void {
-    for (const half of all) this.reading?.delete(half);
-    const halves = all.filter((half) => (this.due.get(half) ?? 'none') !== due);
-    if (halves.length === 0) return;
-    applyUnread(this.due, { halves, due });
-    this.host.outbox.persist({ type: 'unread', halves, due });
+    for (const storeId of all) this.reading?.delete(storeId);
+    const storeIds = all.filter((storeId) => (this.due.get(storeId) ?? 'none') !== due);
+    if (storeIds.length === 0) return;
+    applyUnread(this.due, { storeIds, due });
+    this.host.outbox.persist({ type: 'unread', storeIds, due });
   }
 
   private read(): void {
     const { host, wanted } = this;
     const [first] = wanted;
     if (this.reading !== null || first === undefined) return;
-    const halves = Array.from(wanted)
-      .filter((half) => isCausalHalf(half) === isCausalHalf(first))
+    const storeIds = Array.from(wanted)
+      .filter((storeId) => isCausalStore(storeId) === isCausalStore(first))
       .toSorted((a, b) => a - b);
-    const reading = (this.reading = new Set(halves));
+    const reading = (this.reading = new Set(storeIds));
     const token = host.expect((completion) => {
       this.reading = null;
-      for (const half of halves) wanted.delete(half);
+      for (const storeId of storeIds) wanted.delete(storeId);
       if (completion.type !== 'digested') return;
       // The pass may have seen repairs that are not durable yet.
-      const hurt = new Set(host.damaged);
-      for (const half of halves) if (hurt.has(half)) this.searched.add(half);
-      const intact = halves.filter((half, at) => {
-        return completion.digests[at] !== '' && reading.has(half) && !hurt.has(half);
+      const unrepaired = new Set(host.damaged);
+      for (const storeId of storeIds) if (unrepaired.has(storeId)) this.searched.add(storeId);
+      const intact = storeIds.filter((storeId, at) => {
+        return completion.digests[at] !== '' && reading.has(storeId) && !unrepaired.has(storeId);
       });
       this.mark(intact, 'none');
     });
-    host.outbox.digest(token, halves, { isAwaited: true });
+    host.outbox.digest(token, storeIds, { isAwaited: true });
   }
 }
 
@@ -263,8 +265,8 @@ function isDue({ ending, target, replicas }: LogRow): boolean {
   return ending === null && target.every((one) => replicas.includes(one));
 }
 
-function rowOfHalf({ rows }: View, half: BucketId): LogRow | undefined {
-  return rows[isCausalHalf(half) ? strongHalf(half) : half];
+function rowOfStore({ rows }: View, storeId: BucketId): LogRow | undefined {
+  return rows[isCausalStore(storeId) ? strongStore(storeId) : storeId];
 }
 
 function isSameSet(one: readonly Ordinal[], other: readonly Ordinal[]): boolean {

@@ -1,4 +1,4 @@
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { CommitStall } from '../protocol/commit-stall.js';
 import { causalCounts } from '../replication/follower-progress.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -135,7 +135,7 @@ export class HeartbeatSender {
         unverified: replicas.unverified,
         copies: replicas.copies(),
         heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
-        isFull: host.room.isFull(self),
+        isFull: host.diskSpace.isFull(self),
         isBusy: host.isBusy,
         disk,
         stall,
@@ -187,7 +187,7 @@ export class HeartbeatSender {
     }
     const news: BucketCount[] = [];
     for (const bucket of Array.from(primaries).flatMap((primary) => primary.state.buckets)) {
-      const [strong, causal] = [store.counts(bucket), store.counts(causalHalf(bucket))];
+      const [strong, causal] = [store.counts(bucket), store.counts(causalStore(bucket))];
       const [records, bytes] = [strong.records + causal.records, strong.bytes + causal.bytes];
       const told = this.told.get(bucket);
       if (told?.records === records && told.bytes === bytes) continue;

@@ -6,7 +6,7 @@ import { CausalBucket, latest } from '../causal/bucket.js';
 import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import { holdersOf, mayBeFormer } from '../causal/gossip.js';
 import { Marks } from '../causal/marks.js';
-import { strongHalf } from '../protocol/causal-record.js';
+import { strongStore } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
 import type { Entry } from '../protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
@@ -22,7 +22,7 @@ export interface Recovered {
   /** Logs that were given up, while the checkpoint may still list them. */
   readonly gone: readonly LogId[];
   readonly causal: RecoveredCausal;
-  /** The read that is due for each bucket and causal half. */
+  /** The read that is due for each bucket and causal store. */
   readonly unread: ReadonlyMap<BucketId, Unread['due']>;
 }
 
@@ -121,7 +121,7 @@ export class LogReplay {
         const bucket: number = id;
         this.number = Math.max(this.number, causal.number);
         this.clock = Math.max(this.clock, causal.clock);
-        this.causalBucket(strongHalf(bucket)).load(causal, store);
+        this.causalBucket(strongStore(bucket)).load(causal, store);
         continue;
       }
       const log: number = id;
@@ -338,9 +338,9 @@ export class LogReplay {
 }
 
 /** Applies a log record. A running server and the replay of its log both use it. */
-export function applyUnread(all: Map<BucketId, Unread['due']>, { halves, due }: Unread): void {
-  for (const half of halves) {
-    if (due === 'none') all.delete(half);
-    else all.set(half, due);
+export function applyUnread(all: Map<BucketId, Unread['due']>, { storeIds, due }: Unread): void {
+  for (const storeId of storeIds) {
+    if (due === 'none') all.delete(storeId);
+    else all.set(storeId, due);
   }
 }

@@ -50,11 +50,11 @@ export class OpenOperations {
     assert(request > this.lastRequest, 'the numbers of requests rise');
     const shares = this.sharesOf(operation);
     const { identity } = operation;
-    if (!shares.hasRoom(identity)) return shares.refusal(identity);
+    if (!shares.hasCapacity(identity)) return shares.refusal(identity);
     const bytes = memoryOf(operation);
     // Reads add nothing to what waits for the disk.
     if (isDiskBehind && isWrite(operation)) {
-      if (!this.reserve.hasRoom(identity)) return this.reserve.refusal(identity);
+      if (!this.reserve.hasCapacity(identity)) return this.reserve.refusal(identity);
       this.reserve.add(identity, bytes);
     } else if (this.wasDiskBehind && !isDiskBehind) this.reserve.clear();
     this.wasDiskBehind = isDiskBehind;

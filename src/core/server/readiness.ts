@@ -12,7 +12,7 @@ const CUT_OFF_MS = 3000;
 /** The parts of a server that determine its readiness. */
 export type ServerFacts = Pick<
   StorageServer,
-  'view' | 'running' | 'self' | 'lease' | 'room' | 'held' | 'isRepairing'
+  'view' | 'running' | 'self' | 'lease' | 'diskSpace' | 'held' | 'isRepairing'
 >;
 
 /** Why a server refuses requests for a bucket. With the last two, it still serves reads. */
@@ -30,7 +30,7 @@ export interface Service {
 
 /** Checks for each bucket what an operation would need. It needs no view leader. */
 export function serviceOf(server: ServerFacts, now: number): Service {
-  const { view, running, self, lease, room } = server;
+  const { view, running, self, lease, diskSpace } = server;
   // Without the lease, replicas that answer late still confirm each read (H2).
   const silentMs = Math.max(CUT_OFF_MS, view.parameters.leaseMs);
   const unheard = new Set(peersOf(server).filter((one) => now - lease.heardMs(one) >= silentMs));
@@ -40,7 +40,7 @@ export function serviceOf(server: ServerFacts, now: number): Service {
   const unserved = { ...own };
   const reasonOf = ({ replicas, floor }: LogRow, bucket: BucketId): Unserved | null => {
     const [primary] = replicas;
-    const packed = replicas.filter((one) => room.isFull(one));
+    const packed = replicas.filter((one) => diskSpace.isFull(one));
     if (primary === self) {
       const mute = replicas.filter((one) => one !== self && !lease.holds(one, now, silentMs));
       for (const one of mute) silent.add(one);

@@ -364,7 +364,7 @@ export class Repair {
     const donors = this.others(this.rowOf(bucket)!.replicas);
     if (donors.length === 0 || state.isPartial) return true;
     // A comparison writes every record of the bucket again.
-    if (host.room.isClosed(host.self)) return true;
+    if (host.diskSpace.isClosed(host.self)) return true;
     const left = donors.filter((one) => cursors.get(one) !== null);
     const donor = left[work.failures % left.length];
     if (donor !== undefined) {
@@ -385,7 +385,7 @@ export class Repair {
 
   private installPage({ work, donor, written }: Fetch, page: CopyPage): void {
     const { bucket } = work;
-    if (!this.host.room.admits(this.host.self, sizeOf(page.records))) return;
+    if (!this.host.diskSpace.admits(this.host.self, sizeOf(page.records))) return;
     let next = page.end === '' ? null : page.end;
     for (const record of page.records) {
       const { key } = record;

@@ -701,8 +701,8 @@ export class Replicas {
     const buckets = this.deletable(row, replica?.state);
     const isStale = replica && !row.replicas.includes(self) && isVoid(replica.state, row);
     // Following the log would fill the disk further.
-    const lacksRoom = replica?.state.isPartial === true && this.host.room.isFull(self);
-    if (buckets.length === 0 && !isStale && !lacksRoom) return;
+    const lacksSpace = replica?.state.isPartial === true && this.host.diskSpace.isFull(self);
+    if (buckets.length === 0 && !isStale && !lacksSpace) return;
     const isInSync = row.replicas.includes(self) && isComplete(replica?.state);
     assert(!isInSync, 'a complete copy that is in sync is never given up');
     if (replica !== undefined) {

@@ -5,7 +5,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import { ScrubRest } from '../common/scrub-rest.js';
 import type { Difference, DigestReport } from '../protocol/messages.js';
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import { ChangePhase, isUp, learnersOf } from '../view/view.js';
 
@@ -54,7 +54,7 @@ export class Scrub {
   uses = 0;
   private readonly rest = new ScrubRest();
   /** Buckets whose logs are to be searched for further damage. */
-  private readonly hurt = new Set<BucketId>();
+  private readonly damaged = new Set<BucketId>();
   private isSearching = false;
   /** The last token before the records of each bucket were deleted here. */
   private readonly forgottenAt = new Map<BucketId, number>();
@@ -99,7 +99,7 @@ export class Scrub {
 
   /** Call when a record of the bucket is damaged. A bad file often damages thousands. */
   searchNear(bucket: BucketId): void {
-    this.hurt.add(bucket);
+    this.damaged.add(bucket);
     this.onUse();
   }
 
@@ -111,9 +111,9 @@ export class Scrub {
 
   /** Verifies the checksums of all records in the logs of the `hurt` buckets, on this server. */
   private search(): void {
-    const rows = new Set(Array.from(this.hurt).flatMap((one) => this.host.view.rows[one] ?? []));
+    const rows = new Set(Array.from(this.damaged).flatMap((one) => this.host.view.rows[one] ?? []));
     const buckets = Array.from(rows).flatMap((row) => row.buckets);
-    this.hurt.clear();
+    this.damaged.clear();
     this.isSearching = true;
     this.digest(
       buckets.toSorted((a, b) => a - b),
@@ -123,7 +123,7 @@ export class Scrub {
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
-    if (this.hurt.size > 0 && !this.isSearching) this.search();
+    if (this.damaged.size > 0 && !this.isSearching) this.search();
     if (this.rest.isResting(now, this.uses)) this.lastMs = now;
     const pauseMs = settings.digestEveryMs * this.intervals;
     if (now - this.lastMs < pauseMs) return;
@@ -163,7 +163,7 @@ export class Scrub {
     let [records, bytes] = [0, 0];
     for (const bucket of view.rows.keys()) {
       const isChecked = hasBucket(group, bucket);
-      for (const counts of [store.counts(bucket), store.counts(causalHalf(bucket))]) {
+      for (const counts of [store.counts(bucket), store.counts(causalStore(bucket))]) {
         records += counts.records * (isChecked ? 1 : SKIP_COST);
         if (isChecked) bytes += counts.bytes;
       }
@@ -173,10 +173,10 @@ export class Scrub {
 
   /** True while a learner can take a copy. A view change that only waits slows nothing. */
   get isMoving(): boolean {
-    const { view, room } = this.host;
+    const { view, diskSpace } = this.host;
     if (view.change.phase !== ChangePhase.Move || view.parameters.rebalancePaused) return false;
     const learners = Array.from(view.logs.values()).flatMap(learnersOf);
-    return learners.some((learner) => isUp(view, learner) && !room.isFull(learner));
+    return learners.some((learner) => isUp(view, learner) && !diskSpace.isFull(learner));
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
@@ -189,9 +189,9 @@ export class Scrub {
       for (const [at, digest] of digests.entries()) this.onDigested(group[at]!, sequence, digest);
     });
     // Causal records may differ between replicas, so only their checksums are verified.
-    const halves = group.map(causalHalf);
-    if (halves.every((half) => host.store.counts(half).records === 0)) return;
-    this.digest(halves, () => undefined);
+    const storeIds = group.map(causalStore);
+    if (storeIds.every((storeId) => host.store.counts(storeId).records === 0)) return;
+    this.digest(storeIds, () => undefined);
   }
 
   private digest(buckets: readonly BucketId[], done: (digests: readonly string[]) => void): void {

@@ -5,7 +5,7 @@ import { BeaconSender } from '../replication/beacon-sender.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { CausalServer } from '../causal/causal-server.js';
 import { isCausal } from '../protocol/causal-messages.js';
-import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
+import { isCausalStore, strongStore } from '../protocol/causal-record.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
@@ -34,7 +34,7 @@ import {
   RefusedBecause,
 } from '../protocol/messages.js';
 import {
-  afterDoubt,
+  afterUncertainty,
   isWrite,
   type Operation,
   readdressed,
@@ -113,7 +113,7 @@ export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
   readonly lease: PrimaryLease;
   readonly leaseTimers: Shares;
-  readonly room: FullDisks = new FullDisks(this);
+  readonly diskSpace: FullDisks = new FullDisks(this);
   readonly quotas = new Quotas(this);
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
@@ -172,7 +172,7 @@ export class StorageServer implements ReplicationContext {
   /** Time when commit points were last sent. */
   private toldMs = -Infinity;
   /** Operations with an earlier attempt that has, or may yet, take effect (D4). */
-  private readonly doubted = new Map<number, Operation>();
+  private readonly uncertain = new Map<number, Operation>();
 
   constructor(
     identity: ProcessIdentity,
@@ -198,12 +198,12 @@ export class StorageServer implements ReplicationContext {
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
-    this.copyCheck = new CopyCheck(this, recovered.unread, (donor, halves) => {
+    this.copyCheck = new CopyCheck(this, recovered.unread, (donor, storeIds) => {
       const lost = this.repair.repairFrom(donor);
-      return halves.filter((half) => {
-        return isCausalHalf(half)
-          ? this.causal.repair.repairFrom(donor, strongHalf(half))
-          : lost.has(half);
+      return storeIds.filter((storeId) => {
+        return isCausalStore(storeId)
+          ? this.causal.repair.repairFrom(donor, strongStore(storeId))
+          : lost.has(storeId);
       });
     });
     this.views = new ViewExchange(this, recovered.view ?? this.view, this.copyCheck);
@@ -539,12 +539,12 @@ export class StorageServer implements ReplicationContext {
     return this.repair.needsOthers || this.causal.repair.needsOthers;
   }
 
-  isReleased(half: BucketId): boolean {
-    return this.release.isReleased(half);
+  isReleased(storeId: BucketId): boolean {
+    return this.release.isReleased(storeId);
   }
 
-  readAgain(half: BucketId): void {
-    this.copyCheck.readAgain(half);
+  readAgain(storeId: BucketId): void {
+    this.copyCheck.readAgain(storeId);
   }
 
   areLost(damage: readonly DamagedBucket[] = []): boolean {
@@ -563,12 +563,12 @@ export class StorageServer implements ReplicationContext {
     this.scrub.onEntry(state, entry);
   }
 
-  doubt(request: number, operation: Operation): void {
-    this.doubted.set(request, operation);
+  markUncertain(request: number, operation: Operation): void {
+    this.uncertain.set(request, operation);
   }
 
   reroute(request: number, operation: Operation): void {
-    this.doubt(request, operation);
+    this.markUncertain(request, operation);
     const { stamp } = operation;
     const again = stamp === null ? operation : stamped(operation, { ...stamp, isFirm: true });
     if (operation.timeoutMs > 0 && this.causal.mayRepeat(operation)) this.route(request, again);
@@ -582,10 +582,10 @@ export class StorageServer implements ReplicationContext {
     if (result.ordered !== null) this.slices.onAnswer(result.ordered.changes);
     this.parking.forget(request);
     this.quotas.release(request);
-    const doubted = this.doubted.size === 0 ? undefined : this.doubted.get(request);
-    if (doubted !== undefined) this.doubted.delete(request);
+    const uncertain = this.uncertain.size === 0 ? undefined : this.uncertain.get(request);
+    if (uncertain !== undefined) this.uncertain.delete(request);
     const shown = this.revocations.delivered(request, result);
-    const told = doubted === undefined ? shown : afterDoubt(doubted, shown);
+    const told = uncertain === undefined ? shown : afterUncertainty(uncertain, shown);
     if (request < 0) this.awaited.answer(request, told);
     else {
       this.open.release(request);
@@ -693,7 +693,7 @@ export class StorageServer implements ReplicationContext {
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
         this.lease.heard(from, this.now);
         for (const { serving } of this.replicas.primaries) serving.onBeaconAnswer();
-        this.room.note(from, message.isFull, message.isShort);
+        this.diskSpace.note(from, message.isFull, message.isShort);
         this.views.onEpoch(from, message.epoch);
         break;
       case 'pulse':
@@ -768,7 +768,7 @@ export class StorageServer implements ReplicationContext {
   /** Records damage. The failed step has changed nothing, because it reads before it writes. */
   noteDamage(error: unknown): Outlook {
     if (!(error instanceof DamagedBucket)) throw error;
-    const repair = isCausalHalf(error.bucket) ? this.causal : this.repair;
+    const repair = isCausalStore(error.bucket) ? this.causal : this.repair;
     const outlook = repair.onDamage(error);
     this.damage = { error, outlook };
     return outlook;
@@ -829,7 +829,7 @@ export class StorageServer implements ReplicationContext {
     const before = this.view;
     this.view = view;
     for (const [server, member] of view.members) {
-      if (server !== this.self && hasLeft(member)) this.room.note(server, false);
+      if (server !== this.self && hasLeft(member)) this.diskSpace.note(server, false);
     }
     this.scrub.onUse();
     this.revocations.onView(before.users);

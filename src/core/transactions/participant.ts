@@ -340,7 +340,7 @@ export class Participant {
     if (!this.primary.writable) {
       return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
     }
-    const detail = this.primary.noRoomFor(message.writes);
+    const detail = this.primary.noSpaceFor(message.writes);
     if (detail !== '') return { code: Code.DiskFull, detail };
     // A view with the namespace is on its way. It defines how long values live.
     const { namespaces } = this.host.view;
@@ -350,7 +350,7 @@ export class Participant {
     const crowded = this.serving.newClients.objection(message.client, this.host.now);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (crowded !== '') return { code: Code.Conflict, detail: crowded };
-    if (!this.prepared.hasRoom(ownerOf(message.client))) return 'wait';
+    if (!this.prepared.hasCapacity(ownerOf(message.client))) return 'wait';
     if (message.writes.some(({ key }) => this.serving.held(key))) return 'wait';
     // Before any record is read, so that no value expires that another commit is about to renew.
     if (!this.waiting.isDue(place)) {

@@ -78,7 +78,7 @@ export class WaitingVotes {
   /** Drops the request if its user has no room. The coordinator repeats it with its age. */
   add(vote: WaitingVote): void {
     const owner = ownerOf(vote.request.client);
-    if (this.votes.has(vote.name) || !this.shares.hasRoom(owner)) return;
+    if (this.votes.has(vote.name) || !this.shares.hasCapacity(owner)) return;
     this.shares.add(owner, vote.bytes);
     this.votes.set(vote.name, vote);
     this.queues.add(vote);

@@ -31,7 +31,7 @@ export class Deaths {
   /** Last sign of life of each server, monotonic ms. */
   private readonly aliveMs = new Map<Ordinal, number>();
   /** Replicas to connect to, because a killed process may take a while to close its port. */
-  private readonly doubted = new Set<Ordinal>();
+  private readonly toProbe = new Set<Ordinal>();
 
   constructor(
     private readonly draft: NextView,
@@ -53,8 +53,8 @@ export class Deaths {
 
   /** Servers to connect to now. */
   due(now: number): Member[] {
-    const due = Array.from(this.doubted).filter((server) => !this.suspects.has(server));
-    this.doubted.clear();
+    const due = Array.from(this.toProbe).filter((server) => !this.suspects.has(server));
+    this.toProbe.clear();
     for (const [server, suspect] of this.suspects) {
       if (!this.draft.isUp(server)) this.suspects.delete(server);
       else if (now >= suspect.triesAtMs) {
@@ -75,7 +75,7 @@ export class Deaths {
     else if (suspect.refusedMs === Infinity) {
       suspect.refusedMs = now;
       for (const { replicas } of this.rowsOf(server)) {
-        for (const other of replicas) if (this.draft.isUp(other)) this.doubted.add(other);
+        for (const other of replicas) if (this.draft.isUp(other)) this.toProbe.add(other);
       }
     }
     return true;

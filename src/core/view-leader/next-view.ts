@@ -61,7 +61,7 @@ export class NextView {
   private readonly firstEpoch: Epoch;
   /** Epoch in which each log changed last; without an entry: `firstEpoch`. */
   private readonly rowEpochs = new Map<LogId, Epoch>();
-  /** Servers whose disks have no room for more data. */
+  /** Servers whose disks have no space for more data. */
   private readonly full = new Set<Ordinal>();
   /** Servers by whether they have no processor time left. */
   private readonly busy = new Map<Ordinal, boolean>();
@@ -189,7 +189,7 @@ export class NextView {
   }
 
   /** Sets the state of a server's disk. True when that changes which servers may get buckets. */
-  noteRoom(server: Ordinal, isFull: boolean): boolean {
+  noteDiskSpace(server: Ordinal, isFull: boolean): boolean {
     if (this.full.has(server) === isFull) return false;
     const wasClosed = this.isClosed(server);
     if (isFull) this.full.add(server);
@@ -308,7 +308,7 @@ export class NextView {
   /** Gives the buckets of logs with the same replicas to new logs, which begin when these end. */
   replaceLogs(former: readonly LogRow[], successors: readonly NewLog[], reason: string): void {
     const ending = former.map(({ log, buckets, target }) => ({ log, buckets, target }));
-    const isAnew = former.some(({ log }) => this.founded.has(log));
+    const followsLoss = former.some(({ log }) => this.founded.has(log));
     for (const { log } of former) {
       this.logs.delete(log);
       this.changedLogs.delete(log);
@@ -317,7 +317,7 @@ export class NextView {
     this.because(reason);
     for (const successor of successors) {
       this.addLog(successor, ending);
-      if (isAnew) this.foundAnew(this.lastLog);
+      if (followsLoss) this.foundAfterLoss(this.lastLog);
     }
   }
 
@@ -346,7 +346,7 @@ export class NextView {
   }
 
   /** Makes all copies of the log from before the next epoch void. */
-  foundAnew(log: LogId): void {
+  foundAfterLoss(log: LogId): void {
     this.founded.add(log);
   }
 

@@ -33,8 +33,9 @@ export function replacePredecessors(
       .filter((one) => isSuccessor(successor, one))
       .map((former) => ({ former, successor }));
   });
-  const isInDoubt = ({ ordinal }: Member): boolean => draft.isUp(ordinal) && !reports.has(ordinal);
-  if (pairs.some(({ former }) => isInDoubt(former))) return false;
+  const isUnreported = ({ ordinal }: Member): boolean =>
+    draft.isUp(ordinal) && !reports.has(ordinal);
+  if (pairs.some(({ former }) => isUnreported(former))) return false;
   for (const { former, successor } of pairs) {
     if (former.state !== MemberState.Down) continue;
     const reason = `server ${successor.ordinal} takes the place of server ${former.ordinal}`;

@@ -63,7 +63,7 @@ export class Regrouping {
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
       if (row.ending !== null || !this.parts(row)) continue;
-      const waits = this.isMending(row) && this.awaitHealthyLearner(row);
+      const waits = this.isRepairing(row) && this.awaitHealthyLearner(row);
       if (!waits) parting.push(row);
     }
     // After a loss, one server ends all former logs of a group. Their best copies may be on
@@ -92,7 +92,7 @@ export class Regrouping {
    * True when the log lacks a replica, and a learner can become one. The learner may have the only
    * other copy, and would have to give it up if the log was divided (D6).
    */
-  private isMending(row: LogRow): boolean {
+  private isRepairing(row: LogRow): boolean {
     if (onlyMoves(row)) return false;
     return learnersOf(row).some((learner) => {
       // A probation may last for ever, and a move may be meant to relieve the slow server.

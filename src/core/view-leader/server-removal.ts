@@ -283,12 +283,12 @@ export class ServerRemoval {
     leader.plan();
     for (const { row, survivors, isEnding } of orphans) {
       if (!isEnding) draft.begin(row.log);
-      this.beginAnew(row.log, survivors);
+      this.beginAfterLoss(row.log, survivors);
     }
     leader.settleRows();
   }
 
-  private beginAnew(log: LogId, survivors: Survivors | null): void {
+  private beginAfterLoss(log: LogId, survivors: Survivors | null): void {
     const { draft, leader } = this;
     const row = draft.row(log);
     if (row === undefined) return;
@@ -306,7 +306,7 @@ export class ServerRemoval {
       draft.setRow(row, { ...row, replicas, sets: true }, 'went back to an older copy');
       draft.markFault();
     }
-    draft.foundAnew(log);
+    draft.foundAfterLoss(log);
   }
 }
 

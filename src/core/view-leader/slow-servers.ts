@@ -73,10 +73,10 @@ export class SlowServers {
     this.laggedMs.set(member.ordinal, now);
     // A report from an older view may be outdated. Its sender repeats it if it still holds.
     if (report.epoch !== draft.view.epoch || !this.isWorthMarking(member, report)) return;
-    const doubted = this.leftAlone(member.ordinal).find((server) => !reached.includes(server));
-    if (doubted !== undefined) {
-      if (!this.held.has(doubted)) this.leader.connectSoon(doubted);
-      this.held.set(doubted, finding);
+    const suspected = this.leftAlone(member.ordinal).find((server) => !reached.includes(server));
+    if (suspected !== undefined) {
+      if (!this.held.has(suspected)) this.leader.connectSoon(suspected);
+      this.held.set(suspected, finding);
       return;
     }
     const { lagMs, othersMs } = report;

@@ -1,4 +1,4 @@
-import { isCausalHalf, strongHalf } from '../protocol/causal-record.js';
+import { isCausalStore, strongStore } from '../protocol/causal-record.js';
 import { Account, type Observations } from './account/account.js';
 import { copiesWaitFor, NAMED, problemsOf } from './account/problems.js';
 import { domainWarnings } from './domain-warnings.js';
@@ -232,7 +232,7 @@ function stalledMove(account: Account, inputs: StatusInputs): string {
   return `${what}: ${obstacle(account, inputs) || 'check its log, disk and network'}`;
 }
 
-/** Names servers that have no room for more data, and the effect on their buckets. */
+/** Names servers that have no space for more data, and the effect on their buckets. */
 function fullDisks({ members, rows }: View, { reports, isLive }: StatusInputs): string[] {
   return Array.from(reports).flatMap(([server, { isFull }]) => {
     if (!isFull || !isLive(server)) return [];
@@ -293,8 +293,8 @@ function keptCopies({ reports, isLive }: StatusInputs): [Ordinal, string][] {
 /** Names faults that servers found when they checked their stored data (D7). */
 function storageWarnings(view: View, { reports }: StatusInputs): string[] {
   return Array.from(reports).flatMap(([server, { damaged, differences }]) => [
-    ...damaged.map((half) => {
-      const bucket = isCausalHalf(half) ? strongHalf(half) : half;
+    ...damaged.map((storeId) => {
+      const bucket = isCausalStore(storeId) ? strongStore(storeId) : storeId;
       const where = `records of bucket ${bucket} on server ${server} are damaged`;
       const alone = (view.rows[bucket]?.replicas.length ?? 0) < 2;
       const next = alone ? 'it has the only in-sync copy' : 'it asks the other replicas for them';

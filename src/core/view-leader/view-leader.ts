@@ -459,7 +459,7 @@ export class ViewLeader {
     this.reachability.heard(from, beat.unheard, now);
     this.change.onTransfers(beat.transfers);
     this.clusterSettings.onVersion(beat.highestVersion);
-    if (this.draft.noteRoom(from, beat.isFull)) this.planSoon(now);
+    if (this.draft.noteDiskSpace(from, beat.isFull)) this.planSoon(now);
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
     const notice = this.reachability.notice(member, now);
     if (notice !== '') outbox.send(from, { type: 'notice', message: notice });

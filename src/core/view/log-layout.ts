@@ -19,7 +19,7 @@ export type LogTable = Pick<View, 'rows' | 'logs'>;
 /** Stands for no log. */
 export const NO_LOG: LogId = -1;
 
-/** Lower numbers are those of buckets and their causal halves, so that a `PlaceId` is unique. */
+/** Lower numbers are those of buckets and their causal stores, so that a `PlaceId` is unique. */
 export const FIRST_LOG: LogId = 2 ** 16;
 
 /** The log that orders the writes of a bucket; `NO_LOG` when the view has no such bucket. */

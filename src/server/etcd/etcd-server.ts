@@ -206,12 +206,12 @@ export class EtcdServer {
   }
 
   private look(): void {
-    const doubted = new Set<ServedStore>();
+    const suspected = new Set<ServedStore>();
     for (const call of this.waiting) {
       this.endIfReplaced(call);
-      if (call.needsLeader && this.waiting.has(call)) doubted.add(call.served);
+      if (call.needsLeader && this.waiting.has(call)) suspected.add(call.served);
     }
-    for (const store of doubted) void this.endWithoutLeader(store);
+    for (const store of suspected) void this.endWithoutLeader(store);
     if (this.waiting.size > 0) return;
     clock.clear(this.timer);
     this.timer = null;

@@ -116,7 +116,7 @@ export class LongAnswer {
       list.rest = all;
       // The list is measured again if it has grown by more than a page.
       let leftBytes = bytes + page;
-      await this.awaitRoom(Math.min(leftBytes, mostBytes));
+      await this.awaitCapacity(Math.min(leftBytes, mostBytes));
       this.count(leftBytes - this.keptBytes);
       while (list.rest !== null && leftBytes > 0) {
         const next: ListPage = await list.rest.read();
@@ -200,7 +200,7 @@ export class LongAnswer {
     while (list.kept.length > 0) yield list.kept.shift()!;
     let ahead: Promise<ListPage> | null = null;
     while (list.rest !== null) {
-      if (ahead === null) await this.awaitRoom(ANSWER_BYTES.page);
+      if (ahead === null) await this.awaitCapacity(ANSWER_BYTES.page);
       const { bytes, rest }: ListPage = await (ahead ?? this.read(list.rest));
       list.rest = rest;
       ahead = rest !== null && this.takeSpare(ANSWER_BYTES.page) ? this.read(rest) : null;
@@ -222,7 +222,7 @@ export class LongAnswer {
     return page;
   }
 
-  private async awaitRoom(bytes: number): Promise<void> {
+  private async awaitCapacity(bytes: number): Promise<void> {
     const { memory, signal } = this.call;
     const freeBytes = bytes + (FREE_PAGES - 1) * ANSWER_BYTES.page;
     if (this.takeSpare(bytes)) return;

@@ -82,9 +82,9 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
 
 /** Returns an alarm for each replica that is full, as far as this server has heard from them. */
 function alarmsOf({ server, served }: EtcdCall): AlarmMember[] {
-  const { room, quotas } = server.host.machine();
+  const { diskSpace, quotas } = server.host.machine();
   return served.row.replicas
-    .filter((replica) => room.isFull(replica) || quotas.isFull(served.space.number))
+    .filter((replica) => diskSpace.isFull(replica) || quotas.isFull(served.space.number))
     .map((replica) => ({ memberID: server.memberId(replica), alarm: AlarmType.NOSPACE }));
 }
 

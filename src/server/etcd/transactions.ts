@@ -219,7 +219,7 @@ class Lists {
   /** Lists that must be read again with the writes of the first `at` steps. */
   private readonly merged: { readonly read: LongRead; readonly at: number }[] = [];
   /** False if the whole results are dropped, too, and read again when there is memory. */
-  private readonly hasRoom: boolean;
+  private readonly hasCapacity: boolean;
 
   constructor(
     private readonly call: EtcdCall,
@@ -234,7 +234,7 @@ class Lists {
     const bytes = sizeOf(results.flatMap((one) => one.versions));
     // A call that may wait for further pages holds only spare memory: see `LongAnswer`.
     const mayWait = steps.some((step, at) => isShort(step, results[at]!));
-    this.hasRoom = mayWait ? call.memory.hasSpare(bytes) : call.memory.hasRoom(bytes, true);
+    this.hasCapacity = mayWait ? call.memory.hasSpare(bytes) : call.memory.hasCapacity(bytes, true);
   }
 
   /** Adds the keys of the result with this index to its response. */
@@ -246,7 +246,7 @@ class Lists {
     const range = rangeOfStep(step);
     const options = { ...given, revision: restAt ?? 0 };
     const read = { call, range, options, tag: LIST_TAGS[step.type], more: false };
-    const isDropped = restAt !== undefined && !this.hasRoom;
+    const isDropped = restAt !== undefined && !this.hasCapacity;
     const isOfNow = (isDropped || isShort(step, result)) && given.revision === 0;
     const writers = isOfNow ? this.writers.filter((one) => writesIn(steps[one]!, range)) : [];
     const isMerged = writers.some((one) => one < at) && writers.some((one) => one >= at);

@@ -7,7 +7,7 @@ import { Code, CODES } from '../../core/common/codes.js';
 import type { BucketId, Epoch, Ordinal } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
 import {
-  afterDoubt,
+  afterUncertainty,
   type Draft,
   isWrite,
   type Operation,
@@ -42,7 +42,7 @@ const RARE_MS = 100;
 /** Memory of a record in an answer, in addition to its key and value. */
 const RECORD_BYTES = 128;
 const IDS = [0];
-const NO_ROOM = refused(
+const NO_CAPACITY = refused(
   Code.Overloaded,
   'earlier calls on this connection did not end in time, or their answers are not read',
 );
@@ -116,7 +116,7 @@ export class GatewayCall implements StoreConnection {
     const window = windowFor(call.memory, operation);
     const admission =
       refusal === null ? (window.tryToEnter(operation) ?? (await this.enter(window, draft))) : null;
-    let result = refusal ?? NO_ROOM;
+    let result = refusal ?? NO_CAPACITY;
     if (admission !== null) {
       // The wait for room is no part of the operation's timeout, so a slow reader is served (R3).
       const deadlineMs = this.deadlineFor(timeoutMs);
@@ -189,7 +189,7 @@ export class GatewayCall implements StoreConnection {
       await sleep(pauseMs);
       result = await this.attempt(operation, deadlineMs);
     }
-    return isUncertain ? afterDoubt(operation, result) : result;
+    return isUncertain ? afterUncertainty(operation, result) : result;
   }
 
   private mayRetry({ code }: Result, latestMs: number): boolean {
@@ -247,9 +247,9 @@ export class GatewayCall implements StoreConnection {
     const bytes = answerBytes(result);
     this.pages ??= new Map();
     memory.add(-(this.pages.get(source) ?? 0));
-    const hasRoom = bytes === 0 || memory.take(bytes);
-    this.pages.set(source, hasRoom ? bytes : 0);
-    return hasRoom ? result : refused(Code.Overloaded, NO_MEMORY);
+    const hasCapacity = bytes === 0 || memory.take(bytes);
+    this.pages.set(source, hasCapacity ? bytes : 0);
+    return hasCapacity ? result : refused(Code.Overloaded, NO_MEMORY);
   }
 }
 

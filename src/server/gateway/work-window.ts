@@ -102,7 +102,7 @@ export class WorkWindow {
   /** Returns null if the operation must wait with `enter`. */
   tryToEnter(operation: Operation): WindowPlace | null {
     if (isLongPoll(operation)) return FREE;
-    return this.waiting.size === 0 && this.hasRoom ? this.admit(operation) : null;
+    return this.waiting.size === 0 && this.hasCapacity ? this.admit(operation) : null;
   }
 
   /** Resolves when there is room, or to null if the operation is not wanted any more. */
@@ -131,7 +131,7 @@ export class WorkWindow {
     if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);
   }
 
-  private get hasRoom(): boolean {
+  private get hasCapacity(): boolean {
     const isUnread = this.isLarge && this.connection.unsentBytes >= WINDOW_BYTES;
     if (this.usedBytes >= WINDOW_BYTES || isUnread) return false;
     const load = loads.get(this.user);
@@ -169,7 +169,7 @@ export class WorkWindow {
     const [first] = this.waiting;
     if (first === undefined) return;
     const isWanted = first.isWanted();
-    if (isWanted && !this.hasRoom) return;
+    if (isWanted && !this.hasCapacity) return;
     this.waiting.delete(first);
     first.resolve(isWanted ? this.admit(first.operation) : null);
     if (this.waiting.size > 0) scheduler.run(this.connection, this.beginNext);

@@ -111,13 +111,13 @@ function readBuckets(input: ByteReader): BucketId[] {
 
 const DUE = ['pass', 'backfill', 'none'] as const;
 
-function writeUnread(out: ByteWriter, { halves, due }: Unread): void {
+function writeUnread(out: ByteWriter, { storeIds, due }: Unread): void {
   out.u8(DUE.indexOf(due));
-  writeBuckets(out, halves);
+  writeBuckets(out, storeIds);
 }
 
 function readUnread(input: ByteReader): Unread {
-  return { due: DUE[input.u8()] ?? 'pass', halves: readBuckets(input) };
+  return { due: DUE[input.u8()] ?? 'pass', storeIds: readBuckets(input) };
 }
 
 function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {

@@ -152,13 +152,13 @@ export async function compactRows(
   isDone: () => boolean,
   isThorough: boolean,
 ): Promise<boolean> {
-  const hasRoom = async (): Promise<boolean> => {
+  const hasSpace = async (): Promise<boolean> => {
     await removeReplacedTables(database);
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
     const mostBytes = await compactionBytes(database);
     return (await freeBytesAt(database.location)) >= Math.min(mostBytes, tables * NEW_TABLE_BYTES);
   };
-  if (!(await hasRoom())) return false;
+  if (!(await hasSpace())) return false;
   await flushRows(database);
   // The engine rewrites a table of its lowest level only to merge another one into it.
   const starts = tableStarts(database);
@@ -170,7 +170,7 @@ export async function compactRows(
   let start: Buffer = FIRST_KEY;
   for (const end of [...ends, LAST_KEY]) {
     if (isDone()) return true;
-    if (!(await hasRoom())) return false;
+    if (!(await hasSpace())) return false;
     database.held.onWrite();
     await database.compactRange(start, end);
     start = end;

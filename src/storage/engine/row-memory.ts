@@ -162,7 +162,7 @@ export class RowMemory {
     spareBytes = 0,
   ): RowPlace {
     const { length } = key;
-    const place = this.makeRoom(HEADER_BYTES + length + (value?.length ?? 0) + spareBytes);
+    const place = this.allocateRow(HEADER_BYTES + length + (value?.length ?? 0) + spareBytes);
     const { words, bytes } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
     const hash = this.hash.of(key);
@@ -216,8 +216,14 @@ export class RowMemory {
     const length = Math.max(0, words[word + LENGTH]!);
     const size = HEADER_BYTES + key.length + length + added.length;
     if (size > (words[word]! & COUNT) * CELL_BYTES) {
-      const room = roomFor(length + added.length) - length;
-      const larger = this.change(place, key, this.valueBytes(place) ?? NO_BYTES, version, room);
+      const spareBytes = capacityFor(length + added.length) - length;
+      const larger = this.change(
+        place,
+        key,
+        this.valueBytes(place) ?? NO_BYTES,
+        version,
+        spareBytes,
+      );
       return this.append(larger, key, added, version);
     }
     bytes.set(added, word * 4 + HEADER_BYTES + key.length + length);
@@ -448,7 +454,7 @@ export class RowMemory {
   }
 
   /** Returns the place of free cells for this number of bytes, and marks them as a row. */
-  private makeRoom(bytes: number): RowPlace {
+  private allocateRow(bytes: number): RowPlace {
     const cells = Math.ceil(bytes / CELL_BYTES);
     const isFull = this.bytes >= this.limitBytes;
     const mostVisited = MOST_VISITED / this.segments.length;
@@ -542,7 +548,7 @@ function* writesIn({ cells, words, versions, bytes }: Segment): Iterable<KeptWri
  * Returns the room for a value that grows to `length` bytes. A row moves at most twice until it has
  * the size of a block of history, because each move copies it and displaces other rows.
  */
-function roomFor(length: number): number {
+function capacityFor(length: number): number {
   return GROWN_BYTES.find((bytes) => bytes >= length) ?? Math.ceil(length * 1.25);
 }
 

@@ -3,7 +3,7 @@ import { Buffer } from 'node:buffer';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import type { KeyRange } from '../../core/common/ordered.js';
-import { isCausalHalf } from '../../core/protocol/causal-record.js';
+import { isCausalStore } from '../../core/protocol/causal-record.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js';
 import { readNumber } from '../codec/bytes.js';
@@ -90,7 +90,7 @@ export function unusedKeyAfter(rowKey: Buffer): Buffer {
 }
 
 function sectionOf(bucket: BucketId): number {
-  return isCausalHalf(bucket) ? CAUSAL : STRONG;
+  return isCausalStore(bucket) ? CAUSAL : STRONG;
 }
 
 /** Returns the key of the counts of a bucket, or of a namespace in it, which sort after those. */

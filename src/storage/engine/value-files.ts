@@ -314,14 +314,14 @@ export class ValueFiles {
   private async collectOne(): Promise<boolean> {
     if (this.state !== 'collects') return false;
     const [number = this.emptiest()] = this.unknown;
-    if (number !== undefined && (await this.hasRoomFor(number))) {
+    if (number !== undefined && (await this.hasSpaceFor(number))) {
       await this.evacuate(number);
       return true;
     }
     return Array.from(this.unlinked).some(([one, { lastReader }]) => !this.isHeld(one, lastReader));
   }
 
-  private async hasRoomFor(number: number): Promise<boolean> {
+  private async hasSpaceFor(number: number): Promise<boolean> {
     const { liveBytes = 0 } = this.files.get(number) ?? {};
     const neededBytes = liveBytes + RESERVE_FILES * this.fileBytes;
     return liveBytes === 0 || neededBytes <= (await freeBytesAt(this.directory.path));

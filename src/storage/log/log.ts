@@ -85,7 +85,7 @@ export class Log {
   private groupsTaken = 0;
   /** Entries and other records in the group that is being gathered. */
   private writes = 0;
-  private readonly room: Preallocation;
+  private readonly preallocation: Preallocation;
   /** Resolves when the log before `indexedFrom` is indexed: see `readOlder`. */
   private older: Promise<void> | null = null;
 
@@ -101,7 +101,7 @@ export class Log {
   ) {
     this.end = this.last.end;
     this.durableEnd = this.end;
-    this.room = new Preallocation(files, directory, settings, this.last);
+    this.preallocation = new Preallocation(files, directory, settings, this.last);
   }
 
   /**
@@ -243,7 +243,7 @@ export class Log {
   /** Sets whether the disk is short of space. */
   save(isShort: boolean): void {
     this.isShort = isShort;
-    this.room.save(isShort);
+    this.preallocation.save(isShort);
   }
 
   /** Deletes the segments that end before `position`, but keeps `retainBytes` or `wantedBytes`. */
@@ -263,7 +263,7 @@ export class Log {
   /** Makes everything appended durable, then closes the files. */
   async close(): Promise<void> {
     if (this.busy) await new Promise<void>((resolve) => this.onIdle.push(resolve));
-    await this.room.close();
+    await this.preallocation.close();
     for (const segment of this.segments) await segment.file.close();
   }
 
@@ -311,15 +311,15 @@ export class Log {
     this.groupsTaken += 1;
     const groupEnd = this.end;
     const group = this.writing.written();
-    const { room, writes } = this;
+    const { preallocation, writes } = this;
     this.writes = 0;
     let offset = SEGMENT_HEADER_BYTES + this.last.end - this.last.base;
     const beganMs = performance.now();
     let hasBlocked = false;
     try {
-      if (offset + group.length > room.touched) await room.take();
+      if (offset + group.length > preallocation.touched) await preallocation.take();
       if (offset + group.length > this.last.capacity) {
-        this.segments.push(await room.nextSegment(group.length));
+        this.segments.push(await preallocation.nextSegment(group.length));
         offset = SEGMENT_HEADER_BYTES;
       }
       hasBlocked = this.writeLone(group, offset);
@@ -355,7 +355,7 @@ export class Log {
     this.writing.at = 0;
     this.notify();
     this.busy = false;
-    if (!this.failed) this.room.onWritten(bytes, writes);
+    if (!this.failed) this.preallocation.onWritten(bytes, writes);
     if (this.gathering.at > 0) this.schedule();
     else this.wakeIdle();
   }

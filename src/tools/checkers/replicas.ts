@@ -1,7 +1,7 @@
 import type { BucketId, Ordinal } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import type { View } from '../../core/view/view.js';
-import { type CausalRecord, causalHalf, fromStored } from '../../core/protocol/causal-record.js';
+import { type CausalRecord, causalStore, fromStored } from '../../core/protocol/causal-record.js';
 import { plainKey } from '../../core/view/namespace.js';
 import { toText, type Violation } from './history.js';
 
@@ -43,7 +43,7 @@ export function checkCausalReplicas(view: View, recordsOf: RecordsOf): Violation
   return Array.from(view.rows.entries()).flatMap(([bucket, { replicas }]): Violation[] => {
     const [first, ...others] = replicas.map((server) => ({
       server,
-      held: alive(recordsOf(server, causalHalf(bucket)))
+      held: alive(recordsOf(server, causalStore(bucket)))
         .map(tell)
         .join(' '),
     }));
@@ -63,7 +63,7 @@ export function checkCausalReplicas(view: View, recordsOf: RecordsOf): Violation
 export function checkTombstones(view: View, recordsOf: RecordsOf): Violation[] {
   return Array.from(view.rows.entries()).flatMap(([bucket, { replicas }]): Violation[] =>
     replicas.flatMap((server) =>
-      recordsOf(server, causalHalf(bucket))
+      recordsOf(server, causalStore(bucket))
         .map(fromStored)
         .filter(({ value }) => value === null)
         .map(({ key, clock }) => {
@@ -82,7 +82,7 @@ export function causalRest(
 ): Map<string, { clock: number; value: string | null }> {
   const rest = new Map<string, { clock: number; value: string | null }>();
   for (const [bucket, { replicas }] of view.rows.entries()) {
-    for (const stored of recordsOf(replicas[0] ?? 0, causalHalf(bucket))) {
+    for (const stored of recordsOf(replicas[0] ?? 0, causalStore(bucket))) {
       const { key, clock, value } = fromStored(stored);
       rest.set(plainKey(key), { clock, value: toText(value) });
     }

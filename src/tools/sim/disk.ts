@@ -36,7 +36,7 @@ export class Disk {
   keptRecords = 0;
   /** Keeps the log complete, as a real one is for a long time. */
   retains = false;
-  /** True if there is no room for more data. */
+  /** True if there is no space for more data. */
   isFull = false;
   /** Number of starts that the disk has recorded. An old copy has a lower one. */
   incarnation = 0;

@@ -63,7 +63,7 @@ import {
   Values,
   work,
 } from './clients/workload.js';
-import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
+import { causalStore, isLost } from '../../core/protocol/causal-record.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
@@ -653,10 +653,10 @@ class Run {
     });
     for (const bucket of world.damaged) {
       const hosts = world.view.rows[bucket]!.replicas.flatMap((one) => world.host(one) ?? []);
-      for (const half of [bucket, causalHalf(bucket)]) {
-        for (const { key } of hosts[0]?.disk.store.records(half) ?? []) {
+      for (const storeId of [bucket, causalStore(bucket)]) {
+        for (const { key } of hosts[0]?.disk.store.records(storeId) ?? []) {
           const hasNone = hosts.every(({ disk: { store } }) => {
-            return store.isDamaged(half, key) || store.get(half, key)?.version === 0;
+            return store.isDamaged(storeId, key) || store.get(storeId, key)?.version === 0;
           });
           if (hasNone) found.push(`no replica has an intact copy of ${key}`);
         }

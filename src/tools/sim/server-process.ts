@@ -129,7 +129,7 @@ export class ServerProcess implements Outbox {
       now,
       processClock.wallMs() - now,
     );
-    this.noteRoom();
+    this.noteDiskSpace();
     this.input((at) => this.machine.start(at, this.effects));
     this.tickAgain();
     this.checkpointAgain();
@@ -171,9 +171,9 @@ export class ServerProcess implements Outbox {
     this.resume();
   }
 
-  noteRoom(): void {
+  noteDiskSpace(): void {
     const { machine, disk } = this;
-    machine.room.note(machine.self, disk.isFull);
+    machine.diskSpace.note(machine.self, disk.isFull);
   }
 
   /** Changes the wall clock, as soon as the machine is awake. */

@@ -139,7 +139,7 @@ export class Host {
   /** Sets whether the disk is full. */
   fill(isFull: boolean): void {
     this.disk.isFull = isFull;
-    this.process?.noteRoom();
+    this.process?.noteDiskSpace();
   }
 
   /** Sets the wall clock, also for later starts of the server. */

@@ -208,15 +208,15 @@ export class LeaderFinder {
       clock.clear(timer);
       isSilent = prober.isShared && !isAnswered;
       // A view leader that is cut off from its store cannot learn that it was replaced.
-      const isDoubted = isSilent || (known !== null && !canWork(known));
-      const isRound = isDoubted || (prober.isShared && checks % CHECKS_PER_ROUND === 0);
+      const isSuspected = isSilent || (known !== null && !canWork(known));
+      const isRound = isSuspected || (prober.isShared && checks % CHECKS_PER_ROUND === 0);
       checks += 1;
       isAnswered = false;
-      if (isRound) prober.candidates.refresh(isDoubted ? RECORDS_MS.searching : RECORDS_MS.calm);
+      if (isRound) prober.candidates.refresh(isSuspected ? RECORDS_MS.searching : RECORDS_MS.calm);
       for (const peer of new Set([own, ...(isRound ? prober.all : [])])) {
-        prober.probe(peer, isDoubted);
+        prober.probe(peer, isSuspected);
       }
-      timer = clock.setTimeout(check, isDoubted ? this.roundMs() : this.options.checkMs).unref();
+      timer = clock.setTimeout(check, isSuspected ? this.roundMs() : this.options.checkMs).unref();
     };
     const hurry = (): void => {
       if (!prober.listeners.has(look)) return;

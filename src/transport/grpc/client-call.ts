@@ -13,7 +13,7 @@ import { demoteRecord } from '../names.js';
 import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
 import { ACCEPTED_FIELD, STATUS } from './call-error.js';
-import { frameFor, withRoom } from './frame-for.js';
+import { frameFor, withHeadroom } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
 import type { Ended } from './method.js';
 import { endIn, requestBlock } from './request-fields.js';
@@ -183,7 +183,7 @@ export class ClientCall extends EventEmitter {
   /** Like `write`, for several messages that leave at once; each has its prefix (`writePrefix`). */
   writeAll(messages: Buffer, written?: OnWritten, headroom = 0): boolean {
     this.pinger.expectLife();
-    return this.stream.write(withRoom(messages, HEAD_BYTES, headroom), written ?? ignore);
+    return this.stream.write(withHeadroom(messages, HEAD_BYTES, headroom), written ?? ignore);
   }
 
   /** Ends the client's side; the server then ends the stream. */

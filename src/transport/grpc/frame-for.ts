@@ -8,7 +8,7 @@ import { PREFIX_BYTES, writePrefix } from './message-reader.js';
  * `headroom`: number of free bytes before the message; if they are enough, nothing is copied.
  */
 export function frameFor(message: Buffer, headroom: number): Buffer {
-  const frame = withRoom(message, HEAD_BYTES + PREFIX_BYTES, headroom);
+  const frame = withHeadroom(message, HEAD_BYTES + PREFIX_BYTES, headroom);
   writePrefix(frame, HEAD_BYTES, message.length);
   return frame;
 }
@@ -27,7 +27,7 @@ export function frameForAll(messages: readonly Buffer[]): Buffer {
 }
 
 /** Returns `bytes` behind `size` free bytes. Copies them only if `headroom` is too small. */
-export function withRoom(bytes: Buffer, size: number, headroom: number): Buffer {
+export function withHeadroom(bytes: Buffer, size: number, headroom: number): Buffer {
   if (headroom >= size) {
     return Buffer.from(bytes.buffer, bytes.byteOffset - size, size + bytes.length);
   }

@@ -194,7 +194,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     const bytes = queuedBytes(queued);
     this.queued!.push(queued);
     this.memory.add(bytes);
-    if (!this.memory.hasRoom(0, true)) this.fail(serviceError(Code.Overloaded, NO_MEMORY));
+    if (!this.memory.hasCapacity(0, true)) this.fail(serviceError(Code.Overloaded, NO_MEMORY));
   }
 
   private dequeue(queued: Queued): void {

@@ -302,7 +302,8 @@ export abstract class Http2Connection implements FrameSink {
   }
 
   private checkClogged(): void {
-    if (this.socket.writableLength > SENDING_BYTES && !this.memory.hasRoom(0)) this.fail(UNREAD);
+    if (this.socket.writableLength > SENDING_BYTES && !this.memory.hasCapacity(0))
+      this.fail(UNREAD);
     const mostBytes = this.memory.isOfStranger
       ? this.socket.writableHighWaterMark
       : this.cloggedBytes;
@@ -337,18 +338,18 @@ export abstract class Http2Connection implements FrameSink {
   }
 
   spend(stream: Stream, wanted: number, least: number, isPaced: boolean): number {
-    const room = Math.min(wanted, stream.sendWindow, this.sendWindow, this.peerFrameBytes);
-    if (room < least || room <= 0) return 0;
+    const allowed = Math.min(wanted, stream.sendWindow, this.sendWindow, this.peerFrameBytes);
+    if (allowed < least || allowed <= 0) return 0;
     if (!isPaced && this.socket.writableLength > SENDING_BYTES) return 0;
-    stream.sendWindow -= room;
-    this.sendWindow -= room;
-    return room;
+    stream.sendWindow -= allowed;
+    this.sendWindow -= allowed;
+    return allowed;
   }
 
   hold(bytes: number): void {
-    const hasRoom = bytes <= 0 || this.memory.hasRoom(bytes);
+    const hasCapacity = bytes <= 0 || this.memory.hasCapacity(bytes);
     this.memory.add(bytes);
-    if (!hasRoom && !this.isOver) this.fail(UNREAD);
+    if (!hasCapacity && !this.isOver) this.fail(UNREAD);
   }
 
   block(stream: Stream): void {

@@ -182,7 +182,7 @@ export class MemoryShare {
    * outcome of all operations under way there would be unknown.
    */
   take(bytes: number, isBegun = false): boolean {
-    if (!this.hasRoom(bytes, isBegun)) {
+    if (!this.hasCapacity(bytes, isBegun)) {
       this.memory.relieve();
       return false;
     }
@@ -199,10 +199,10 @@ export class MemoryShare {
     const isReserved =
       memory.arriving + bytes <= memory.bytes * ARRIVING_PART &&
       account.arriving + bytes <= account.mostBytes * ARRIVING_PART;
-    const hasRoom = isReserved || this.hasRoom(bytes, true);
-    if (hasRoom) this.addArriving(bytes);
+    const hasCapacity = isReserved || this.hasCapacity(bytes, true);
+    if (hasCapacity) this.addArriving(bytes);
     else memory.relieve();
-    return hasRoom;
+    return hasCapacity;
   }
 
   /** Like `add`, for the bytes of `takeArriving`. */
@@ -220,9 +220,9 @@ export class MemoryShare {
 
   /** Takes `bytes` for work that can wait, if half of the memory is left to other requests. */
   takeSpare(bytes: number): boolean {
-    const hasRoom = this.hasSpare(bytes);
-    if (hasRoom) this.add(bytes);
-    return hasRoom;
+    const hasCapacity = this.hasSpare(bytes);
+    if (hasCapacity) this.add(bytes);
+    return hasCapacity;
   }
 
   hasSpare(bytes: number): boolean {
@@ -243,7 +243,7 @@ export class MemoryShare {
     return true;
   }
 
-  hasRoom(bytes: number, isBegun = false): boolean {
+  hasCapacity(bytes: number, isBegun = false): boolean {
     const { account, memory, isPeer } = this;
     const owners = account.used + bytes;
     const factor = isPeer ? PEER_FACTOR : isBegun ? BEGUN_FACTOR : 1;

@@ -23,7 +23,7 @@ export interface StreamOwner {
   /** The peer reset the stream or is gone, so nothing that is written arrives any more. */
   onGone(why: string): void;
   /** Everything that was written has left. */
-  onRoom?(): void;
+  onCapacity?(): void;
   /** Called every few seconds. */
   onTime?(now: number): void;
   /** The server is about to stop: a request without an end of its own should end now. */
@@ -217,7 +217,7 @@ export class Stream {
     connection.unblock(this);
     const { trailers } = this;
     if (trailers === null || this.isEnded) {
-      this.owner?.onRoom?.();
+      this.owner?.onCapacity?.();
       return;
     }
     this.isEnded = true;

@@ -186,10 +186,10 @@ export class ExchangeClient {
       return;
     }
     if (this.isMixed) this.sortQueue();
-    while (this.queue.length > 0 && outflow.room && this.mayAsk) {
+    while (this.queue.length > 0 && outflow.hasCapacity && this.mayAsk) {
       this.writeFrame();
       // Operations of other clients need frames of their own, but leave in the same write.
-      while (this.isMixed && this.queue.length > 0 && this.hasRoom) this.writeFrame();
+      while (this.isMixed && this.queue.length > 0 && this.hasCapacity) this.writeFrame();
       const isLarge = this.out.at >= LARGE_BYTES;
       outflow.writeFrom(this.out);
       // Its answer shows when the frame has arrived.
@@ -224,7 +224,7 @@ export class ExchangeClient {
     this.queue = [...queue.slice(0, sorted), ...byClient(queue.slice(sorted))];
   }
 
-  private get hasRoom(): boolean {
+  private get hasCapacity(): boolean {
     return this.out.at < STREAM_LIMITS.frameBytes && this.mayAsk;
   }
 

@@ -124,7 +124,7 @@ export class ExchangeServer {
     if (isLarge || this.answered >= MANY || (isHalf && isSplit)) this.flush();
     else this.flushSoon();
     if (this.isEnding) this.endWhenAnswered();
-    const isTooMuch = this.framesBytes > 0 && !this.call.memory.hasRoom(0, true);
+    const isTooMuch = this.framesBytes > 0 && !this.call.memory.hasCapacity(0, true);
     if (isTooMuch || this.unread > STREAM_LIMITS.waitingBytes) {
       this.cut(status.RESOURCE_EXHAUSTED, 'the answers on this stream are not read');
     }
@@ -232,7 +232,9 @@ export class ExchangeServer {
   /** Large answers need not wait for earlier frames, because they gain nothing by gathering. */
   private get mayWrite(): boolean {
     const { out, outflow } = this;
-    return outflow.room || (out.at >= LARGE_BYTES && outflow.bytes < STREAM_LIMITS.frameBytes);
+    return (
+      outflow.hasCapacity || (out.at >= LARGE_BYTES && outflow.bytes < STREAM_LIMITS.frameBytes)
+    );
   }
 
   private writeNext(): void {
@@ -272,7 +274,7 @@ export class ExchangeServer {
     const { outstanding, outstandingBytes, pausedBytes } = STREAM_LIMITS;
     // Our own clients stop earlier, because a server that does not read answers no ping either.
     if (this.outstanding >= 2 * outstanding || this.unread > pausedBytes) return true;
-    return this.outstandingBytes > 2 * outstandingBytes || !this.call.memory.hasRoom(0, true);
+    return this.outstandingBytes > 2 * outstandingBytes || !this.call.memory.hasCapacity(0, true);
   }
 
   private cut(code: status, details: string): void {

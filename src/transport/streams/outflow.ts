@@ -24,11 +24,11 @@ export class Outflow {
   constructor(
     private readonly stream: FrameStream,
     /** Called when a frame was written, so there may be room again. */
-    private readonly onRoom: () => void,
+    private readonly onCapacity: () => void,
   ) {}
 
   /** True if another frame may be written now. */
-  get room(): boolean {
+  get hasCapacity(): boolean {
     return this.frames < STREAM_LIMITS.framesInFlight;
   }
 
@@ -57,6 +57,6 @@ export class Outflow {
     this.frames -= 1;
     this.bytes -= frame.length;
     // A broken stream has no room.
-    if (!error) this.onRoom();
+    if (!error) this.onCapacity();
   }
 }

@@ -94,7 +94,7 @@ export class PeerLink {
     }
     this.stream?.pinger.pingWithWrite();
     let start = 0;
-    while (start < gathered.length && outflow.room) {
+    while (start < gathered.length && outflow.hasCapacity) {
       start = this.writeFrame(outflow, start);
     }
     this.gathered = start === gathered.length ? [] : gathered.slice(start);

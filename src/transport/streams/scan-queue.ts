@@ -55,9 +55,9 @@ export class ScanQueue {
     const { operation, id, answers } = waiting;
     const answer = (_: number, result: Result): void => {
       const isSmall = (result.ordered?.changes.length ?? 0) === 0;
-      const hasRoom =
-        this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasRoom(ANSWER_BYTES);
-      if (isSmall || hasRoom || this.isClosed) answers.answer(id, result);
+      const hasCapacity =
+        this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasCapacity(ANSWER_BYTES);
+      if (isSmall || hasCapacity || this.isClosed) answers.answer(id, result);
       else {
         this.waiting.add(waiting);
         this.beginSoon();
@@ -74,7 +74,7 @@ export class ScanQueue {
     this.isBeginning = true;
     for (const first of this.waiting) {
       const isLate = performance.now() - first.sinceMs >= first.operation.timeoutMs;
-      if (!isLate && !this.takeRoom()) break;
+      if (!isLate && !this.takeCapacity()) break;
       this.waiting.delete(first);
       if (isLate) {
         this.sink.onRefused?.(first.operation, Code.Overloaded);
@@ -92,7 +92,7 @@ export class ScanQueue {
     }, LOOK_MS);
   }
 
-  private takeRoom(): boolean {
+  private takeCapacity(): boolean {
     const { memory, underWay } = this;
     if (this.unreadBytes() + (underWay + 1) * ANSWER_BYTES > MOST_BYTES) return false;
     // The first scan has the same right to memory as any other request.

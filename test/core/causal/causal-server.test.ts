@@ -56,12 +56,12 @@ describe('a tombstone', () => {
     const all = Array.from({ length: 1024 }, (_, id) => new CausalBucket(id, 1));
     const host = { view: viewOf(1, rowOf(1, [1]), [1]) } as never;
     const clock = { time: 1, isConfirmed: true };
-    const graves = new Tombstones(host, clock, new Map(all.entries()), null as never);
+    const tombstones = new Tombstones(host, clock, new Map(all.entries()), null as never);
     for (let at = 0; at < 100; at += 1) {
-      graves.onRecords(all[0]!, [recordOf({ key: `${KEY}${at}`.padEnd(4096) })]);
+      tombstones.onRecords(all[0]!, [recordOf({ key: `${KEY}${at}`.padEnd(4096) })]);
     }
     // The share of the bucket is 128 KiB.
-    expect([graves['tombs'].get(0)!.size, graves['crowded'].has(0)]).toEqual([31, true]);
+    expect([tombstones['pending'].get(0)!.size, tombstones['crowded'].has(0)]).toEqual([31, true]);
   });
 
   test('stays until what it has to beat has come (D5)', () => {
@@ -71,13 +71,13 @@ describe('a tombstone', () => {
     const host = {
       view: viewOf(1, rowOf(1, [1, 2]), [1, 2]),
       store,
-      room: new FullDisks({ settings: { chunkBytes: 1 } }),
+      diskSpace: new FullDisks({ settings: { chunkBytes: 1 } }),
       outbox: null as never,
       expect: () => 0,
     };
     const clock = { time: 1, isConfirmed: true };
     let toldIn = 1;
-    const graves = new Tombstones(host, clock, new Map([[5, bucket]]), {
+    const tombstones = new Tombstones(host, clock, new Map([[5, bucket]]), {
       change: (_, change) => bucket.apply(changeOf(change), store, false),
       allKnow: (_, vector) => others.every(({ known }) => covers(known, vector)),
       knownByOthers: () => others.reduce((all, { known }) => joined(all, known), NOTHING_SEEN),
@@ -92,20 +92,20 @@ describe('a tombstone', () => {
       [2, 67],
     ]);
     bucket.apply(changeOf({ records: [tombstone], known }), store, false);
-    graves.onRecords(bucket, [tombstone]);
-    graves.tick();
+    tombstones.onRecords(bucket, [tombstone]);
+    tombstones.tick();
     expect(held()).toBe(true);
     // The other one has seen it by now; what it took before is still on its way.
     others[0]!.known = new Map([
       [1, 77],
       [2, 69],
     ]);
-    graves.tick();
+    tombstones.tick();
     expect(held()).toBe(true);
     const late = { ...tombstone, value: new Uint8Array(1), clock: 80, writer: 2, number: 69 };
     bucket.apply(changeOf({ records: [late], known: new Map([[2, 69]]) }), store, false);
     expect(bucket.get(KEY, store)?.value).toBeNull();
-    graves.tick();
+    tombstones.tick();
     expect(held()).toBe(false);
 
     // No vector will stand for the tombstone of a server that is given up.
@@ -114,11 +114,11 @@ describe('a tombstone', () => {
     host.view = { ...host.view, members };
     const early = recordOf({ clock: 200, writer: 3, number: 5 });
     bucket.apply(changeOf({ records: [early] }), store, false);
-    graves.onRecords(bucket, [early]);
-    graves.tick();
+    tombstones.onRecords(bucket, [early]);
+    tombstones.tick();
     expect(held()).toBe(true);
     toldIn = 2;
-    graves.tick();
+    tombstones.tick();
     expect(held()).toBe(false);
   });
 });

@@ -11,7 +11,7 @@ import * as fc from '../../support/properties.js';
 import { MapStore, recover } from '../cluster.js';
 import { rowOf } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
-import { causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { causalStore } from '../../../src/core/protocol/causal-record.js';
 import { metaOf } from '../../../src/core/causal/bucket.js';
 
 const KEY = keyIn(1, 'k');
@@ -45,7 +45,7 @@ test('a record that one disk has lost comes back from the other replica', () => 
   carts.cluster.pass(1000);
   expect(carts.held('k')).toEqual(['v', 'v']);
   const { store } = carts.cluster.node(2);
-  expect(store.buckets.get(causalHalf(0))?.delete(keyIn(1, 'k'))).toBe(true);
+  expect(store.buckets.get(causalStore(0))?.delete(keyIn(1, 'k'))).toBe(true);
   // Something makes the replicas compare what they hold, such as a restart or a cut link.
   carts.cut(2);
   const other = new Session(carts, 'two');
@@ -65,14 +65,14 @@ test('a server starts although a record is damaged that its log removes', () => 
   // Its tombstone goes, once both have it.
   carts.cluster.pass(5000);
   const { log, store } = carts.cluster.node(2);
-  expect(store.buckets.get(causalHalf(0))?.has(KEY)).toBe(false);
+  expect(store.buckets.get(causalStore(0))?.has(KEY)).toBe(false);
   const removal = log.findIndex((one) => one.type === 'causal' && one.change.gone.length > 0);
   expect(removal).toBeGreaterThan(0);
   // A checkpoint came before the removal. The tombstone in it rots.
   const disk = new MapStore();
   const before = recover(log.slice(0, removal), disk, { self: 2 });
   const metas = new Map([
-    [causalHalf(0), metaOf(before.causal.buckets.get(0)!.meta(0, before.causal.clock))],
+    [causalStore(0), metaOf(before.causal.buckets.get(0)!.meta(0, before.causal.clock))],
   ]);
   disk.damaged.add(KEY);
   const { view } = before;
@@ -182,7 +182,7 @@ test('a record without an intact copy fails by its name, and a write heals it', 
   expect(detail).toMatch('key "k" of namespace carts is damaged');
   expect(carts.held('other')).toEqual(['v', 'v', 'v']);
   const reported = () => cluster.node(1).toLeaderMessages.findLast((one) => 'damaged' in one);
-  expect(reported()).toMatchObject({ damaged: [causalHalf(0)] });
+  expect(reported()).toMatchObject({ damaged: [causalStore(0)] });
   new Session(carts, 'two').set(1, 'k', 'new');
   cluster.pass(10_000);
   expect(carts.held('k')).toEqual(['new', 'new', 'new']);
@@ -296,7 +296,7 @@ test('a server that leaves keeps its records until the others have what they los
   for (const server of [1, 2]) cluster.node(server).store.damaged.add(KEY);
   cluster.adopt({ ...cluster.node(1).machine.view, ...tableOf([rowOf(9, [1, 2])]), epoch: 9 });
   cluster.pass(10_000);
-  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
+  expect(cluster.node(3).store.counts(causalStore(0)).records).toBe(0);
   expect(carts.held('k')).toEqual(['v', 'v', 'v']);
 });
 
@@ -319,7 +319,7 @@ test('a server that has left repairs a lost record, but not with an earlier writ
   expect(cluster.node(3).machine.release.keptForDamage).toHaveLength(1);
   session.set(1, 'k', 'again');
   cluster.pass(10_000);
-  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
+  expect(cluster.node(3).store.counts(causalStore(0)).records).toBe(0);
 });
 
 test('a server that has left repairs a record that was lost before a restart (M2)', () => {
@@ -334,19 +334,19 @@ test('a server that has left repairs a record that was lost before a restart (M2
   for (const server of [1, 2]) {
     const { store, machine } = cluster.node(server);
     store.damaged.add(KEY);
-    machine.noteDamage(new DamagedBucket(causalHalf(0), 'damaged', KEY));
+    machine.noteDamage(new DamagedBucket(causalStore(0), 'damaged', KEY));
   }
   cluster.pass(3000);
   for (const server of [1, 2]) {
-    const lost = cluster.node(server).store.get(causalHalf(0), KEY)!;
+    const lost = cluster.node(server).store.get(causalStore(0), KEY)!;
     cluster.restart(server, 2);
     // The replay of the whole log has written the record again.
-    cluster.node(server).store.put(causalHalf(0), lost);
+    cluster.node(server).store.put(causalStore(0), lost);
   }
   cluster.lost = () => false;
   cluster.register();
   cluster.pass(20_000);
-  expect(cluster.node(3).store.counts(causalHalf(0)).records).toBe(0);
+  expect(cluster.node(3).store.counts(causalStore(0)).records).toBe(0);
   expect(session.get(1, 'k')).toBe('v');
 });
 
@@ -355,9 +355,9 @@ test('a bucket of which rows have vanished is counted again after its repair', (
   new Session(carts, 'one').set(1, 'k', 'v');
   const node = carts.cluster.node(2);
   const digest = jest.spyOn(node as Outbox, 'digest');
-  node.machine.noteDamage(new DamagedBucket(causalHalf(0), 'a row has vanished'));
+  node.machine.noteDamage(new DamagedBucket(causalStore(0), 'a row has vanished'));
   carts.cluster.pass(3000);
-  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalHalf(0)], { recounts: true });
+  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalStore(0)], { recounts: true });
 });
 
 /** All servers have the value 'old', and then server 3 is away. */
@@ -483,10 +483,10 @@ test('a holder with all writes repairs a record whose checksum is destroyed, dur
   // The disk has the damaged record of the checkpoint, and the log has the repair.
   const disk = new MapStore();
   disk.damaged.add(KEY);
-  const metas = new Map([[causalHalf(0), metaOf(bucket.meta(0, 2 ** 51))]]);
+  const metas = new Map([[causalStore(0), metaOf(bucket.meta(0, 2 ** 51))]]);
   const { view } = cluster.node(1).machine;
   recover(cluster.node(1).log.slice(logged), disk, { self: 1, metas, view });
-  expect(disk.get(causalHalf(0), KEY)).toEqual(store.get(causalHalf(0), KEY));
+  expect(disk.get(causalStore(0), KEY)).toEqual(store.get(causalStore(0), KEY));
   carts.heal();
   expect(outcomes(carts)).toEqual(['new', 'new', 'new']);
 });
@@ -514,7 +514,7 @@ test('after any cuts, writes and damage, all holders have the last write or all 
         new Session(carts, 'r').ask(server, 'k');
         last = kind === 'set' ? `${at}` : null;
         expect(session.send(server, session.write('k', last))?.code).toBe(Code.Ok);
-      } else if (kind === 'rot' && store.buckets.get(causalHalf(0))?.has(KEY) === true) {
+      } else if (kind === 'rot' && store.buckets.get(causalStore(0))?.has(KEY) === true) {
         hurt.add(server);
         store.damaged.add(KEY);
         if (!keepsChecksum) jest.spyOn(store, 'fingerprint').mockReturnValueOnce(0);

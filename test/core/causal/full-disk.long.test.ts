@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
-import { recordWireBytes, causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { recordWireBytes, causalStore } from '../../../src/core/protocol/causal-record.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { Carts, Session, viewOfCarts, withDown } from './carts.js';
@@ -22,16 +22,16 @@ const NEW = keysOf('new', 120);
 const OLD = keysOf('old', 20);
 
 function storedBytes({ cluster }: Carts, server: number): number {
-  const records = cluster.node(server).store.buckets.get(causalHalf(0))?.values() ?? [];
+  const records = cluster.node(server).store.buckets.get(causalStore(0))?.values() ?? [];
   return Array.from(records).reduce((sum, { value }) => sum + value.length, 0);
 }
 
 function storedKeys({ cluster }: Carts, server: number): string[] {
-  return Array.from(cluster.node(server).store.buckets.get(causalHalf(0))?.keys() ?? []);
+  return Array.from(cluster.node(server).store.buckets.get(causalStore(0))?.keys() ?? []);
 }
 
 function fill({ cluster }: Carts, server: number, isFull = true): void {
-  cluster.node(server).machine.room.note(server, isFull);
+  cluster.node(server).machine.diskSpace.note(server, isFull);
 }
 
 /** Server 3 has the old keys, has missed the new ones, and returns with a full disk. */
@@ -281,8 +281,8 @@ test.each(['is damaged', 'has vanished'])('a full holder repairs a value that %s
     store.damaged.add(keyIn(1, name));
     new Session(carts, 'reader').ask(3, name);
   } else {
-    store.remove(causalHalf(0), keyIn(1, name));
-    machine.noteDamage(new DamagedBucket(causalHalf(0), 'a row has vanished'));
+    store.remove(causalStore(0), keyIn(1, name));
+    machine.noteDamage(new DamagedBucket(causalStore(0), 'a row has vanished'));
   }
   carts.cluster.pass(8000);
   expect(storedBytes(carts, 3)).toBe(before);

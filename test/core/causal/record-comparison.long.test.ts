@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
-import { causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { causalStore } from '../../../src/core/protocol/causal-record.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
@@ -170,6 +170,6 @@ test('a comparison ends however long the other server reads, which reads heads o
     for (const finish of reads.splice(0)) finish();
     cluster.settle();
   }
-  expect(cluster.node(2).store.counts(causalHalf(0)).records).toBe(1);
+  expect(cluster.node(2).store.counts(causalStore(0)).records).toBe(1);
   expect([rounds.size, answers]).toEqual([1, 1]);
 });

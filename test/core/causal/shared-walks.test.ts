@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { SharedWalks } from '../../../src/core/causal/shared-walks.js';
-import { causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { causalStore } from '../../../src/core/protocol/causal-record.js';
 import {
   type Completion,
   DamagedBucket,
@@ -27,7 +27,7 @@ function walked(
 ) {
   const store = new MapStore();
   for (const key of KEYS) {
-    store.put(causalHalf(bucketOf(key, view)), { key, value: new Uint8Array(), version: 1 });
+    store.put(causalStore(bucketOf(key, view)), { key, value: new Uint8Array(), version: 1 });
   }
   const waiting: ((completion: Completion) => void)[] = [];
   const requests: PageRequest[] = [];
@@ -83,7 +83,7 @@ const ALL_BUT_3 = BUCKETS.map((bucket) => (bucket === 3 ? null : keysOf(bucket))
 test.each([undefined, keysOf(3)[0]])(
   'lasting damage at %s ends only the walk of its bucket',
   (key) => {
-    const error = new DamagedBucket(causalHalf(3), 'damaged', key);
+    const error = new DamagedBucket(causalStore(3), 'damaged', key);
     const { found } = walked(
       () => ['', ''],
       ({ buckets }) => (buckets.includes(error.bucket) ? error : null),
@@ -97,8 +97,8 @@ test('one pass finds all damaged records of a bucket, if each is replaced', () =
   const { found } = walked(
     () => ['', ''],
     ({ buckets }) => {
-      const key = buckets.includes(causalHalf(3)) ? left.shift() : undefined;
-      return key === undefined ? null : new DamagedBucket(causalHalf(3), 'damaged', key);
+      const key = buckets.includes(causalStore(3)) ? left.shift() : undefined;
+      return key === undefined ? null : new DamagedBucket(causalStore(3), 'damaged', key);
     },
   );
   expect([found, left]).toEqual([ALL_BUT_3, []]);

@@ -80,11 +80,11 @@ test.each([
 ])('a server that is %s and down gets no messages, and its disk is forgotten (M1)', (_, left) => {
   const carts = new Carts(THREE, [4], viewWith(8, 1, FOUR));
   const { cluster } = carts;
-  const { room } = cluster.node(1).machine;
+  const { diskSpace } = cluster.node(1).machine;
   carts.cut(4);
   writeMany(carts);
   cluster.pass(3000);
-  room.note(4, true);
+  diskSpace.note(4, true);
   const view = withDown(viewWith(8, 2), 4);
   const members = new Map(view.members).set(4, { ...view.members.get(4)!, ...left });
   cluster.adopt({ ...view, members }, THREE);
@@ -97,7 +97,7 @@ test.each([
   };
   cluster.pass(15_000);
   expect([...types]).toEqual([]);
-  expect(room.isAnyFull).toBe(false);
+  expect(diskSpace.isAnyFull).toBe(false);
 });
 
 test('a new epoch compares no records, and earlier marks still count', () => {

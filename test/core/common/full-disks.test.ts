@@ -13,7 +13,7 @@ const ALL = [1, 2, 3];
 
 function fill(cluster: Cluster, server: number, isFull = true): void {
   const { machine } = cluster.node(server);
-  machine.room.note(server, isFull);
+  machine.diskSpace.note(server, isFull);
   cluster.pass(1000);
 }
 

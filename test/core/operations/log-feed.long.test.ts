@@ -2,7 +2,7 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { afterDoubt, Operation, type Result } from '../../../src/core/common/operation.js';
+import { afterUncertainty, Operation, type Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import type { Follow } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
@@ -274,7 +274,7 @@ describe('previous values', () => {
     const keys = KEYS.filter((key) => bucketOf(key, node.machine.view) >= 2 - logs);
     for (const key of keys) cluster.run(1, named(cluster.set(key, LARGE)));
     const setr = named(cluster.setr(keys.map((key) => write(key))));
-    expect(afterDoubt(setr, cluster.run(1, setr)!).code).toBe(Code.TooLarge);
+    expect(afterUncertainty(setr, cluster.run(1, setr)!).code).toBe(Code.TooLarge);
     for (const key of keys) cluster.run(1, named(cluster.delete(key)));
     expect(cluster.run(1, setr)?.code).toBe(Code.Conflict);
   });

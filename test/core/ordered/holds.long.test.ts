@@ -46,7 +46,7 @@ test('a new primary waits for renewals as long as a hold lasts, however late it 
 
 test.each([1, 3])('a hold gives way before the disk of server %d is full', (server) => {
   const cluster = held();
-  cluster.node(server).machine.room.note(server, false, true);
+  cluster.node(server).machine.diskSpace.note(server, false, true);
   cluster.pass(1000);
   expect(stateOf(cluster).historyBytes).toBeLessThanOrEqual(HISTORY.bytes);
   expect([write(cluster), renew(cluster)]).toEqual([Code.Ok, Code.Compacted]);
@@ -63,7 +63,7 @@ test('a reader that renews its hold for ever keeps a bounded history', () => {
 
 test('a hold within the size of the history outlasts a compaction while space is short', () => {
   const cluster = ordered(HISTORY);
-  cluster.node(1).machine.room.note(1, false, true);
+  cluster.node(1).machine.diskSpace.note(1, false, true);
   write(cluster);
   renew(cluster);
   write(cluster);

@@ -253,7 +253,7 @@ test('a compaction leaves only the deleted names, even before the sweep, and the
   expect([Row.deleted, Row.part, Row.value, 'k'].map((start) => rowsIn(cluster, start))).toEqual([
     0, 0, 0, 1,
   ]);
-  expect(stateOf(cluster).sweep).toBeNull();
+  expect(stateOf(cluster).rangeTombstone).toBeNull();
 });
 
 test('a watch at the compacted revision names exactly the keys that existed before (W1)', () => {
@@ -274,12 +274,12 @@ test('a watch at the compacted revision names exactly the keys that existed befo
 
 test('a large delete on a full disk gives up the history, and stops copying values', () => {
   const cluster = filled(15_000, 'v'.repeat(1000));
-  cluster.node(3).machine.room.note(3, true);
+  cluster.node(3).machine.diskSpace.note(3, true);
   cluster.pass(1200);
   const logged = entriesIn(cluster.node(1).log).length;
   const { revision } = settled(cluster, asked(transaction([removal()])))!.ordered!;
   cluster.pass(2000);
-  expect(stateOf(cluster)).toMatchObject({ sweep: null, compacted: revision });
+  expect(stateOf(cluster)).toMatchObject({ rangeTombstone: null, compacted: revision });
   cluster.pass(1200);
   expect([Row.deleted, Row.part, Row.value, 'k'].map((start) => rowsIn(cluster, start))).toEqual([
     0, 0, 0, 0,
@@ -294,18 +294,18 @@ test('a large delete on a full disk gives up the history, and stops copying valu
 
 test('a large delete of small keys on a full disk keeps the history', () => {
   const cluster = filled(20_000);
-  cluster.node(3).machine.room.note(3, true);
+  cluster.node(3).machine.diskSpace.note(3, true);
   cluster.pass(1200);
   settled(cluster, asked(transaction([removal()])));
   cluster.pass(2000);
-  expect(stateOf(cluster)).toMatchObject({ sweep: null, compacted: 0 });
+  expect(stateOf(cluster)).toMatchObject({ rangeTombstone: null, compacted: 0 });
 });
 
 test('deletes on a full disk keep the history while it grows little, and then displace it', () => {
   const cluster = ordered();
   const value = 'v'.repeat(1024 * 1024);
   for (let at = 0; at < 12; at += 1) settled(cluster, asked(transaction([put(nameOf(at), value)])));
-  cluster.node(3).machine.room.note(3, true);
+  cluster.node(3).machine.diskSpace.note(3, true);
   cluster.pass(1200);
   const remove = (from: number, to: number): number => {
     for (let at = from; at < to; at += 1) {

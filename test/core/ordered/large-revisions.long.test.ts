@@ -213,7 +213,7 @@ test('a large lease expires in one revision, and a small one does not wait for i
   cluster.pass(2000);
   const result = settled(cluster, asked(read()));
   expect([keysOf(result), result?.ordered?.revision]).toEqual([OTHERS, 5]);
-  expect(stateOf(cluster).sweep).toMatchObject({ isExpiry: true, ranges: [{ lease: 7 }] });
+  expect(stateOf(cluster).rangeTombstone).toMatchObject({ isExpiry: true, ranges: [{ lease: 7 }] });
 });
 
 test('a read with a hold passes a compaction only if it has begun before', () => {

@@ -171,7 +171,10 @@ async function outcomeOf(stock: Stock, name: RequestName): Promise<Code | undefi
   settled(cluster, asked({ type: 'compact', revision: small!.ordered!.revision }));
   // An answer in pages holds its history.
   cluster.pass(1500 + (name in ETCD_REQUESTS ? 2 * HOLD_MS : 0));
-  expect(stateOf(cluster)).toMatchObject({ sweep: null, trimmed: small!.ordered!.revision });
+  expect(stateOf(cluster)).toMatchObject({
+    rangeTombstone: null,
+    trimmed: small!.ordered!.revision,
+  });
   const runs = cluster.node(1).log.flatMap((one) => (one.type === 'entries' ? [one.run] : []));
   const largest = Math.max(...runs.map((run) => encodedRun(run).length));
   expect(largest).toBeLessThan(MESSAGE_BYTES - STREAM_LIMITS.frameBytes);

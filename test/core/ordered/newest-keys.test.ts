@@ -12,7 +12,7 @@ import type { NamedRow } from '../../../src/core/ordered/range-reader.js';
 import { rowOf } from './namespace.js';
 import { sweep } from '../../support/suite.js';
 
-const stateOf = () => ({ sweep: null });
+const stateOf = () => ({ rangeTombstone: null });
 
 function versionOf(key: string, modified: number, isDeleted = false): KeyVersion {
   const value = isDeleted ? null : Uint8Array.of(modified % 256);

@@ -41,7 +41,7 @@ function reader(): { reader: RangeReader; fetched: number[] } {
     areLost: () => true,
     noteDamage: () => 'lost' as const,
   };
-  const rows = { stateOf: () => ({ deleted: 0, sweep: null }) };
+  const rows = { stateOf: () => ({ deleted: 0, rangeTombstone: null }) };
   return {
     reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),
     fetched,

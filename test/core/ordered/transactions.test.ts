@@ -87,7 +87,7 @@ test('the history has no bytes left when all former versions are removed', () =>
 test('a full disk takes deletes, and no values', () => {
   const cluster = ordered();
   cluster.run(1, asked(transaction([put('a', '1')])));
-  cluster.node(1).machine.room.note(1, true);
+  cluster.node(1).machine.diskSpace.note(1, true);
   expect(cluster.run(1, asked(transaction([put('b', '1')])))?.code).toBe(Code.DiskFull);
   const grant = asked({ type: 'grant', lease: 7, ttlMs: 5000 });
   expect(cluster.run(1, grant)?.code).toBe(Code.DiskFull);

@@ -91,7 +91,7 @@ describe('a server is ready', () => {
 
   test('also with a full disk: reads and deletes continue', () => {
     const cluster = begin();
-    cluster.node(1).machine.room.note(1, true);
+    cluster.node(1).machine.diskSpace.note(1, true);
     expect(limits(cluster)[0]).toMatch(/take only deletes: the disk of server 1 is nearly full/);
     expect(unserved(cluster)[0]).toEqual({ ...NONE, disk_full: 1 });
   });
@@ -105,8 +105,15 @@ describe('the next server may stop when all are ready (M3):', () => {
   /** Returns the obstacle of a server with compared logs, after it has had these views. */
   function obstacleAfter(self: number, ...views: View[]): string | undefined {
     const { machine } = begin().node(1);
-    const { running, lease, room } = machine;
-    const facts = { self, running, lease, room, held: () => machine.held(), isRepairing: false };
+    const { running, lease, diskSpace } = machine;
+    const facts = {
+      self,
+      running,
+      lease,
+      diskSpace,
+      held: () => machine.held(),
+      isRepairing: false,
+    };
     const gate = new StartGate();
     return views.map((view) => gate.obstacle({ ...facts, view })).at(-1);
   }

@@ -312,8 +312,8 @@ describe('after a loss that was accepted (D6)', () => {
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.adopt(viewOf(1, heldBy(1, [WHOLE], [1, 2]), ALL));
     cluster.pass(1000);
-    const anew = heldBy(4, HALVES, [3], [3]).map((row) => ({ ...row, founded: 4, floor: 1 }));
-    cluster.adopt(viewOf(4, anew, ALL), [3]);
+    const refounded = heldBy(4, HALVES, [3], [3]).map((row) => ({ ...row, founded: 4, floor: 1 }));
+    cluster.adopt(viewOf(4, refounded, ALL), [3]);
     cluster.pass(2000);
     expect(cluster.run(3, cluster.set('a', 'b'))?.code).toBe(Code.Ok);
   });
@@ -363,10 +363,10 @@ describe('after a loss that was accepted (D6)', () => {
     divide(cluster);
     // One of the two began anew, from the copies of the same servers.
     const [first, second] = HALVES as [LogRow, LogRow];
-    const anew = { ...second, epoch: 4, founded: 4 };
-    cluster.adopt(viewOf(4, [first, anew], ALL));
+    const refounded = { ...second, epoch: 4, founded: 4 };
+    cluster.adopt(viewOf(4, [first, refounded], ALL));
     cluster.pass(1000);
-    regroup(cluster, 5, [first, anew], [{ ...AGAIN, founded: 4 }]);
+    regroup(cluster, 5, [first, refounded], [{ ...AGAIN, founded: 4 }]);
     expect(valuesAt(cluster, 1)).toEqual(KEYS);
   });
 });

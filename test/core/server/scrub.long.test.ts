@@ -12,7 +12,7 @@ import {
   type View,
 } from '../../../src/core/view/view.js';
 import type { BucketId } from '../../../src/core/common/ids.js';
-import { isCausalHalf } from '../../../src/core/protocol/causal-record.js';
+import { isCausalStore } from '../../../src/core/protocol/causal-record.js';
 import type { RecordCounts } from '../../../src/core/protocol/outbox.js';
 import { Cluster, text } from '../cluster.js';
 import { LOG, rowOf, viewOf } from '../views.js';
@@ -125,7 +125,7 @@ function checked(size: RecordCounts, change = (view: View) => view, incarnation 
   cluster.adopt(change({ ...view, members, epoch: 2 }));
   const node = cluster.node(1);
   const digested: Group[] = [];
-  node.store.counts = (bucket) => (isCausalHalf(bucket) ? { records: 0, bytes: 0 } : size);
+  node.store.counts = (bucket) => (isCausalStore(bucket) ? { records: 0, bytes: 0 } : size);
   const digest = node.digest.bind(node);
   node.digest = (token, group) => {
     digested.push(group);

@@ -262,7 +262,7 @@ describe.each(Object.keys(RESOURCES) as ResourceName[])('the resource %s', (name
 
 test('without certificates the clients may use a whole bound', () => {
   const shares = Shares.of('votes', { votes: 128 });
-  while (shares.hasRoom('')) shares.add('', 1);
+  while (shares.hasCapacity('')) shares.add('', 1);
   expect(shares.heldBy('')).toBe(128);
   expect(shares.nearlyFull()).toEqual([{ resource: RESOURCES.votes.name, user: '', percent: 100 }]);
 });

@@ -79,9 +79,13 @@ describe('a log whose buckets are to part', () => {
     expect(isEnding(harness)).toBe(false);
     expect(harness.logs()).toHaveLength(4);
     // The new logs begin where the former one was.
-    for (const { log, replicas, founded: anew, floor } of harness.logs()) {
+    for (const { log, replicas, founded: refounded, floor } of harness.logs()) {
       expect(log).toBeGreaterThan(before!.log);
-      expect({ replicas, anew, floor }).toEqual({ replicas: before!.replicas, anew: 0, floor: 2 });
+      expect({ replicas, refounded, floor }).toEqual({
+        replicas: before!.replicas,
+        refounded: 0,
+        floor: 2,
+      });
     }
     harness.finish();
     expect(harness.view.change).toMatchObject({ phase: ChangePhase.Done, replicasMoved: 24 });

@@ -64,9 +64,9 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     expect(harness.view).toBe(before);
     expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0, older });
     harness.pass(50);
-    for (const { replicas, epoch, founded: anew, floor } of harness.view.rows) {
+    for (const { replicas, epoch, founded: refounded, floor } of harness.view.rows) {
       expect(replicas).toEqual([2]);
-      expect(anew).toBe(epoch);
+      expect(refounded).toBe(epoch);
       // Writes wait for a second copy, as before (D2).
       expect(floor).toBe(2);
     }

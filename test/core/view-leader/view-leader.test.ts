@@ -246,7 +246,7 @@ describe('removing a server', () => {
     expect(harness.state(2)).toBe(MemberState.Replaced);
     const { rows } = harness.view;
     expect(rows.some(({ replicas, target }) => [...replicas, ...target].includes(2))).toBe(false);
-    expect(rows.every(({ founded: anew }) => anew === 0)).toBe(true);
+    expect(rows.every(({ founded: refounded }) => refounded === 0)).toBe(true);
   });
 
   test('with the only copy of a bucket needs the loss to be accepted; then it begins again (D6)', () => {
@@ -267,9 +267,9 @@ describe('removing a server', () => {
     const removed = harness.operator.remove('id 2', true);
     expect(removed).toMatchObject({ ok: true, buckets: 32, lost: 32 });
     harness.pass(50);
-    for (const { replicas, epoch, founded: anew } of harness.view.rows) {
+    for (const { replicas, epoch, founded: refounded } of harness.view.rows) {
       expect(replicas).toEqual([1]);
-      expect(anew).toBe(epoch);
+      expect(refounded).toBe(epoch);
     }
   });
 });

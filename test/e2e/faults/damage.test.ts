@@ -13,7 +13,7 @@ import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
 import { blockRow, Row } from '../../../src/core/ordered/rows.js';
-import { causalHalf } from '../../../src/core/protocol/causal-record.js';
+import { causalStore } from '../../../src/core/protocol/causal-record.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import {
   countsKey,
@@ -316,8 +316,8 @@ test('a backup lacks only the damaged records of the only copy, and names them',
     await rows.put(rowOf(rows, hurt), Buffer.from('damaged'));
     await rows.put(rowOf(rows, keyIn(small.number, hurt), buckets[1]), Buffer.from('damaged'));
     await rows.put(rowOf(rows, keyIn(small.number, Row.state), buckets[1]), Buffer.from('damaged'));
-    const half = causalHalf(buckets[3]!);
-    await rows.put(rowOf(rows, keyIn(causal.number, hurt), half), Buffer.from('damaged'));
+    const storeId = causalStore(buckets[3]!);
+    await rows.put(rowOf(rows, keyIn(causal.number, hurt), storeId), Buffer.from('damaged'));
   });
   flipBitIn(server.directory, large);
   server.spawn(['--listen', listen]);

@@ -191,7 +191,7 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
   }),
   fc.record({
     type: fc.constant('unread' as const),
-    halves: fc.array(small),
+    storeIds: fc.array(small),
     due: fc.constantFrom('pass', 'backfill', 'none'),
   }),
   fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),

@@ -11,18 +11,18 @@ const SEGMENT = 16 * MEBIBYTE;
 const HOUR_MS = 3_600_000;
 
 const files = new MemoryFiles();
-let room: Preallocation;
+let preallocation: Preallocation;
 let segment: Segment;
 
 beforeEach(async () => {
   jest.useFakeTimers({ doNotFake: ['setImmediate', 'nextTick', 'queueMicrotask'] });
   segment = await createSegment(files, 'log', null, await draftSegment(files, 'log', 1, SEGMENT));
-  room = new Preallocation(files, 'log', { segmentBytes: SEGMENT }, segment);
+  preallocation = new Preallocation(files, 'log', { segmentBytes: SEGMENT }, segment);
   files.zeros = 0;
 });
 
 afterEach(async () => {
-  await room.close();
+  await preallocation.close();
   for (const name of await files.list('log')) await files.remove(`log/${name}`);
   jest.useRealTimers();
 });
@@ -30,7 +30,7 @@ afterEach(async () => {
 /** Records of so many bytes were written; time for all that this gives rise to. */
 async function write(bytes: number, each = 200): Promise<void> {
   segment.end += bytes;
-  room.onWritten(bytes, Math.ceil(bytes / each));
+  preallocation.onWritten(bytes, Math.ceil(bytes / each));
   await pass(0);
 }
 
@@ -42,10 +42,10 @@ async function pass(ms: number): Promise<void> {
 describe('the preallocated space ahead of the records', () => {
   test('stays within its limit at rest', async () => {
     const settings = { segmentBytes: SEGMENT, zeroBytes: 5 * MEBIBYTE };
-    room = new Preallocation(files, 'log', settings, segment);
+    preallocation = new Preallocation(files, 'log', settings, segment);
     await write(8 * MEBIBYTE);
     await pass(HOUR_MS);
-    expect((room.touched - segment.end) / MEBIBYTE).toBeCloseTo(5);
+    expect((preallocation.touched - segment.end) / MEBIBYTE).toBeCloseTo(5);
   });
 
   test('is small while they are written, and grows at rest as the log has', async () => {
@@ -54,7 +54,7 @@ describe('the preallocated space ahead of the records', () => {
     await pass(HOUR_MS);
     expect(files.zeros).toBe(5);
     await write(6 * MEBIBYTE);
-    const ahead = (): number => room.touched - segment.end;
+    const ahead = (): number => preallocation.touched - segment.end;
     expect(ahead()).toBeLessThan(6 * MEBIBYTE);
     await pass(HOUR_MS);
     expect(ahead()).toBeGreaterThanOrEqual(6 * MEBIBYTE);
@@ -73,10 +73,10 @@ describe('the preallocated space ahead of the records', () => {
   test('continues in the next segment, which takes it over', async () => {
     await write(14 * MEBIBYTE);
     await pass(HOUR_MS);
-    expect(room.touched).toBe(SEGMENT);
-    await room.take();
-    const next = await room.nextSegment(10);
-    expect(room.touched).toBeGreaterThanOrEqual(12 * MEBIBYTE);
+    expect(preallocation.touched).toBe(SEGMENT);
+    await preallocation.take();
+    const next = await preallocation.nextSegment(10);
+    expect(preallocation.touched).toBeGreaterThanOrEqual(12 * MEBIBYTE);
     expect(await files.list('log')).toEqual(['00000001.log', '00000002.log']);
     expect(next.base).toBe(segment.end);
   });
@@ -85,13 +85,13 @@ describe('the preallocated space ahead of the records', () => {
     await write(14 * MEBIBYTE);
     await pass(HOUR_MS);
     expect(await files.list('log')).toHaveLength(2);
-    await room.close();
+    await preallocation.close();
     expect(await files.list('log')).toEqual(['00000001.log']);
   });
 
   test('is left alone while a group is written there, however long that takes', async () => {
     await write(10 * MEBIBYTE);
-    await room.take();
+    await preallocation.take();
     const { zeros } = files;
     await pass(HOUR_MS);
     expect(files.zeros).toBe(zeros);

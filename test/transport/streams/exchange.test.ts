@@ -92,7 +92,7 @@ describe('a direct stream', () => {
     const out = new ProtobufWriter();
     const sent: Buffer[] = [];
     const sendMore = (): void => {
-      while (sent.length < 100 && outflow.room) {
+      while (sent.length < 100 && outflow.hasCapacity) {
         const message = Buffer.alloc(SIZES[sent.length % SIZES.length]!, sent.length);
         sent.push(message);
         out.reserve(message.length);

@@ -49,7 +49,7 @@ import { justAfter } from '../../records/scan-pages.js';
 
 /** Leases that end in one step, and leases whose keys are read for their end at one time. */
 const ENDED_AT_ONCE = 64;
-/** The end of a lease lists at most this many times `deletedAtOnce` keys: see `Sweep`. */
+/** The end of a lease lists at most this many times `deletedAtOnce` keys: see `RangeTombstone`. */
 const LISTED = 4;
 /** A larger lease looks at this interval whether the sweep of another one has ended, ms. */
 const SWEEP_WAIT_MS = 100;
@@ -152,18 +152,18 @@ export class Leases {
   /** True if the row of the lease may still count keys that a range tombstone has deleted. */
   mayHoldHidden(space: Space, lease: LeaseId, isCommitted: boolean): boolean {
     const { rows } = this.spaces;
-    const { sweep } = rows.stateOf(space, isCommitted);
+    const { rangeTombstone } = rows.stateOf(space, isCommitted);
     const name = leaseRow(lease);
-    if (sweep === null) return false;
+    if (rangeTombstone === null) return false;
     const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
     const { keys, start } = row === null ? ENDED_LEASE : unpackLease(row);
-    const { lease: swept = lease } = sweep.ranges[0]!;
-    return keys > 0 && swept === lease && meets(sweep.ranges, rangeWith(start));
+    const { lease: swept = lease } = rangeTombstone.ranges[0]!;
+    return keys > 0 && swept === lease && meets(rangeTombstone.ranges, rangeWith(start));
   }
 
   /** True while keys of an ended lease are hidden. They would count for a new one with its id. */
   isSwept(space: Space, lease: LeaseId): boolean {
-    return this.spaces.rows.stateOf(space, false).sweep?.ranges[0]!.lease === lease;
+    return this.spaces.rows.stateOf(space, false).rangeTombstone?.ranges[0]!.lease === lease;
   }
 
   /** Creates a lease, unless it exists. */
@@ -193,7 +193,7 @@ export class Leases {
   /** Refuses a new lease, and returns true, if the user has used up its share (R2). */
   refusesNew(request: number, { identity }: Operation): boolean {
     const { leaseTimers: shares } = this.host;
-    if (shares.hasRoom(identity)) return false;
+    if (shares.hasCapacity(identity)) return false;
     this.host.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
     return true;
   }
@@ -561,7 +561,7 @@ export class Leases {
       const table = this.tableOf(space);
       table.timers.revoke(lease, operation);
       this.endNext(space, table);
-      this.host.doubt(request, operation);
+      this.host.markUncertain(request, operation);
       this.awaitEnd(request, operation, space, lease);
     }
   }
@@ -819,7 +819,7 @@ export class Leases {
     else if (keys !== null) {
       if (this.spaces.readSets.isReserved(space, 0, () => keys.map(only))) return false;
       this.finish(space, timers, lease, keys);
-    } else if (row && this.isLarge(row) && rows.stateOf(space, false).sweep !== null) {
+    } else if (row && this.isLarge(row) && rows.stateOf(space, false).rangeTombstone !== null) {
       timers.setAside(lease, this.host.now + SWEEP_WAIT_MS);
     } else if (ending.size < ENDED_AT_ONCE) {
       timers.setAside(lease);
@@ -905,8 +905,8 @@ export class Leases {
   private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): void {
     assert(timers.isOver(lease), 'a large lease ends only when it is revoked or its time is over');
     const { spaces } = this;
-    const { revision, sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null) return;
+    const { revision, rangeTombstone } = spaces.rows.stateOf(space, false);
+    if (rangeTombstone !== null) return;
     // The record of a transaction is logged as a write of one of its keys.
     const first = keys.find((key) => this.isHeld(space, lease, key));
     if (first === undefined) return;

@@ -158,7 +158,7 @@ export class JsonCall implements StreamOwner, CallStream, ByteSource {
   write(frame: Buffer, written?: OnWritten): boolean {
     const { memory, outputs } = this;
     const isSmall = outputs.size + this.sending.size === 0 && frame.length <= WAITING_BYTES;
-    if (!isSmall && !memory.hasRoom(frame.length + OBJECT_BYTES)) {
+    if (!isSmall && !memory.hasCapacity(frame.length + OBJECT_BYTES)) {
       this.abort(
         serviceError(Code.OutcomeUnknown, 'this server has no memory left for the answer'),
       );

@@ -30,7 +30,7 @@ export interface BacklogPart {
 /** Where a backlog is read, and where its memory is counted meanwhile. */
 export interface BacklogSource {
   readonly ask: Ask;
-  readonly memory: Pick<MemoryShare, 'add' | 'hasRoom'>;
+  readonly memory: Pick<MemoryShare, 'add' | 'hasCapacity'>;
 }
 
 interface Entry {
@@ -84,7 +84,11 @@ export class Backlog {
         backlog.epoch = Math.max(backlog.epoch, epoch);
         // A page without events ends the read, so that other watchers get their turn.
         if (ordered.changes.length === 0) break;
-      } while (backlog.upTo < feed.position && backlog.wantsMore && memory.hasRoom(BACKLOG_BYTES));
+      } while (
+        backlog.upTo < feed.position &&
+        backlog.wantsMore &&
+        memory.hasCapacity(BACKLOG_BYTES)
+      );
     } finally {
       memory.add(-backlog.bytes);
     }

@@ -15,7 +15,7 @@ import { type Ask, isRefusal } from './requests.js';
 /** Bytes of the ranges in one request. Watchers of further ranges wait for a later pass. */
 const RANGES_BYTES = 256 * 1024;
 /** One backlog is held at a time, and counts for no user. */
-const UNCOUNTED = { add: (): void => undefined, hasRoom: (): boolean => true };
+const UNCOUNTED = { add: (): void => undefined, hasCapacity: (): boolean => true };
 
 /**
  * Reads the history once for all watchers of a namespace on this server that are behind the feed.

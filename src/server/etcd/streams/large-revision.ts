@@ -164,7 +164,7 @@ export class LargeRevision {
     try {
       for await (const events of this.read(this.askHolding)) {
         const more = encodedBytesOf(events);
-        if (bytes + more > BACKLOG_BYTES || !memory.hasRoom(BACKLOG_BYTES)) return null;
+        if (bytes + more > BACKLOG_BYTES || !memory.hasCapacity(BACKLOG_BYTES)) return null;
         parts.push(encodeEvents(events));
         bytes += more;
         memory.add(more);

@@ -36,7 +36,7 @@ const BROKEN_OFF = ownError(
 export interface ResponseHost {
   readonly settings: EtcdSettings;
   readonly signal: AbortSignal;
-  readonly memory: Pick<MemoryShare, 'add' | 'hasRoom'>;
+  readonly memory: Pick<MemoryShare, 'add' | 'hasCapacity'>;
   readonly quota: Pick<Quota, 'take' | 'waitMs'> | null;
   readonly send: Send<Response>;
   header(revision: Revision): ResponseHeader;
@@ -64,7 +64,7 @@ export class Responses {
   constructor(
     private readonly host: ResponseHost,
     /** Called when `isFull` has become false. */
-    private readonly onRoom: () => void,
+    private readonly onCapacity: () => void,
   ) {}
 
   get isFull(): boolean {
@@ -77,7 +77,7 @@ export class Responses {
     const heldBytes = this.unsentBytes + this.queuedBytes + bytes;
     if (this.isFull && heldBytes > UNSENT_BYTES + extraBytes) return false;
     // Each stream gets a copy, and a connection that exceeds its share of memory is closed.
-    if (!memory.hasRoom(bytes + UNSENT_BYTES)) return false;
+    if (!memory.hasCapacity(bytes + UNSENT_BYTES)) return false;
     return this.queue.length > 0 || (quota?.waitMs ?? 0) === 0;
   }
 
@@ -106,7 +106,7 @@ export class Responses {
   }
 
   /** Resolves when the client has read enough, or the call has ended. */
-  async room(): Promise<void> {
+  async drained(): Promise<void> {
     if (this.isFull) this.flush();
     await this.until(() => !this.isFull);
   }
@@ -184,7 +184,7 @@ export class Responses {
       const wasFull = this.isFull;
       this.unsentBytes -= bytes;
       this.wake();
-      if (wasFull && !this.isFull) this.onRoom();
+      if (wasFull && !this.isFull) this.onCapacity();
     });
   }
 

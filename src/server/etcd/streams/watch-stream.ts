@@ -63,7 +63,7 @@ const DENIED = { cancelReason: REASONS.denied } as const;
 /** What a stream needs of its call. */
 export interface WatchHost extends ResponseHost {
   readonly user: string;
-  readonly memory: Pick<MemoryShare, 'add' | 'hasRoom' | 'takeLasting'>;
+  readonly memory: Pick<MemoryShare, 'add' | 'hasCapacity' | 'takeLasting'>;
   /** Reads with the identity of the user. */
   readonly ask: Ask;
   hold(range: KeyRange, revision: Revision): HistoryHold;
@@ -219,7 +219,7 @@ export class WatchStream implements FollowingStream {
 
   private async carryOut(request: WatchRequest['requestUnion'], number: number): Promise<void> {
     if (number % AT_ONCE === 0) await this.host.turn();
-    await this.responses.room();
+    await this.responses.drained();
     if (this.host.signal.aborted) return;
     if (request?.$case === 'createRequest') await this.create(request.value, number);
     else if (request?.$case === 'cancelRequest') {
@@ -429,7 +429,8 @@ export class WatchStream implements FollowingStream {
   private admits(change: Change): boolean {
     const { memory, signal } = this.host;
     const bytes = memoryOf(change) + LARGE_BYTES;
-    const fits = (): boolean => this.feed.largeWorks === 0 || memory.hasRoom(bytes + LARGE_BYTES);
+    const fits = (): boolean =>
+      this.feed.largeWorks === 0 || memory.hasCapacity(bytes + LARGE_BYTES);
     if (this.lacksMemory) return false;
     if (fits()) {
       this.feed.largeWorks += 1;
@@ -489,7 +490,7 @@ export class WatchStream implements FollowingStream {
     const { revision } = large.change;
     const serve = async (some: Iterable<Watcher>, send: (watcher: Watcher) => unknown) => {
       for (const watcher of some) {
-        await responses.room();
+        await responses.drained();
         this.checkPermissions();
         if (!watcher.isEnded) await send(watcher);
         watchers.delete(watcher);

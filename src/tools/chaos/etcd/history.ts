@@ -48,7 +48,7 @@ const REFUSALS = new Map<string, Code>([
   ['etcdserver: too many requests', Code.Overloaded],
 ]);
 /** Statuses that leave the outcome open. */
-const DOUBTS = new Set([status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED]);
+const UNCERTAIN_CODES = new Set([status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED]);
 
 /** The requests that `RandomRequests` draws. Watches are counted apart. */
 const SENT: Record<OrderedRequest['type'], boolean> = {
@@ -246,7 +246,7 @@ class Clients {
         refusal !== undefined,
         performance.now(),
       );
-      if (refusal === undefined && !DOUBTS.has(code)) {
+      if (refusal === undefined && !UNCERTAIN_CODES.has(code)) {
         history.violated('U1', `${server.name}: ${request.type} failed with ${error}`);
       }
     }

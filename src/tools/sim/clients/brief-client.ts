@@ -16,7 +16,7 @@ export const BRIEF_TTL_MS = 300;
 /** Time after the last fault until every value must have expired, ms. */
 const PATIENCE_MS = 20_000;
 /** An unanswered write takes effect within this time, ms, or never. */
-const DOUBT_MS = 60_000;
+const UNCERTAIN_MS = 60_000;
 
 /** A value that was written and may be present. */
 interface Wrote {
@@ -43,7 +43,7 @@ export class BriefClient {
   /** The last value that is known to have been present; null if there is none. */
   private last: Wrote | null = null;
   /** Unanswered writes, which may take effect at any time. */
-  private doubts: Wrote[] = [];
+  private uncertain: Wrote[] = [];
   /** The last value that was seen to have expired. */
   private over: string | null = null;
   /** True while the client writes nothing, so that the last value can expire. */
@@ -95,7 +95,7 @@ export class BriefClient {
     const value = `${this.id}${this.sequence}`;
     const wrote = { value, ttlMs: ownMs || BRIEF_TTL_MS, begunMs, endedMs: Infinity };
     this.send(OperationKind.Set, value, ownMs, (result) => {
-      if (result === null) this.doubts.push(wrote);
+      if (result === null) this.uncertain.push(wrote);
       else this.last = { ...wrote, endedMs: world.clock.now };
       this.waits = world.isPunctual && result !== null;
       this.next();
@@ -114,14 +114,14 @@ export class BriefClient {
   private judge(value: string | null, begunMs: number): void {
     const { last, world } = this;
     const { now } = world.clock;
-    this.doubts = this.doubts.filter((one) => now - one.begunMs < DOUBT_MS);
+    this.uncertain = this.uncertain.filter((one) => now - one.begunMs < UNCERTAIN_MS);
     if (value === null) {
       this.waits = false;
       if (last === null) return;
       this.over = last.value;
       const earlyMs = last.begunMs + last.ttlMs - world.expiryErrorMs - now;
       // An unanswered write may have replaced it and expired.
-      if (earlyMs > 0 && this.doubts.length === 0) {
+      if (earlyMs > 0 && this.uncertain.length === 0) {
         this.violated(`${last.value} was gone ${earlyMs} ms too early`);
       }
       return;
@@ -133,10 +133,10 @@ export class BriefClient {
         this.violated(`${value} was still there ${lateMs} ms after its end`);
       return;
     }
-    const found = this.doubts.find((one) => one.value === value);
+    const found = this.uncertain.find((one) => one.value === value);
     if (found === undefined) this.violated(`${value} was read, which something replaced`);
     else this.last = found;
-    this.doubts = this.doubts.filter((one) => one !== found);
+    this.uncertain = this.uncertain.filter((one) => one !== found);
   }
 
   private violated(what: string): void {

@@ -1,6 +1,6 @@
 import type { Prng } from '../../checkers/prng.js';
 import type { Key } from '../../../core/common/ids.js';
-import { causalHalf } from '../../../core/protocol/causal-record.js';
+import { causalStore } from '../../../core/protocol/causal-record.js';
 import { CLIENT_FAULTS } from './client-faults.js';
 import { CLOCK_FAULTS, restartPrimary } from './clock-faults.js';
 import { cutPower, DISK_FAULTS, restoreBesideDeposed } from './disk-faults.js';
@@ -241,17 +241,19 @@ export const damageRecord: Injector = (world, random) => {
   const mayLeave = parameters.slowAfterMs === 0 ? 0 : hosts.length - parameters.minInSync;
   const hurt = hosts.flatMap((host) => {
     const { store } = host.disk;
-    const halves = [bucket, causalHalf(bucket)].filter((one) => store.records(one).length > 0);
-    if (halves.length === 0) return [];
-    const half = random.pick(halves);
-    const { key, version } = random.pick(store.records(half));
+    const storeIds = [bucket, causalStore(bucket)].filter((one) => store.records(one).length > 0);
+    if (storeIds.length === 0) return [];
+    const storeId = random.pick(storeIds);
+    const { key, version } = random.pick(store.records(storeId));
     const intact = hosts.filter(({ disk }) => {
       if (disk === host.disk || !target.includes(disk.ordinal)) return false;
-      return !disk.store.isDamaged(half, key) && disk.store.get(half, key)?.version === version;
+      return (
+        !disk.store.isDamaged(storeId, key) && disk.store.get(storeId, key)?.version === version
+      );
     });
     if (version === 0 || intact.length <= Math.max(0, mayLeave)) return [];
     world.damaged.add(bucket);
-    store.damage(half, key);
+    store.damage(storeId, key);
     return `${key} rots on host ${host.node}`;
   });
   return hurt.length === 0 ? null : hurt.join(', ');

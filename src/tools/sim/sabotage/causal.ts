@@ -134,8 +134,8 @@ export const CAUSAL: readonly Sabotage[] = [
     install: () => wrap(CausalGossip.prototype, 'tick', () => undefined),
   },
   {
-    name: 'learner-without-causal-half',
-    breaks: 'D5: a learner is admitted that lacks the causal half, and is never compared',
+    name: 'learner-without-causal-store',
+    breaks: 'D5: a learner is admitted that lacks the causal store, and is never compared',
     causal: CLIENTS,
     install: () =>
       together(

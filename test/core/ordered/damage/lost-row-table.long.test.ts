@@ -71,7 +71,7 @@ const HISTORY: OrderedRequest[] = [
 ];
 const BLOCKS = [2, 3, 11].map(blockRow);
 /** Every request needs these. */
-const STATE = [blockRow(11), Row.state, Row.sweep];
+const STATE = [blockRow(11), Row.state, Row.rangeTombstone];
 
 interface Case {
   readonly name: string;

@@ -490,7 +490,7 @@ export interface DecisionQuery {
 export interface Release {
   /** An epoch with the present target. Only a replica that has adopted it answers. */
   since: number;
-  /** Buckets and their causal halves. */
+  /** Buckets and their causal stores. */
   buckets: number[];
   /** In an answer: buckets that stay, because the sender has lost records in them. */
   damaged: number[];
