@@ -1,3 +1,17 @@
+// Example: servers 1 and 2 hold a bucket. Both have the version vector {1: 40}, so they know the
+// writes of server 1 up to its number 40.
+//
+// 1. A session sets a key on server 1 (`takes`). The write gets number 41, and `change` logs it.
+// 2. `onDurable` puts it into the store, and answers with the context {1: 41}.
+// 3. The session reads the key on server 2. The read waits, because {1: 40} lacks the write.
+// 4. At its `flush`, server 1 pushes its writes after 40. On server 2, `onPush` stores them and
+//    raises the vector to {1: 41}, which answers the read. Server 2 acknowledges with that vector.
+//    If server 1 no longer remembers which keys it wrote, the two compare their records instead.
+// 5. A view gives the place of server 1 to server 3. `rearrange` notes server 1 as a former holder,
+//    because it may have writes that no holder has. Its last push ends that. When all holders know
+//    what it knows, and have released its copy, `leave` drops the bucket there.
+
+import { assert } from '../common/assert.js';
 import { AntiEntropy } from './anti-entropy.js';
 import { CausalBucket, latest, metaOf } from './bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
@@ -529,6 +543,32 @@ export class CausalServer {
       if (!bucket.dirty) continue;
       bucket.dirty = false;
       metas.set(causalStore(bucket.id), metaOf(bucket.meta(number, clock)));
+    }
+  }
+
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    const { view, self } = this.host;
+    for (const row of hasCausal(view) ? view.logs.values() : []) {
+      const hasAll = !holdersOf(row).has(self) || row.buckets.every((id) => this.buckets.has(id));
+      assert(hasAll, 'a holder has the state of each of its causal buckets');
+    }
+    for (const id of this.dropping) {
+      assert(this.buckets.has(id), 'a causal bucket is forgotten only after its records');
+    }
+    for (const bucket of this.buckets.values()) {
+      for (const { number } of bucket.taken) {
+        assert(number > this.writes.durable, 'a durable causal write is in the store');
+        assert(number <= this.writes.number, 'the next causal write gets an unused number');
+      }
+      const row = view.rows[bucket.id];
+      if (row === undefined) continue;
+      const holders = holdersOf(row);
+      assert(!bucket.whole || holders.has(self), 'a bucket that has left is not whole');
+      for (const server of bucket.former) {
+        assert(server !== self && !holders.has(server), 'a former holder is a peer that has left');
+        assert(!isGivenUp(view, server), 'no bucket waits for a server that was given up');
+      }
     }
   }
 

@@ -1,3 +1,21 @@
+// Example: one log through a failover and a join. Its first replica is the primary.
+//
+//   epoch  replicas  target   server 1  server 2   server 3   server 4
+//   7      1 2 3     1 2 3    primary   secondary  secondary
+//   8      2 3       1 2 3    (dead)    primary    secondary
+//   8      2 3       1 2 3    learner   primary    secondary
+//   9      2 3       2 3 4    idle      primary    secondary  learner
+//   10     2 3 4     2 3 4    idle      primary    secondary  secondary
+//
+// `adopt` receives each view, and calls `takeRole` for each changed row.
+// 8: Server 1 has crashed. On server 2, `lead` makes a `Primary`, which serves when the inherited
+//    entries are committed and the lease of server 1 is over. Server 1 restarts, and is a
+//    `checkingLearner` until `onVerified`.
+// 9: Server 4 joins in the place of server 1, and begins with an `emptyState`. Server 1 keeps its
+//    copy (`setAside`), because the move may fail.
+// 10: Server 4 is in sync. When servers 2 to 4 have released the copy of server 1, `discard` logs
+//    its removal, and `onGaveUp` deletes the records.
+
 import { hasBucket } from '../view/bucket-spans.js';
 import { assert } from '../common/assert.js';
 import { ReplicaState } from '../replication/replica-state.js';
@@ -46,8 +64,26 @@ const SWEEPS_AT_ONCE = 16;
 /** Longest wait of a server that has returned for the plan that gives it a place, ms. */
 const PLAN_WAIT_MS = 20_000;
 
-/** This server's replica of a log, and its role. */
+/**
+ * What a replica does for its log. `roleIn` chooses the role, and only `become` changes it.
+ *
+ *   (none) → idle                   recovered from the disk, or made for a new row
+ *   idle → heir → primary           this server led the former logs, so it awaits no lease
+ *   idle → checking                 in the replica set, but not compared since the start
+ *   idle → checkingLearner          likewise, but only in the target; a view may swap the two
+ *   checking → primary, secondary   the `LogCheck` is over; it never runs again
+ *   checkingLearner → learner       likewise
+ *   idle, heir → the last three     needs no check: compared before, or a new learner
+ *   learner → secondary, primary    admitted to the replica set
+ *   secondary ↔ primary             failover or handover
+ *   secondary, primary → learner    taken out of the set, but still in the target
+ *   any → idle → (none)             not in the row, so kept until `discard`; or the log has ended
+ */
+type Role = 'idle' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';
+
+/** This server's replica of a log. */
 export interface Replica {
+  role: Role;
   readonly state: ReplicaState;
   readonly learner: CatchUpReceiver;
   primary: ServedPrimary | null;
@@ -57,16 +93,18 @@ export interface Replica {
 
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
+  private readonly byLog = new Map<LogId, Replica>();
+  // Indexes by role, in the order in which their members get turns.
   readonly primaries = new Set<ServedPrimary>();
-  /** Replicas that the view wants here, and does not have as in sync. */
   readonly learning = new Set<Replica>();
+  private readonly checking = new Set<Replica>();
+
   /** `ReplicaState.received` of former logs. The next learner continues the count. */
   private carried = { records: 0, bytes: 0 };
   /** See `runningLogs`. It is the view itself unless former logs have yet to end. */
   running: LogTable = NO_VIEW;
   /** Former logs of the view that are known to have ended, as `firstEnding` names them. */
   private ended = new Set<LogId>();
-  private readonly byLog = new Map<LogId, Replica>();
   private readonly dirty = new Set<ServedPrimary>();
   /** Primaries that get ticks. Most have nothing to do most of the time. */
   private readonly awake = new Set<ServedPrimary>();
@@ -74,8 +112,6 @@ export class Replicas {
   private readonly queued = new Set<ServedPrimary>();
   /** Logs of secondaries with entries to apply. */
   private readonly lagging = new Set<ReplicaState>();
-  /** Logs whose check is running. */
-  private readonly checking = new Set<LogId>();
   /** Logs given up since the last checkpoint. */
   private readonly gaveUp = new Set<LogId>();
   /** Buckets of logs that are given up, but not durably yet. Their records are still here. */
@@ -84,12 +120,6 @@ export class Replicas {
   private planDueMs: number | null = null;
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
-
-  /**
-   * Logs that continue others of which this server was the primary until now. So no other server
-   * can have a lease for their buckets.
-   */
-  private readonly continued = new Set<LogId>();
 
   constructor(
     private readonly host: ReplicationContext,
@@ -125,7 +155,7 @@ export class Replicas {
     const copies: HeldCopy[] = [];
     for (const [id, { state }] of this.byLog) {
       const isReplica = rowOf(this.running, id)?.replicas.includes(self) ?? true;
-      if (state.empty || state.isPartial || (isReplica && state.verified)) continue;
+      if (!isComplete(state) || (isReplica && state.verified)) continue;
       const { newestBallot: ballot, last, commitPoint, exact } = state;
       const { records } = state.counts(store);
       copies.push({ log: id, ballot, last, commitPoint, records, exact });
@@ -170,10 +200,7 @@ export class Replicas {
       if (state.isPartial) this.discard(row);
       if (!this.byLog.has(state.id)) this.takeRole(row, true, null);
     }
-    for (const id of this.checking) {
-      const replica = this.byLog.get(id);
-      if (replica?.check?.tick() === true) this.onVerified(replica);
-    }
+    for (const replica of this.checking) if (replica.check!.tick()) this.onVerified(replica);
     const due = Array.from(this.awake);
     if (turn) for (const primary of this.queued) if (!this.awake.has(primary)) due.push(primary);
     for (const primary of due) {
@@ -240,7 +267,6 @@ export class Replicas {
       if (isHeld || known.has(first)) this.ended.add(first);
       return this.ended.has(first);
     });
-    this.continued.clear();
     this.regroup(skipped);
     let wait: TakeoverWait | null = null;
     for (const [log, row] of this.running.logs) {
@@ -345,8 +371,8 @@ export class Replicas {
         assert(haveEnded, 'a new log begins only when the ends of the former ones are committed');
         successors.push(row);
         for (const part of parts) committed.delete(part);
-        if (!skipped && parts.every((part) => led.has(part))) this.continued.add(row.log);
-        this.add(successorOf(row.log, row.buckets, parts, view.parameters, now));
+        const next = this.add(successorOf(row.log, row.buckets, parts, view.parameters, now));
+        if (!skipped && parts.every((part) => led.has(part))) this.become(next, 'heir');
       }
     }
     for (const [state, last] of committed) keepCommitted(state, last, outbox);
@@ -446,12 +472,10 @@ export class Replicas {
    */
   get unverified(): LogId[] {
     const { self, view } = this.host;
-    // The check of a log whose records are being deleted has yet to begin.
-    const rows = Array.from(this.running.logs.values()).filter(({ log }) => {
-      return this.checking.has(log) || !this.byLog.has(log);
-    });
-    const logs = rows.flatMap((row) => {
-      if (!row.replicas.includes(self)) return [];
+    const logs = Array.from(this.running.logs.values()).flatMap((row) => {
+      // The check of a log whose records are being deleted has yet to begin.
+      const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
+      if (role !== 'checking') return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
     return Array.from(new Set(logs));
@@ -462,8 +486,7 @@ export class Replicas {
     return this.checking.size > 0;
   }
 
-  private onVerified(replica: Replica): void {
-    const { check, state } = replica;
+  private onVerified({ check, state }: Replica): void {
     if (check === null) return;
     const { promised } = check;
     const { now } = this.host;
@@ -473,13 +496,7 @@ export class Replicas {
     state.blurredUpTo = Math.max(state.blurredUpTo, state.last);
     // After a start from an old copy of the disk, this incarnation may have a used number.
     if (promised > state.promised) state.promised = promised;
-    this.endCheck(replica);
     this.takeRole(check.row, true, null);
-  }
-
-  private endCheck(replica: Replica): void {
-    replica.check = null;
-    this.checking.delete(replica.state.id);
   }
 
   /** See `ReplicationContext.applyLater`. */
@@ -493,7 +510,7 @@ export class Replicas {
     for (const state of this.lagging) {
       if (left === 0) return;
       const replica = this.byLog.get(state.id);
-      if (replica?.state === state && replica.primary === null && !replica.learner.busy) {
+      if (replica?.state === state && replica.role !== 'primary' && !replica.learner.busy) {
         if (this.learning.has(replica) && hasBacklog(state)) continue;
         left -= applyCommitted(state, this.host, left);
         if (left === 0) return;
@@ -566,65 +583,104 @@ export class Replicas {
     }
   }
 
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    const { byLog, running, primaries, learning, checking, awake } = this;
+    for (const row of running.logs.values()) {
+      const replica = byLog.get(row.log);
+      const role = roleIn(row, this.host.self, replica?.state.verified === true);
+      if (this.isGivingUp(row)) assert(!replica, 'no replica uses records that are to be deleted');
+      else assert(role === (replica?.role ?? 'idle'), 'a replica has the role that its row gives');
+      if (replica !== undefined) this.verifyRole(replica, row);
+    }
+    for (const log of running === NO_VIEW ? [] : byLog.keys()) {
+      assert(running.logs.has(log), 'only running logs have replicas');
+    }
+    for (const one of [...learning, ...checking]) {
+      assert(byLog.get(one.state.id) === one, 'a forgotten replica has no role');
+    }
+    for (const one of [...primaries, ...awake, ...this.queued]) {
+      assert(byLog.get(one.state.id)?.primary === one, 'a former primary gets no turns');
+    }
+  }
+
+  private verifyRole(replica: Replica, row: LogRow): void {
+    const { role, state, primary, check } = replica;
+    const checks = role === 'checking' || role === 'checkingLearner';
+    const learns = role === 'learner' || role === 'checkingLearner';
+    assert(check?.row === (checks ? row : undefined), 'a check runs under the present row');
+    assert(this.checking.has(replica) === checks, 'exactly the running checks get turns');
+    assert(this.learning.has(replica) === learns, 'exactly the learners are backfilled');
+    assert(learns || role === 'idle' || !state.isPartial, 'a partial copy is never in sync');
+    assert((primary !== null) === (role === 'primary'), 'exactly the primaries lead');
+    if (primary === null) return;
+    assert(this.primaries.has(primary), 'every primary sends beacons');
+    assert(primary.epoch === row.epoch, 'a primary leads under the epoch of its row');
+    assert(primary.ballot === state.promised, 'a primary has promised no other ballot');
+    const hasWork = primary.awake || !primary.ready || state.last > state.commitPoint;
+    assert(!hasWork || this.awake.has(primary), 'a primary with work gets ticks');
+  }
+
+  /** Returns `wait`, or a new one, because the takeovers of one view share it. */
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
-    const { log: id } = row;
     const { self } = this.host;
     if (!this.isGivingUp(row)) this.discard(row);
     // `onGaveUp` takes the role later.
     if (this.isGivingUp(row)) return wait;
-    const replica = this.byLog.get(id);
-    const isReplica = row.replicas.includes(self);
-    if (!isReplica && !row.target.includes(self)) {
+    const replica = this.byLog.get(row.log);
+    const role = roleIn(row, self, true);
+    if (role === 'idle') {
       if (replica !== undefined) this.setAside(replica);
       return wait;
     }
     const held = replica ?? this.add(this.emptyState(row));
-    if (isReplica) {
-      assert(!held.state.isPartial, 'a partial copy is never in sync');
-      held.state.exact = true;
-      held.state.received = { records: 0, bytes: 0 };
-      this.endLearning(held);
+    const { state } = held;
+    if (role === 'learner') {
+      this.carryTo(state);
+      // A new learner has not acknowledged anything yet, unless the view is an older one.
+      if (replica === undefined && this.host.isKnown) state.verified = true;
     } else {
-      this.learning.add(held);
-      this.carryTo(held.state);
+      assert(!state.isPartial, 'a partial copy is never in sync');
+      state.exact = true;
+      state.received = { records: 0, bytes: 0 };
     }
-    // A new learner has not acknowledged anything yet, unless the view is an older one.
-    if (replica === undefined && !isReplica && this.host.isKnown) held.state.verified = true;
-    if (!held.state.verified) {
-      held.check = new LogCheck(held.state, row, this, this.host);
-      this.checking.add(id);
+    if (!state.verified) {
+      this.become(held, roleIn(row, self, false));
+      held.check = new LogCheck(state, row, this, this.host);
       if (!held.check.tick()) return wait;
-      held.state.verified = true;
-      this.endCheck(held);
+      state.verified = true;
     }
-    const primary = this.primaryOf(id) ?? null;
-    if (row.replicas[0] !== self) {
-      this.endPrimary(held);
-      return wait;
-    }
+    const isHeir = held.role === 'heir';
+    this.become(held, role);
+    if (role !== 'primary') return wait;
+    const primary = this.primaryOf(row.log) ?? null;
     if (primary !== null && (!skipped || row.epoch === primary.epoch)) {
       primary.update(row, this.incarnation, null);
       return wait;
     }
-    const isOurs = this.continued.has(id);
-    const shared = isOurs ? new TakeoverWait(row.epoch, new Map()) : (wait ?? this.takeoverWait());
-    if (primary !== null) {
-      // Another server may have been primary in a view that we skipped (V2).
-      primary.update(row, this.incarnation, shared);
-      return shared;
-    }
-    held.primary = new Primary(
-      held.state,
-      row,
-      this.host,
-      this.incarnation,
-      shared,
-      (made) => new Serving(made, this.host),
-    );
-    this.primaries.add(held.primary);
-    this.wake(held.primary);
-    this.dirty.add(held.primary);
-    return isOurs ? wait : shared;
+    const shared = isHeir ? new TakeoverWait(row.epoch, new Map()) : (wait ?? this.takeoverWait());
+    // Another server may have been primary in a view that we skipped (V2).
+    if (primary !== null) primary.update(row, this.incarnation, shared);
+    else this.lead(held, row, shared);
+    return isHeir ? wait : shared;
+  }
+
+  /** Changes the role, and ends what the new one does not do. */
+  private become(replica: Replica, role: Role): void {
+    replica.role = role;
+    if (role !== 'primary') this.endPrimary(replica);
+    replica.check = null;
+    if (role === 'checking' || role === 'checkingLearner') this.checking.add(replica);
+    else this.checking.delete(replica);
+    if (role === 'learner' || role === 'checkingLearner') this.learning.add(replica);
+    else if (this.learning.delete(replica)) replica.learner.end();
+  }
+
+  private lead(replica: Replica, row: LogRow, wait: TakeoverWait): void {
+    const serve = (primary: ServedPrimary): Serving => new Serving(primary, this.host);
+    replica.primary = new Primary(replica.state, row, this.host, this.incarnation, wait, serve);
+    this.primaries.add(replica.primary);
+    this.markDirty(replica.primary);
   }
 
   private carryTo({ id, received }: ReplicaState): void {
@@ -658,7 +714,8 @@ export class Replicas {
   }
 
   private add(state: ReplicaState): Replica {
-    const replica = { state, learner: new CatchUpReceiver(state), primary: null, check: null };
+    const learner = new CatchUpReceiver(state);
+    const replica: Replica = { role: 'idle', state, learner, primary: null, check: null };
     this.byLog.set(state.id, replica);
     return replica;
   }
@@ -681,10 +738,9 @@ export class Replicas {
   private deletable(row: LogRow, state: ReplicaState | undefined): readonly BucketId[] {
     const { self } = this.host;
     const { buckets, replicas, target, ending } = row;
-    const isCopy = state !== undefined && !state.empty && !state.isPartial;
     if (replicas.includes(self)) {
       // The disk is an old one, or an operator has accepted that the log begins empty (D6).
-      return !isCopy && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
+      return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
       if (this.planDueMs !== null || !buckets.every((one) => this.host.isReleased(one))) return [];
@@ -727,29 +783,25 @@ export class Replicas {
   private setAside(replica: Replica): void {
     const { state } = replica;
     const { store, outbox } = this.host;
-    this.endRoles(replica);
+    this.become(replica, 'idle');
     state.commitUpTo(state.knownCommitted, store, () => undefined);
     keepCommitted(state, state.commitPoint, outbox);
     state.cutAfter(state.commitPoint);
   }
 
   private forget(replica: Replica): void {
-    this.endRoles(replica);
+    this.become(replica, 'idle');
     replica.state.dropDerived();
     this.byLog.delete(replica.state.id);
     this.gaveUp.add(replica.state.id);
   }
+}
 
-  private endRoles(replica: Replica): void {
-    this.endPrimary(replica);
-    this.endCheck(replica);
-    this.endLearning(replica);
-  }
-
-  private endLearning(replica: Replica): void {
-    this.learning.delete(replica);
-    replica.learner.end();
-  }
+function roleIn({ replicas, target }: LogRow, self: Ordinal, isVerified: boolean): Role {
+  if (isVerified && replicas[0] === self) return 'primary';
+  if (replicas.includes(self)) return isVerified ? 'secondary' : 'checking';
+  if (target.includes(self)) return isVerified ? 'learner' : 'checkingLearner';
+  return 'idle';
 }
 
 function isComplete(state: ReplicaState | undefined): boolean {

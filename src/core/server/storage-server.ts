@@ -445,6 +445,8 @@ export class StorageServer implements ReplicationContext {
    */
   verify(): void {
     assert(this.inbox.length === 0, 'a step delivers the messages to its own server');
+    this.replicas.verify();
+    this.causal.verify();
   }
 
   /** True if this server would answer a read of the bucket now. For checkers. */
