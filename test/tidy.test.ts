@@ -79,6 +79,16 @@ const mayImportInCore: Record<string, readonly string[]> = {
     'ordered',
   ],
   causal: ['common', 'view', 'protocol', 'records'],
+  integrity: [
+    'common',
+    'view',
+    'protocol',
+    'records',
+    'replication',
+    'ordered',
+    'operations',
+    'causal',
+  ],
   server: [
     'common',
     'view',
@@ -89,6 +99,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
     'transactions',
     'operations',
     'causal',
+    'integrity',
   ],
 };
 

@@ -524,8 +524,8 @@ export class Driver implements Outbox {
       this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);
       const { housekeeping } = this.storage.store;
-      housekeeping.isMoving = this.machine.scrub.isMoving;
-      housekeeping.uses = this.machine.scrub.uses;
+      housekeeping.isMoving = this.machine.integrity.scrub.isMoving;
+      housekeeping.uses = this.machine.integrity.scrub.uses;
     });
     const everyMs = this.storage.isShort ? CHECKPOINT_WHEN_SHORT_MS : CHECKPOINT_EVERY_MS;
     const due = monotonicMs() - this.checkpointedMs > everyMs;
@@ -543,7 +543,11 @@ export class Driver implements Outbox {
     this.atCheckpoint = true;
     try {
       const { machine } = this;
-      await this.storage.checkpoint(machine.takeDirty(), machine.view, machine.copyCheck.unread);
+      await this.storage.checkpoint(
+        machine.takeDirty(),
+        machine.view,
+        machine.integrity.copyCheck.unread,
+      );
       this.checkpointedMs = monotonicMs();
     } catch (error) {
       this.fatal(error instanceof Error ? error : new Error(String(error)));

@@ -359,7 +359,7 @@ test.each([
   const from = source();
   const keys = keysOf(from.run(1, asked(read()))).filter((key) => key !== row);
   for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + row));
-  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + row));
+  from.node(1).machine.integrity.note(new DamagedBucket(0, 'damaged', PREFIX + row));
   from.pass(100);
   const notes: string[] = [];
   await save(from, undefined, notes);

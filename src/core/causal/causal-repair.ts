@@ -36,7 +36,7 @@ export class CausalRepair {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect' | 'readAgain'
+      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect' | 'integrity'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
@@ -47,7 +47,7 @@ export class CausalRepair {
     const { host } = this;
     const id = strongStore(storeId);
     if (key === undefined) {
-      host.readAgain(storeId);
+      host.integrity.readAgain(storeId);
       this.miscounted.add(id);
       this.begin(id, message);
       return this.others(id).length === 0 ? 'lost' : 'repairing';
@@ -60,7 +60,7 @@ export class CausalRepair {
     // The store may have an intact record only in memory.
     if (held === 'damaged') {
       const bucket = this.buckets.get(id) ?? new CausalBucket(id, host.self);
-      host.readAgain(storeId);
+      host.integrity.readAgain(storeId);
       host.store.put(storeId, toStored(bucket.lost(key, host.store)));
     } else if (held !== undefined && !wasLost) host.store.put(storeId, held);
     const isInVain = wasLost && keys.get(key) === true;

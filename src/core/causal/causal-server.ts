@@ -34,7 +34,7 @@ import type {
   CausalPush,
 } from '../protocol/causal-messages.js';
 import { causalStore, isLost } from '../protocol/causal-record.js';
-import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
+import { DamagedBucket } from '../protocol/outbox.js';
 import { CausalRepair } from './causal-repair.js';
 import { CausalOperations } from './operations.js';
 import type { CausalReads } from './reads.js';
@@ -207,7 +207,7 @@ export class CausalServer {
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       onLost: (bucket, key) => {
-        this.onDamage(new DamagedBucket(causalStore(bucket), 'a record is still lost', key));
+        this.repair.onDamage(new DamagedBucket(causalStore(bucket), 'a record is still lost', key));
       },
     });
     for (const bucket of this.buckets.values()) {
@@ -585,8 +585,8 @@ export class CausalServer {
   private takeDamage({ damage }: CausalBucket): void {
     if (damage.length === 0) return;
     for (const error of damage.splice(0)) {
-      this.host.readAgain(error.bucket);
-      this.onDamage(error);
+      this.host.integrity.readAgain(error.bucket);
+      this.repair.onDamage(error);
     }
   }
 
@@ -598,7 +598,7 @@ export class CausalServer {
     this.proofs.onChange(whole);
     const { ownLast } = bucket;
     for (const record of whole.records) {
-      if (isLost(record)) host.readAgain(causalStore(bucket.id));
+      if (isLost(record)) host.integrity.readAgain(causalStore(bucket.id));
     }
     this.intake.onChange(bucket, whole);
     bucket.apply(whole, host.store, fresh);
@@ -675,11 +675,6 @@ export class CausalServer {
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 
-  /** Call when a record of a causal store is damaged. */
-  onDamage(error: DamagedBucket): Outlook {
-    return this.repair.onDamage(error);
-  }
-
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void {
     this.repair.onSynced(bucket, from, isWhole);
     this.confirmation.onCompared(bucket.id, from, isBlank);
@@ -751,7 +746,7 @@ export class CausalServer {
         continue;
       }
       const isAwaited = this.gossip.awaited(bucket).length > 0;
-      if (isAwaited || !this.host.isReleased(causalStore(bucket.id))) continue;
+      if (isAwaited || !this.host.integrity.isReleased(causalStore(bucket.id))) continue;
       this.drop(bucket);
       this.gossip.forget(bucket.id);
       this.tombstones.forget(bucket.id);

@@ -1,3 +1,4 @@
+import { Damage } from '../protocol/integrity.js';
 import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
 import { hasHandedOver, holdersOf } from './gossip.js';
@@ -168,17 +169,15 @@ export class CausalReads {
     const { host } = this;
     const { bucket: id } = operation;
     const { buckets, log } = row;
-    const onRead = (completion: Completion): void => {
+    const onRead = (completion: Completion, met: Damage): void => {
       if (completion.type !== 'scanned') return;
       // Lost records have taken the place of the damaged ones, so the next page can mark them.
       if (completion.damage !== undefined && host.now < step.untilMs) {
         this.scan(request, operation, row, step, context);
         return;
       }
-      if (completion.damage !== undefined || !this.areLost(completion.records)) {
-        host.onDamaged(request, operation, id);
-        return;
-      }
+      const damage = completion.damage ? met : this.repairableIn(completion.records);
+      if (damage !== null) return host.integrity.onDamaged(damage, request, operation, id);
       if (!this.servesAll(buckets)) {
         host.route(request, operation);
         return;
@@ -219,14 +218,14 @@ export class CausalReads {
     });
   }
 
-  /** True if no other holder has the lost records of a page. All of them are asked for at once. */
-  private areLost(records: readonly StoredRecord[]): boolean {
+  /** Asks for all lost records of a page. Returns the first that another holder may have. */
+  private repairableIn(records: readonly StoredRecord[]): Damage | null {
     const { host } = this;
     const damage = records
       .filter((record) => record.version === 0 && isLost(fromStored(record)))
       .map(({ key }) => new DamagedBucket(causalStore(bucketOf(key, host.view)), LOST, key));
-    for (const error of damage) host.noteDamage(error);
-    return host.areLost(damage);
+    for (const error of damage) host.integrity.note(error);
+    return host.integrity.firstRepairable(damage);
   }
 
   private count(request: number, operation: Operation, row: LogRow, context: Context): void {
@@ -235,7 +234,7 @@ export class CausalReads {
     const isCounted = (stored: StoredRecord): boolean =>
       isLive(fromStored(stored), this.clock.timeFor(context));
     countStep(host, causalStores(row.buckets), operation, { isCounted }, (step) => {
-      if (step === null) host.onDamaged(request, operation, bucket);
+      if (step instanceof Damage) host.integrity.onDamaged(step, request, operation, bucket);
       else if (!this.servesAll(row.buckets)) host.route(request, operation);
       else {
         const found = { ...NOTHING, ...step, found: true, log: row.log };

@@ -195,12 +195,12 @@ export class LogSnapshots {
       const isAlone = (one: DamagedBucket): boolean =>
         host.view.rows[one.bucket]?.replicas.join() === String(host.self);
       const damage = completion.type === 'scanned' ? (completion.damage ?? []) : [];
-      const outlooks = damage.filter((one) => !isAlone(one)).map((one) => host.noteDamage(one));
+      const noted = damage.filter((one) => !isAlone(one)).map((one) => host.integrity.note(one));
       const isHere = host.view.rows[bucket]?.replicas.includes(host.self) === true;
-      if (isHere && outlooks.includes('repairing')) {
+      if (isHere && noted.some((one) => one.outlook === 'repairing')) {
         const why = 'records of the snapshot are damaged, and are fetched from another replica';
         host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
-      } else if (completion.type === 'scanned' && outlooks.every((one) => one === 'lost')) {
+      } else if (completion.type === 'scanned' && noted.every((one) => one.outlook === 'lost')) {
         const result = Result.page(host, bucket, completion.records);
         result.more = completion.more;
         host.answer(request, result);

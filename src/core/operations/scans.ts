@@ -1,3 +1,4 @@
+import { Damage } from '../protocol/integrity.js';
 import type { Expiry } from './expiry.js';
 import type { Participant } from '../transactions/participant.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -95,7 +96,7 @@ export class Scans {
       isFull: () => due.length >= LIMITS.scanRecords,
     };
     countStep(host, buckets, operation, counter, (step) => {
-      if (step === null) host.onDamaged(request, operation, id);
+      if (step instanceof Damage) host.integrity.onDamaged(step, request, operation, id);
       else if (!serving.mayAnswer(request)) host.route(request, operation);
       else {
         const result = Result.page(host, operation.bucket, step.records);
@@ -112,7 +113,8 @@ export class Scans {
     const token = host.expect((completion) => {
       if (completion.type !== 'scanned') return;
       // The client gets a `damageMark` for each lost record.
-      if (!host.areLost(completion.damage)) host.onDamaged(request, operation, primary.state.id);
+      const damage = host.integrity.firstRepairable(completion.damage);
+      if (damage !== null) host.integrity.onDamaged(damage, request, operation, primary.state.id);
       else if (this.serving.mayAnswer(request)) this.answer(request, operation, completion);
       else host.route(request, operation);
     });

@@ -274,7 +274,7 @@ export class Serving {
     if (!this.admits(request, operation)) return;
     // A set without a condition replaces a damaged record, too. Other writes read it again.
     if (this.expiry.mayBeDue(operation.key)) {
-      this.host.guarded(() => this.endWhatIsDue([operation.key]));
+      this.host.integrity.guarded(() => this.endWhatIsDue([operation.key]));
     }
     const deletes = operation.kind === OperationKind.Delete;
     const condition = this.conditionOf(operation);
@@ -461,7 +461,7 @@ export class Serving {
     // These may delete a key. A count that is too high only costs a getr another round.
     const { Delete, Resolve, Commit } = EntryKind;
     if (kind === Delete || kind === Resolve || kind === Commit) this.deletes += 1;
-    if (kind === EntryKind.Digest) this.host.onDigestEntry(this.primary.state, entry);
+    if (kind === EntryKind.Digest) this.host.integrity.onDigestEntry(this.primary.state, entry);
     this.feed.onCommitted(entry);
     this.ordered.onCommitted(entry);
     // Before the participant releases the keys, which lets the next update take its turn.
@@ -513,7 +513,7 @@ export class Serving {
   private tellAgain(request: number, { kind, key }: Operation, result: Draft<Result>): void {
     const { host } = this;
     if (kind === OperationKind.Add) {
-      host.guarded(() => {
+      host.integrity.guarded(() => {
         const record = this.primary.state.headOf(key, host.store);
         // 0 would mean that the key stays.
         result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
@@ -652,9 +652,9 @@ export class Serving {
     return this.isLost(key, true) ? LOST : this.current(key);
   }
 
-  /** True if the newest record of the key is lost: see `ServerContext.isLost`. */
+  /** True if the newest record of the key is lost: see `Integrity.isLost`. */
   isLost(key: Key, isHead: boolean): boolean {
-    return this.host.isLost(key, isHead) && this.preparedOf(key) === undefined;
+    return this.host.integrity.isLost(key, isHead) && this.preparedOf(key) === undefined;
   }
 
   /** Logs deletes for the keys whose newest values have expired. */
@@ -672,7 +672,7 @@ export class Serving {
       const { key, version } = record;
       if (this.preparedOf(key) !== undefined) return true;
       let newest: Current | undefined;
-      this.host.guarded(() => (newest = this.deleted(key)));
+      this.host.integrity.guarded(() => (newest = this.deleted(key)));
       if (newest === undefined) return false;
       if (newest !== LOST && newest.version !== version) return true;
       if (this.participant.locks.holder(key) !== undefined || this.held(key)) return false;

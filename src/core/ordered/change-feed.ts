@@ -71,8 +71,8 @@ export class ChangeFeed {
         const changes = [this.shownTo(watcher, own)];
         this.spaces.answer(request, space, answerAt(own.revision, { changes }));
       } catch (error) {
-        this.host.noteDamage(error);
-        this.host.onDamaged(request, operation, this.log.id);
+        const { integrity } = this.host;
+        integrity.onDamaged(integrity.note(error), request, operation, this.log.id);
       }
     });
   }

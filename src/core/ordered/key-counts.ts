@@ -1,5 +1,6 @@
 import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { KeySegments, KeySegment } from './key-segments.js';
 import type { RangeReader } from './range-reader.js';
@@ -26,8 +27,8 @@ interface Progress {
   readonly rest: Key | null;
 }
 
-/** `count`: null if records are damaged. `rest`: see `Progress`. */
-type OnWalked = (count: number | null, rest: Key | null) => void;
+/** `rest`: see `Progress`. */
+type OnWalked = (count: number | Damage, rest: Key | null) => void;
 
 /**
  * Counts the keys of ranges. A count adds up `KeySegments`, and reads only the keys at both ends.
@@ -44,18 +45,15 @@ export class KeyCounts {
     private readonly segmentsOf: (space: Space) => KeySegments | null,
   ) {}
 
-  /**
-   * `done` gets null if records are damaged. The count is void if its time is over by then, or if
-   * its revision is compacted.
-   */
-  count(space: Space, counting: Counting, done: (count: number | null) => void): void {
+  /** The count is void if its time is over when `done` gets it, or its revision is compacted. */
+  count(space: Space, counting: Counting, done: (count: number | Damage) => void): void {
     const { range, revision, untilMs } = counting;
     const name = nameOf(space, revision, range);
     const isKept = this.segmentsOf(space) !== null;
-    const resume = (progress: Progress | null): void => {
-      if (progress !== null && isKept) this.note(name, progress);
-      if (progress === null) done(null);
-      else if (progress.rest === null || this.host.now > untilMs) done(progress.sum);
+    const resume = (progress: Progress | Damage): void => {
+      if (progress instanceof Damage) return done(progress);
+      if (isKept) this.note(name, progress);
+      if (progress.rest === null || this.host.now > untilMs) done(progress.sum);
       else this.step(space, counting, { ...progress, rest: progress.rest }, resume);
     };
     const isEmpty = range.end !== '' && range.start >= range.end;
@@ -93,7 +91,7 @@ export class KeyCounts {
     space: Space,
     counting: Counting,
     from: Progress & { readonly rest: Key },
-    done: (progress: Progress | null) => void,
+    done: (progress: Progress | Damage) => void,
   ): void {
     const { range, revision } = counting;
     const segments = this.segmentsOf(space);
@@ -102,9 +100,9 @@ export class KeyCounts {
     const walkTo = (until: Key, whole?: KeySegment): void => {
       const end = endsRange(until) ? range.end : until;
       this.walk(space, { ...counting, range: { start, end } }, (count, rest) => {
-        if (count !== null && rest === null && whole !== undefined) keep(whole, revision, count);
-        const next = rest ?? (endsRange(until) ? null : end);
-        done(count === null ? null : { sum: sum + count, rest: next });
+        if (count instanceof Damage) return done(count);
+        if (rest === null && whole !== undefined) keep(whole, revision, count);
+        done({ sum: sum + count, rest: rest ?? (endsRange(until) ? null : end) });
       });
     };
     if (segments === null) return walkTo('');
@@ -138,8 +136,7 @@ export class KeyCounts {
       else count += 1;
       return rest === null;
     };
-    const onRead = (isWhole: boolean): void => done(isWhole ? count : null, rest);
-    this.reader.read(space, range, revision, visit, onRead);
+    this.reader.read(space, range, revision, visit, (damage) => done(damage ?? count, rest));
   }
 }
 

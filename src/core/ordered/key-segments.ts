@@ -3,6 +3,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { StoredRecord } from '../common/operation.js';
 import { isInRange, type KeyRange, type Revision, type Space } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import type { Completion } from '../protocol/outbox.js';
 import { Effect, headOf, isTransaction, transactionsIn } from '../records/history-block.js';
@@ -55,7 +56,7 @@ interface Load {
   isVoid: boolean;
 }
 
-type Host = Pick<ReplicationContext, 'caches' | 'expect' | 'noteDamage' | 'outbox' | 'store'>;
+type Host = Pick<ReplicationContext, 'caches' | 'expect' | 'integrity' | 'outbox' | 'store'>;
 
 /**
  * Divides the keys of an ordered namespace into segments with known counts. Every replica keeps
@@ -170,9 +171,10 @@ export class KeySegments implements Cache, DerivedState {
         this.readNext();
       }
     };
-    const state = this.unlessDamaged(() => this.stored().stateOf(space, true));
+    const state = host.integrity.guarded(() => this.stored().stateOf(space, true));
     const next = this.all[this.indexOf(start)]?.start;
-    if (state === null || (next !== undefined && next <= start)) return end(state !== null);
+    if (state instanceof Damage) return end(false);
+    if (next !== undefined && next <= start) return end(true);
     const load = { state, changed: new Set<Key>(), changedAt: state.deleted, isVoid: false };
     this.reading = load;
     const onRead = (page: Completion): void => {
@@ -181,7 +183,7 @@ export class KeySegments implements Cache, DerivedState {
       else {
         const last = page.more ? `${this.keyOf(page.records.at(-1)!)}\0` : (next ?? '');
         const add = (): void => this.addPage({ start, end: last }, page.records, load);
-        end(this.unlessDamaged(add) !== null);
+        end(!(host.integrity.guarded(add) instanceof Damage));
       }
     };
     host.outbox.scan(host.expect(onRead), {
@@ -293,15 +295,6 @@ export class KeySegments implements Cache, DerivedState {
 
   private keyOf({ key }: StoredRecord): Key {
     return keyOfNewest(key.slice(this.space.prefix.length));
-  }
-
-  private unlessDamaged<T>(work: () => T): T | null {
-    try {
-      return work();
-    } catch (error) {
-      this.host.noteDamage(error);
-      return null;
-    }
   }
 }
 

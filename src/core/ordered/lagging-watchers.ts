@@ -1,6 +1,7 @@
 import type { Change, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { Turns } from '../common/turns.js';
+import { Damage, NO_DAMAGE } from '../protocol/integrity.js';
 import { DamagedBucket } from '../protocol/outbox.js';
 import { type Recorded, transactionsIn } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
@@ -30,7 +31,7 @@ const PATIENCE_MS = 500;
 /** A read continues for this part of that time, so that a long search takes few requests, ms. */
 const SEARCH_MS = 100;
 
-type Rows = readonly NamedRow[] | null;
+type Rows = readonly NamedRow[] | Damage;
 
 /** Receives all changes of the watcher's keys up to a revision. */
 type OnFound = (watcher: Watcher, changes: readonly Change[], upTo: Revision) => void;
@@ -97,7 +98,7 @@ export class LaggingWatchers {
     // The read is shared, so it does not wait behind the other reads of the first watcher's user.
     const space = { ...read.first.space, user: '' };
     const onLast = (found: Rows): void => {
-      const { name = '' } = found?.[0] ?? {};
+      const name = found instanceof Damage ? '' : (found[0]?.name ?? '');
       if (!name.startsWith(Row.block)) this.onBlocks(read, found);
       else {
         const from = blockRow(firstIn(name) - 1);
@@ -111,15 +112,17 @@ export class LaggingWatchers {
   private onBlocks(read: Read, rows: Rows): void {
     if (this.read !== read) return;
     const { first, cohort } = read;
-    let isWhole = rows !== null;
+    if (rows instanceof Damage) return this.finish(read, rows);
+    let damage: Damage | null = null;
     try {
-      if (rows !== null && this.isReadable(first, cohort.upTo)) {
+      if (this.isReadable(first, cohort.upTo)) {
         const before = cohort.upTo;
         this.passOn(read, rows);
         // If the next transaction is missing, searching again would not find it.
-        isWhole = cohort.upTo > before;
-        if (!isWhole) this.former.onMissing(first.space, before + 1);
-        else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
+        if (cohort.upTo <= before) {
+          this.former.onMissing(first.space, before + 1);
+          damage = NO_DAMAGE;
+        } else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
           const state = this.spaces.rows.stateOf(first.space, true);
           const hasNext =
             cohort.upTo < state.revision && beyondGaps(state, cohort.upTo) === cohort.upTo;
@@ -127,10 +130,9 @@ export class LaggingWatchers {
         }
       }
     } catch (error) {
-      this.host.noteDamage(error);
-      isWhole = false;
+      damage = this.host.integrity.note(error);
     }
-    this.finish(read, isWhole);
+    this.finish(read, damage);
   }
 
   private passOn({ first, cohort }: Read, blocks: readonly NamedRow[]): void {
@@ -165,23 +167,21 @@ export class LaggingWatchers {
     return value === null ? undefined : new KeptVersion({ ...stored, value });
   }
 
-  /** Answers the watchers that the read has advanced. `isWhole`: false if it has met damage. */
-  private finish({ first, cohort }: Read, isWhole: boolean): void {
+  /** Answers the watchers that the read has advanced. `damage`: null unless it has failed. */
+  private finish({ first, cohort }: Read, damage: Damage | null): void {
     const { host, waiting } = this;
     for (const [watcher, changes] of cohort.served()) {
       if (!waiting.delete(watcher)) continue;
-      try {
-        if (this.isReadable(watcher, watcher.after)) {
-          this.deliver(watcher, changes, cohort.upTo);
-        } else host.route(watcher.request, watcher.operation);
-      } catch (error) {
-        host.noteDamage(error);
-        host.onDamaged(watcher.request, watcher.operation, this.log.id);
-      }
+      const { request, operation } = watcher;
+      const met = host.integrity.guarded(() => {
+        if (this.isReadable(watcher, watcher.after)) this.deliver(watcher, changes, cohort.upTo);
+        else host.route(request, operation);
+      });
+      if (met instanceof Damage) host.integrity.onDamaged(met, request, operation, this.log.id);
     }
     if (waiting.delete(first)) {
-      if (isWhole) host.route(first.request, first.operation);
-      else host.onDamaged(first.request, first.operation, this.log.id);
+      if (damage === null) host.route(first.request, first.operation);
+      else host.integrity.onDamaged(damage, first.request, first.operation, this.log.id);
     }
     this.read = null;
     this.begin();

@@ -1,5 +1,6 @@
 import type { Key, Sequence } from '../common/ids.js';
 import { answerAt, type Space } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
 import { newerRow, Row } from './rows.js';
@@ -43,9 +44,9 @@ export class Leftovers {
     const { spaces, log, searches } = this;
     const search = searches.get(space.prefix) ?? this.begin(space);
     if (search.after === null || search.sequence > log.commitPoint) return;
-    const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage = (found: readonly NamedRow[] | Damage, hasMore: boolean): void => {
       search.sequence = 0;
-      if (found === null || searches.get(space.prefix) !== search || !log.mayAct) return;
+      if (found instanceof Damage || searches.get(space.prefix) !== search || !log.mayAct) return;
       if (!log.spaces.some(({ prefix }) => prefix === space.prefix)) return;
       const removed = found.map(({ name }) => ({ key: name, value: null }));
       if (removed.length > 0) {

@@ -1,8 +1,9 @@
 import type { CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import { type Change, type KeyRange, type KeyVersion, type Space } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
-import type { RangeReader } from './range-reader.js';
+import type { OnPage, RangeReader } from './range-reader.js';
 import { APART, beforeNewest, isHidden, isUnused, keyOfNewest, unpackVersion } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
@@ -64,13 +65,14 @@ export class NewestReader {
     const done = (isLoaded: boolean): void => {
       for (const callback of load.waiting) callback(isLoaded);
     };
-    const onPage: Parameters<RangeReader['page']>[2] = (found, hasMore) => {
+    const onPage: OnPage = (found, hasMore) => {
       // False after `forget`, and after the end of the role.
       const isCurrent = this.loads.get(id) === load && this.loads.delete(id);
+      if (found instanceof Damage || !isCurrent) return done(false);
       const versions = new Map<Key, KeyVersion>();
-      const last = found?.at(-1);
+      const last = found.at(-1);
       let end = hasMore && last !== undefined ? `${keyOfNewest(last.name)}\0` : '';
-      for (const { name, bytes } of found ?? []) {
+      for (const { name, bytes } of found) {
         const key = keyOfNewest(name);
         const version = unpackVersion(key, bytes);
         if (key < start || version.value === null || isHidden(rangeTombstone, version)) continue;
@@ -80,10 +82,7 @@ export class NewestReader {
         }
         versions.set(key, version);
       }
-      if (found === null || !isCurrent || (end !== '' && end <= start)) {
-        done(false);
-        return;
-      }
+      if (end !== '' && end <= start) return done(false);
       for (const key of load.changed) {
         if (key < start || (end !== '' && key >= end)) continue;
         const version = this.rows.versionOf(space, key, true);

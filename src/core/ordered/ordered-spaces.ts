@@ -97,7 +97,7 @@ export class OrderedSpaces implements SpaceWriter {
       bareOf,
       () => log.commitPoint,
       (prefix) => this.firstRevisionOf(prefix),
-      (key) => host.isLost(key),
+      (key) => host.integrity.isLost(key),
     );
     this.former = new FormerVersions(
       this.rows,
@@ -156,7 +156,7 @@ export class OrderedSpaces implements SpaceWriter {
     // The end of a restore skips them.
     if (!this.log.mayAct || this.restores.isUnderWay(space)) return;
     // While the state is damaged, no revision is assigned either.
-    this.host.guarded(() => {
+    this.host.integrity.guarded(() => {
       const state = this.rows.stateOf(space, false);
       if (state.revision >= first) return;
       const written = [{ key: Row.state, value: packState(skippedTo(state, first)) }];
@@ -243,7 +243,7 @@ export class OrderedSpaces implements SpaceWriter {
       this.newest.onCommitted(prefix, change);
       this.feed.onCommitted(prefix, change);
     }
-    this.host.guarded(() => this.leases.onCommitted(prefix));
+    this.host.integrity.guarded(() => this.leases.onCommitted(prefix));
     this.sweeps.onCommitted(prefix, change?.deleted !== undefined);
   }
 
@@ -296,11 +296,11 @@ export class OrderedSpaces implements SpaceWriter {
     if (!this.log.mayAct) return;
     // Damage stops only one kind of work in one namespace.
     for (const space of this.log.spaces) {
-      this.host.guarded(() => {
+      this.host.integrity.guarded(() => {
         if (this.restores.isUnderWay(space)) return;
         this.skipLostRevisions(space);
-        this.host.guarded(() => this.leases.tick(space));
-        this.host.guarded(() => this.leftovers.tick(space));
+        this.host.integrity.guarded(() => this.leases.tick(space));
+        this.host.integrity.guarded(() => this.leftovers.tick(space));
         this.history.tick(space);
       });
     }
@@ -337,8 +337,8 @@ export class OrderedSpaces implements SpaceWriter {
       try {
         this.host.answer(request, this.keys.recalled(operation, space, known));
       } catch (error) {
-        this.host.noteDamage(error);
-        this.host.onDamaged(request, operation, this.log.id, true);
+        const { integrity } = this.host;
+        integrity.onDamaged(integrity.note(error), request, operation, this.log.id, true);
       }
       return;
     }
@@ -499,7 +499,8 @@ export class OrderedSpaces implements SpaceWriter {
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
     const why = 'the keys of a large delete are still being removed';
     this.sweeps.hurry(prefix);
-    if (this.sweeps.isStuck(prefix)) this.host.onDamaged(request, operation, this.log.id);
+    const damage = this.sweeps.stuckAt(prefix);
+    if (damage !== null) this.host.integrity.onDamaged(damage, request, operation, this.log.id);
     else this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
   }
 

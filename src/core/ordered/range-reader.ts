@@ -8,12 +8,8 @@ import {
 } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
-import {
-  type Completion,
-  DamagedBucket,
-  isDamageMark,
-  type PageRequest,
-} from '../protocol/outbox.js';
+import { Damage, type OnCompleted } from '../protocol/integrity.js';
+import { DamagedBucket, isDamageMark, type PageRequest } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { inside, outside } from '../records/range-lists.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
@@ -47,8 +43,7 @@ export interface NamedRow {
   readonly damage?: DamagedBucket;
 }
 
-/** `rows`: null if they are damaged. */
-type OnPage = (rows: readonly NamedRow[] | null, hasMore: boolean) => void;
+export type OnPage = (rows: readonly NamedRow[] | Damage, hasMore: boolean) => void;
 
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
 interface PageOfKeys {
@@ -58,8 +53,9 @@ interface PageOfKeys {
   readonly isReverse: boolean;
 }
 
-/** `page`: null if it cannot be read. `last`: the name that the next page begins after. */
-type OnKeys = (page: { rows: readonly NamedRow[]; last: string | null } | null) => void;
+/** `last`: the name that the next page begins after. */
+type FoundKeys = { rows: readonly NamedRow[]; last: string | null } | Damage;
+type OnKeys = (page: FoundKeys) => void;
 
 interface DeletedPage {
   readonly deleted: readonly NamedRow[];
@@ -82,10 +78,7 @@ export class RangeReader {
   private continuing: string | null = null;
 
   constructor(
-    private readonly host: Pick<
-      ServerContext,
-      'outbox' | 'expect' | 'settings' | 'areLost' | 'noteDamage'
-    >,
+    private readonly host: Pick<ServerContext, 'outbox' | 'expect' | 'settings' | 'integrity'>,
     private readonly bareOf: BareOf,
     private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
@@ -95,8 +88,8 @@ export class RangeReader {
 
   /**
    * Reads a page of the rows after a name, or in reverse of those before it, or from the end if it
-   * is ''. `done` gets null if they are damaged. The read may begin later than the call. A page
-   * that `done` asks for comes before those that wait, so few reads hold parts of answers (R1).
+   * is ''. The read may begin later than the call. A page that `done` asks for comes before those
+   * that wait, so few reads hold parts of answers (R1).
    * `until`: the first name after the rows, or in reverse the lowest one; '': none.
    */
   page(
@@ -125,11 +118,10 @@ export class RangeReader {
 
   private scan(space: Space, rows: Omit<PageRequest, 'buckets' | 'bytes'>, done: OnPage): void {
     const { bucket, prefix, user = '' } = space;
-    const onRead = (completion: Completion): void => {
-      if (completion.type !== 'scanned' || !this.host.areLost(completion.damage)) {
-        done(null, false);
-        return;
-      }
+    const onRead: OnCompleted = (completion, met) => {
+      if (completion.type !== 'scanned') return done(met, false);
+      const repairable = this.host.integrity.firstRepairable(completion.damage);
+      if (repairable !== null) return done(repairable, false);
       const found = completion.records.map((record) => {
         const name = record.key.slice(prefix.length);
         if (!isDamageMark(record)) return { name, bytes: this.bareOf(record) };
@@ -151,13 +143,13 @@ export class RangeReader {
   }
 
   /** Counts a page as under way until it is read. */
-  private tokenFor(user: string, onRead: (completion: Completion) => void): number {
+  private tokenFor(user: string, onRead: OnCompleted): number {
     this.underWay.add(user, 1);
-    return this.host.expect((completion) => {
+    return this.host.expect((completion, met) => {
       this.underWay.add(user, -1);
       this.continuing = user;
       try {
-        onRead(completion);
+        onRead(completion, met);
       } finally {
         this.continuing = null;
         this.beginWaiting();
@@ -175,14 +167,14 @@ export class RangeReader {
 
   /**
    * Visits the keys of the range in order, as transaction `revision` left them, until `visit`
-   * returns false. Large values are left out as `APART`. `done` gets false if records are damaged.
+   * returns false. Large values are left out as `APART`. `done` gets the damage that ended it.
    */
   read(
     space: Space,
     range: KeyRange,
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
-    done: (isWhole: boolean) => void,
+    done: (damage?: Damage) => void,
     { isReverse = false }: { readonly isReverse?: boolean } = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
@@ -204,12 +196,13 @@ export class RangeReader {
     );
     const next = (at: number, last: string | null, limit: number): void => {
       const part = parts[at];
-      if (part === undefined) return done(true);
+      if (part === undefined) return done();
       const onPage: OnKeys = (page) => {
+        if (page instanceof Damage) return done(page);
         const ends = () =>
-          page!.rows.some((row) => isInRange(keyOfNewest(row.name), part) && !visitRow(row));
-        const isEnd = page && this.unlessDamaged(ends);
-        if (page === null || isEnd !== false) done(isEnd === true);
+          page.rows.some((row) => isInRange(keyOfNewest(row.name), part) && !visitRow(row));
+        const isEnd = this.host.integrity.guarded(ends);
+        if (isEnd !== false) done(isEnd === true ? undefined : isEnd);
         else next(page.last === null ? at + 1 : at, page.last, Math.min(4 * limit, mostRows));
       };
       const from = last ?? (isReverse ? newestRow(part.end) : beforeNewest(part.start));
@@ -218,7 +211,7 @@ export class RangeReader {
       if (!hidden.includes(part)) return readAll();
       const rest = last === null ? part : restOf(part, keyOfNewest(last), isReverse);
       this.newerKeys(space, rangeTombstone!.revision, { ...rest, limit, isReverse }, (page) =>
-        page === null ? readAll() : onPage(page),
+        page === null || page instanceof Damage ? readAll() : onPage(page),
       );
     };
     next(0, null, FIRST_ROWS);
@@ -226,25 +219,22 @@ export class RangeReader {
 
   /**
    * Reads the rows of the keys that were created in a range since its tombstone, so that a read
-   * does not pass the hidden rows. `done` gets null if that sweep has ended, or rows are damaged.
+   * does not pass the hidden rows. `done` gets null if that sweep has ended.
    */
   private newerKeys(
     space: Space,
     rangeTombstone: Revision,
     { start, end, limit, isReverse }: KeyRange & Pick<PageOfKeys, 'limit' | 'isReverse'>,
-    done: OnKeys,
+    done: (page: FoundKeys | null) => void,
   ): void {
     const head = newerRow('', rangeTombstone);
     const first = space.prefix + head;
     const range = { start: first + start, end: end === '' ? justAfter(first) : first + end };
     const records = Math.min(limit, MOST_ROWS);
     this.scan(space, { ...range, isReverse, records, passesDamage: true }, (found, hasMore) => {
-      const page = this.unlessDamaged(() => {
-        if (
-          found === null ||
-          this.rows.stateOf(space, true).rangeTombstone?.revision !== rangeTombstone
-        )
-          return null;
+      const page = this.host.integrity.guarded(() => {
+        if (found instanceof Damage) return found;
+        if (this.rows.stateOf(space, true).rangeTombstone?.revision !== rangeTombstone) return null;
         const names = found.map(({ name }) => newestRow(name.slice(head.length)));
         const rows = names.flatMap((name) => {
           const bytes = this.rows.rowOf(space, name);
@@ -254,16 +244,6 @@ export class RangeReader {
       });
       done(page);
     });
-  }
-
-  /** Returns null if the work meets damage. Nothing else would answer the request of a page. */
-  unlessDamaged<T>(work: () => T): T | null {
-    try {
-      return work();
-    } catch (error) {
-      this.host.noteDamage(error);
-      return null;
-    }
   }
 
   /** Reads the rows of keys, also of those that were deleted after `revision`, in order. */
@@ -276,19 +256,19 @@ export class RangeReader {
     const before = this.rows.stateOf(space, true);
     const readDeleted = (then: (page: DeletedPage) => void): void => {
       const end = until === '' && !isReverse ? justAfter(Row.deleted) : deletedRow(until);
-      const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
-        if (found === null) done(null);
+      const onPage: OnPage = (found, hasMore) => {
+        if (found instanceof Damage) done(found);
         else then({ deleted: found, last: hasMore ? nameIn(found.at(-1)!.name) : null });
       };
       this.names(space, startOfDeleted(from, isReverse), onPage, limit, isReverse, end);
     };
     const readPresent = (first: DeletedPage | null): void => {
       const bound = first?.last ?? null;
-      const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
-        const present = found ?? [];
+      const onPage: OnPage = (found, hasMore) => {
+        const present = found instanceof Damage ? [] : found;
         const last = hasMore ? present.at(-1)!.name : bound;
         const { deleted, parts } = this.rows.stateOf(space, true);
-        if (found === null) done(null);
+        if (found instanceof Damage) done(found);
         else if (deleted <= revision) done({ rows: present, last });
         // A sweep moves rows without a transaction, so `changedSince` does not find them.
         else if (first !== null && parts === before.parts) merge(present, last, first);
@@ -308,17 +288,13 @@ export class RangeReader {
       for (const row of deleted) rows.set(nameIn(row.name), { ...row, name: nameIn(row.name) });
       for (const row of present) rows.set(row.name, row);
       // A key that was changed between the two pages may be in neither.
-      const isWhole = this.unlessDamaged(() => {
+      const damage = this.host.integrity.guarded(() => {
         for (const name of this.former.changedSince(space, before)) {
           const bytes = this.rows.rowOf(space, name);
           if (bytes !== null) rows.set(name, { name, bytes });
         }
-        return true;
       });
-      if (isWhole === null) {
-        done(null);
-        return;
-      }
+      if (damage instanceof Damage) return done(damage);
       const isAfter = isReverse ? isBefore : (one: string, other: string) => isBefore(other, one);
       const ends = [lastPresent, lastDeleted].filter((name) => name !== null);
       const last = ends.reduce<string | null>(

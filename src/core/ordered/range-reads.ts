@@ -191,7 +191,8 @@ export class RangeReads {
   /** Refuses a request whose reading has not ended, or routes it again. */
   onFailed(request: number, operation: Operation, space: Space, outcome: Outcome<unknown>): void {
     const { host, log } = this;
-    if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id);
+    if (outcome.type === 'damaged')
+      host.integrity.onDamaged(outcome.damage, request, operation, log.id);
     else if (outcome.type === 'late') host.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
     else if (
       outcome.type !== 'unreadable' ||

@@ -1,5 +1,6 @@
 import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
@@ -24,7 +25,8 @@ export type Outcome<T> =
   /** It names a revision that is compacted, or later than its base. */
   | { readonly type: 'unreadable'; readonly revision: Revision }
   /** `compacted`: versions were removed while they were read. */
-  | { readonly type: 'compacted' | 'damaged' | 'late' };
+  | { readonly type: 'compacted' | 'late' }
+  | { readonly type: 'damaged'; readonly damage: Damage };
 
 /** Where and for how long a reading from the store runs. */
 export interface Run extends ReadReach {
@@ -90,7 +92,7 @@ class MeteredBase implements Base {
 export class Readings {
   constructor(
     private readonly spaces: Pick<SpaceWriter, 'rows' | 'uncommittedIn'>,
-    private readonly host: Pick<ServerContext, 'now'>,
+    private readonly host: Pick<ServerContext, 'now' | 'integrity'>,
     private readonly reader: RangeReader,
     private readonly sources: Sources,
   ) {}
@@ -154,18 +156,14 @@ export class Readings {
     const base = new MeteredBase(rows, space, newest, get);
     const reading = begin(base);
     let oldest = newest;
-    const resume = (count: number | null): void => {
+    const resume = (count: number | Damage): void => {
       const state = seenBy(rows.stateOf(space, true), run);
-      const stop = count === null ? 'damaged' : this.isLate(run) ? 'late' : null;
-      if (stop !== null || state.compacted > oldest) {
-        done({ type: stop ?? 'compacted' });
-        return;
-      }
-      const next = this.reader.unlessDamaged(() => reading.next(count!));
-      if (next === null || next.done === true) {
-        done(next === null ? { type: 'damaged' } : { type: 'read', value: next.value });
-        return;
-      }
+      if (count instanceof Damage) return done({ type: 'damaged', damage: count });
+      if (this.isLate(run)) return done({ type: 'late' });
+      if (state.compacted > oldest) return done({ type: 'compacted' });
+      const next = this.host.integrity.guarded(() => reading.next(count));
+      if (next instanceof Damage) return done({ type: 'damaged', damage: next });
+      if (next.done === true) return done({ type: 'read', value: next.value });
       const { range, visit, isReverse } = next.value;
       const revision = next.value.revision || newest;
       oldest = Math.min(oldest, revision);
@@ -181,12 +179,11 @@ export class Readings {
     return this.host.now > untilMs;
   }
 
-  /** `done` gets null if records are damaged. */
   private walk(
     run: Run,
     base: MeteredBase,
     need: Need & { readonly visit: VisitKey },
-    done: (count: number | null) => void,
+    done: (count: number | Damage) => void,
   ): void {
     const { range, revision, isReverse } = need;
     let rest: KeyRange | null = null;
@@ -197,9 +194,9 @@ export class Readings {
       if (base.isUsedUp) rest = restOf(range, version.key, isReverse);
       return rest === null;
     };
-    const onRead = (isWhole: boolean): void => {
-      if (isWhole && rest !== null) this.walk(run, base, { ...need, range: rest }, done);
-      else done(isWhole ? 0 : null);
+    const onRead = (damage?: Damage): void => {
+      if (!damage && rest !== null) this.walk(run, base, { ...need, range: rest }, done);
+      else done(damage ?? 0);
     };
     base.beginTurn();
     this.reader.read(run.space, range, revision, visit, onRead, { isReverse });

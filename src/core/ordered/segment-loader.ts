@@ -38,9 +38,8 @@ export class SegmentLoader {
       if (deleted) state?.dropDerived(prefix);
       if (deleted || state === undefined) continue;
       const segments = KeySegments.of(state, { bucket, prefix }, host);
-      let isDue = false;
-      if (segments.hasNewGaps) host.guarded(() => (isDue = !segments.isRestored()));
-      if (!isDue) continue;
+      if (!segments.hasNewGaps) continue;
+      if (host.integrity.guarded(() => segments.isRestored()) !== false) continue;
       this.isLoading = true;
       const mayRead = () => this.inSync(bucket)?.derived.get(prefix) === segments;
       segments.fill(mayRead, () => this.loadAfter(number));

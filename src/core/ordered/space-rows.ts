@@ -57,7 +57,7 @@ export class SpaceRows {
     private readonly commitPoint: () => Sequence,
     /** Returns `Namespace.firstRevision`, or 0. */
     private readonly firstRevision: (prefix: Key) => Revision = () => 0,
-    /** See `ServerContext.isLost`. */
+    /** See `Integrity.isLost`. */
     private readonly isLostRecord: (key: Key) => boolean = () => false,
   ) {}
 

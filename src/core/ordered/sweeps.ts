@@ -6,6 +6,7 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
@@ -75,14 +76,14 @@ export class Sweeps {
   ) {}
 
   tick(): void {
-    for (const space of this.log.spaces) this.host.guarded(() => this.advance(space));
+    for (const space of this.log.spaces) this.host.integrity.guarded(() => this.advance(space));
   }
 
   /** Call when an entry of the namespace is committed. `isBegun`: it has a range tombstone. */
   onCommitted(prefix: Key, isBegun: boolean): void {
     if (!isBegun && (this.running.size === 0 || !this.running.has(prefix))) return;
     const space = this.log.spaces.find((one) => one.prefix === prefix);
-    if (space !== undefined) this.host.guarded(() => this.advance(space));
+    if (space !== undefined) this.host.integrity.guarded(() => this.advance(space));
   }
 
   /** Call when a request begins to wait for the sweep of the namespace. */
@@ -91,10 +92,11 @@ export class Sweeps {
     if (progress !== undefined) progress.isAwaited = true;
   }
 
-  /** True while the sweep of the namespace needs a lost row. Notes that damage. */
-  isStuck(prefix: Key): boolean {
-    const { damage } = this.running.get(prefix) ?? {};
-    return damage !== undefined && this.host.noteDamage(damage) === 'lost';
+  /** Returns the lost row that the sweep of the namespace needs, or null. */
+  stuckAt(prefix: Key): Damage | null {
+    const error = this.running.get(prefix)?.damage;
+    const damage = error === undefined ? null : this.host.integrity.note(error);
+    return damage?.outlook === 'lost' ? damage : null;
   }
 
   end(): void {
@@ -125,16 +127,16 @@ export class Sweeps {
       this.callbacks.onEnded(space);
       return;
     }
-    if (this.isStuck(space.prefix)) return;
+    if (this.stuckAt(space.prefix) !== null) return;
     const tookMs = host.now - progress.beganMs;
     progress.nextMs ??= tookMs > EASY_MS ? host.now + tookMs : 0;
     if (host.now < progress.nextMs && !progress.isAwaited) return;
     if (this.callbacks.isDelayed(space)) return;
     [progress.beganMs, progress.nextMs] = [host.now, null];
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage = (rows: readonly NamedRow[] | Damage, hasMore: boolean): void => {
       progress.isReading = false;
       // Otherwise the next tick reads the page again.
-      if (rows === null || !this.mayLog(progress)) return;
+      if (rows instanceof Damage || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
       const own = keys.filter((key, at) => isInRange(key, range) && mayBeHeld(rows[at]!, range));
       try {

@@ -170,7 +170,8 @@ export class OrderedTransactions {
     const rangeTombstone = row && unpackRangeTombstone(row);
     const known = rangeTombstone?.revision === revision ? { counts: rangeTombstone.counts } : {};
     reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
-      if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id, true);
+      if (outcome.type === 'damaged')
+        host.integrity.onDamaged(outcome.damage, request, operation, log.id, true);
       else if (outcome.type === 'late') reads.onFailed(request, operation, space, outcome);
       else if (!log.mayAnswer(request)) {
         // A former primary may have dropped its records while they were read.

@@ -277,7 +277,7 @@ export interface CopyPosition {
   readonly ballot: Ballot;
 }
 
-/** Requests the first page of a range from a donor: see `backfill.ts` and `server/repair.ts`. */
+/** Requests the first page of a range from a donor: see `backfill.ts` and `integrity/repair.ts`. */
 export interface CopyRequest {
   readonly type: 'copyRequest';
   readonly id: number;

@@ -53,6 +53,9 @@ export interface Unread {
   readonly due: 'pass' | 'backfill' | 'none';
 }
 
+/** The read that is due for each bucket and causal store. */
+export type DueReads = ReadonlyMap<BucketId, Unread['due']>;
+
 /** Most damaged records that a digest names: the first ones in the order of keys. */
 export const MOST_DAMAGED = 16_384;
 

@@ -1,10 +1,11 @@
 import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
+import type { Integrity, OnCompleted } from './integrity.js';
 import type { Entry } from './entry.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
-import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
+import type { Outbox, StateStore } from './outbox.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
@@ -140,25 +141,7 @@ export interface ServerContext {
   isOpen(request: number): boolean;
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
-  /**
-   * The operation has met the damage that was noted last. It waits for the repair, or fails.
-   * `isLogged`: it is the retry of a write that took effect, so only its answer is lost (D4).
-   */
-  onDamaged(request: number, operation: Operation, at: PlaceId, isLogged?: boolean): void;
-  /** Records damage, and begins its repair. Throws all other errors again. */
-  noteDamage(error: unknown): Outlook;
-  /** Returns true if all these records are lost. Otherwise one that is not was noted last. */
-  areLost(damage?: readonly DamagedBucket[]): boolean;
-  /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
-  isLost(key: Key, isHead?: boolean): boolean;
-  /** Logs that releases wait for a read, so that a restart may forget the damage (M2). */
-  readAgain(storeId: BucketId): void;
-  /** Buckets and causal stores with damage that is not repaired yet. */
-  readonly damaged: readonly BucketId[];
-  /** True if no other server needs this one's copy of a bucket or causal store (M2). */
-  isReleased(storeId: BucketId): boolean;
-  /** Does work that no operation waits for. A damaged record must not end the process (D7). */
-  guarded(work: () => void): void;
+  readonly integrity: Integrity;
   refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
   /** Hands an operation on a bucket with that row to another server. */
   forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
@@ -168,8 +151,8 @@ export interface ServerContext {
   hastenBeacons(): void;
   /** Sends a heartbeat at the next tick, because the view leader waits for its content. */
   hastenReport(): void;
-  /** Returns a token for asynchronous work; `done` gets its completion. */
-  expect(done: (completion: Completion) => void): number;
+  /** Returns a token for asynchronous work; `done` gets its completion, and the damage in it. */
+  expect(done: OnCompleted): number;
   /** Returns a request number, below 0, for an operation of this server; `done` gets its result. */
   expectResult(done: (result: Result) => void): number;
   /** Sends this server's view to a server that is behind, at most once per `resendMs`. */

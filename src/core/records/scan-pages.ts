@@ -1,4 +1,5 @@
 import { isNamed, keyIn, namespaceOf, plainKey, RESERVED, storedRange } from '../view/namespace.js';
+import type { Damage } from '../protocol/integrity.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
@@ -99,17 +100,16 @@ export function scanned(
  * the walk.
  */
 export function walk(
-  host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost'>,
+  host: Pick<ServerContext, 'outbox' | 'expect' | 'integrity'>,
   buckets: readonly BucketId[],
   range: KeyRange,
   page: (records: readonly StoredRecord[], last: Key) => boolean,
-  done: (whole: boolean) => void,
+  done: (whole: boolean, damage?: Damage) => void,
 ): void {
-  const token = host.expect((completion) => {
-    if (completion.type !== 'scanned' || !host.areLost(completion.damage)) {
-      done(false);
-      return;
-    }
+  const token = host.expect((completion, met) => {
+    if (completion.type !== 'scanned') return done(false, met);
+    const damage = host.integrity.firstRepairable(completion.damage);
+    if (damage !== null) return done(false, damage);
     const { records, more, passed } = completion;
     const last = more ? (passed ?? records.at(-1)!.key) : '';
     const continues = page(records, last);
@@ -142,13 +142,13 @@ interface Counter {
   readonly isFull?: () => boolean;
 }
 
-/** Counts among the first records of the operation's range. `done` gets null if one is damaged. */
+/** Counts among the first records of the operation's range. */
 export function countStep(
-  host: Pick<ServerContext, 'outbox' | 'expect' | 'areLost' | 'now'>,
+  host: Pick<ServerContext, 'outbox' | 'expect' | 'integrity' | 'now'>,
   buckets: readonly BucketId[],
   operation: Operation,
   { isCounted, isFull }: Counter,
-  done: (step: Counted | null) => void,
+  done: (step: Counted | Damage) => void,
 ): void {
   const untilMs = host.now + COUNT_STEP.ms;
   let [count, read] = [0, 0];
@@ -160,7 +160,7 @@ export function countStep(
     last.push({ key, value: NO_VALUE, version: 0 });
     return false;
   };
-  walk(host, buckets, rangeOfOperation(operation), page, (whole) => {
-    done(whole || last.length > 0 ? { count, more: !whole, records: last } : null);
+  walk(host, buckets, rangeOfOperation(operation), page, (whole, damage) => {
+    done(damage ?? { count, more: !whole, records: last });
   });
 }

@@ -330,7 +330,8 @@ export class Backfill {
   private moveCursor(pass: Pass): void {
     const { reached } = pass;
     if (reached === null) return;
-    reached.damage = reached.damage.filter((one) => this.host.noteDamage(one) === 'repairing');
+    const { integrity } = this.host;
+    reached.damage = reached.damage.filter((one) => integrity.note(one).outlook === 'repairing');
     if (reached.damage.length > 0) return;
     pass.reached = null;
     for (const { state } of pass.parts) {

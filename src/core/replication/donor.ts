@@ -26,7 +26,7 @@ const NO_BYTES = new Uint8Array(0);
 const REFUSAL = { isRefused: true, end: '', records: [], matches: NO_BYTES, total: 0, damaged: [] };
 
 /**
- * Answers the requests of `backfill.ts` and `server/repair.ts`. Every in-sync replica can, in any
+ * Answers the requests of `backfill.ts` and `integrity/repair.ts`. Every in-sync replica can, in any
  * epoch, because committed records are the same on all of them. A donor keeps no state (M1).
  */
 export class Donor {
@@ -86,7 +86,7 @@ export class Donor {
         const record = store.get(bucket, key);
         if (record !== undefined) records.push(record);
       } catch (error) {
-        if (isUsable) this.host.noteDamage(error);
+        if (isUsable) this.host.integrity.note(error);
         records.push(damageMark(key));
         damage.push(error as DamagedBucket);
       }

@@ -2,7 +2,6 @@ import type { Shares } from '../common/shares.js';
 import type { CacheBudget } from '../common/cache-budget.js';
 import type { BucketId } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
-import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { LogTable } from '../view/log-layout.js';
 import type { LogRow } from '../view/view.js';
@@ -33,8 +32,6 @@ export interface ReplicationContext extends ServerContext {
   mayEnd(row: LogRow): boolean;
   /** Applies the committed entries of the log with the next tick. */
   applyLater(state: ReplicaState): void;
-  /** Call when a digest entry was applied. */
-  onDigestEntry(state: ReplicaState, entry: Entry): void;
   /** Calls `flush` of the role at the end of this batch of inputs. */
   markDirty(role: Flushed): void;
   /** See `PaceMonitor`. */

@@ -96,7 +96,7 @@ export function applyCommitted(
   const before = state.commitPoint;
   const end = Math.min(state.committed, state.matched, before + most);
   state.commitUpTo(end, host.store, (entry) => {
-    if (entry.kind === EntryKind.Digest) host.onDigestEntry(state, entry);
+    if (entry.kind === EntryKind.Digest) host.integrity.onDigestEntry(state, entry);
   });
   return state.commitPoint - before;
 }

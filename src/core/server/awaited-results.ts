@@ -1,9 +1,10 @@
 import type { Result } from '../common/operation.js';
+import type { Damage, OnCompleted } from '../protocol/integrity.js';
 import type { Completion } from '../protocol/outbox.js';
 
 /** Asynchronous work and operations that a server machine has begun, until their results arrive. */
 export class AwaitedResults {
-  private readonly completions = new Map<number, (completion: Completion) => void>();
+  private readonly completions = new Map<number, OnCompleted>();
   private readonly results = new Map<number, (result: Result) => void>();
   /** Tokens rise, so work with a higher one has begun later. */
   lastToken = 0;
@@ -16,7 +17,7 @@ export class AwaitedResults {
   }
 
   /** See `ServerContext.expect`. */
-  expect(done: (completion: Completion) => void): number {
+  expect(done: OnCompleted): number {
     const token = this.nextToken();
     this.completions.set(token, done);
     return token;
@@ -29,10 +30,10 @@ export class AwaitedResults {
     return this.lastRequest;
   }
 
-  complete(completion: Completion): void {
+  complete(completion: Completion, damage: Damage): void {
     const done = this.completions.get(completion.token);
     this.completions.delete(completion.token);
-    done?.(completion);
+    done?.(completion, damage);
   }
 
   answer(request: number, result: Result): void {

@@ -17,8 +17,7 @@ import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
 import { ROOT } from '../view/access.js';
-import type { CopyRelease } from './copy-release.js';
-import type { Scrub } from './scrub.js';
+import type { ServerIntegrity } from '../integrity/server-integrity.js';
 import type { TickSchedule } from './tick-schedule.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
@@ -58,11 +57,9 @@ export class HeartbeatSender {
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
     private readonly checks: {
-      readonly scrub: Scrub;
-      readonly release: CopyRelease;
+      readonly integrity: ServerIntegrity;
       readonly causal: { readonly handsOverTo: readonly Ordinal[]; readonly lastWrite: number };
       readonly ticks: TickSchedule;
-      readonly isRepairing: boolean;
     },
     /** Returns the nearly full shares that belong to no log. */
     private readonly usages: () => readonly Usage[],
@@ -122,13 +119,13 @@ export class HeartbeatSender {
         transfers,
         leaving: this.leaving,
         unheard: this.unheard(replicas),
-        damaged: host.damaged.slice(0, REPORTED_DAMAGE),
-        isRepairing: this.checks.isRepairing,
-        unreleased: this.checks.release.unreleased,
+        damaged: host.integrity.damaged.slice(0, REPORTED_DAMAGE),
+        isRepairing: this.checks.integrity.isRepairing,
+        unreleased: this.checks.integrity.release.unreleased,
         handsOverTo: this.checks.causal.handsOverTo,
         lastCausalWrite: this.checks.causal.lastWrite,
-        keptForDamage: this.checks.release.keptForDamage,
-        differences: this.checks.scrub.differences,
+        keptForDamage: this.checks.integrity.release.keptForDamage,
+        differences: this.checks.integrity.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,

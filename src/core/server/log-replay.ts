@@ -11,7 +11,8 @@ import { hasCausal } from '../view/namespace.js';
 import type { Entry } from '../protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
-import type { LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
+import { applyUnread } from '../integrity/copy-release.js';
+import type { DueReads, LogRecord, StateStore, Successor, Unread } from '../protocol/outbox.js';
 import { applyDelta, type View, type ViewDelta } from '../view/view.js';
 
 /** State that a server recovers when it starts. */
@@ -22,8 +23,7 @@ export interface Recovered {
   /** Logs that were given up, while the checkpoint may still list them. */
   readonly gone: readonly LogId[];
   readonly causal: RecoveredCausal;
-  /** The read that is due for each bucket and causal store. */
-  readonly unread: ReadonlyMap<BucketId, Unread['due']>;
+  readonly unread: DueReads;
 }
 
 /**
@@ -334,13 +334,5 @@ export class LogReplay {
     const known = Math.max(this.commitPoints.get(state.id) ?? 0, commitPoint);
     this.commitPoints.set(state.id, known);
     while (state.commitPoint < Math.min(known, state.last)) state.commitNext(this.guarded);
-  }
-}
-
-/** Applies a log record. A running server and the replay of its log both use it. */
-export function applyUnread(all: Map<BucketId, Unread['due']>, { storeIds, due }: Unread): void {
-  for (const storeId of storeIds) {
-    if (due === 'none') all.delete(storeId);
-    else all.set(storeId, due);
   }
 }

@@ -12,7 +12,7 @@ import type { ServedPrimary } from '../operations/serving.js';
 import type { SnapshotReads } from '../operations/snapshot-reads.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { denialOf } from './revocations.js';
-import type { Repair } from './repair.js';
+import type { Repair } from '../integrity/repair.js';
 import { accessObjection } from '../view/access.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf, NO_LOG } from '../view/log-layout.js';

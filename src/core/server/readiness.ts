@@ -12,7 +12,7 @@ const CUT_OFF_MS = 3000;
 /** The parts of a server that determine its readiness. */
 export type ServerFacts = Pick<
   StorageServer,
-  'view' | 'running' | 'self' | 'lease' | 'diskSpace' | 'held' | 'isRepairing'
+  'view' | 'running' | 'self' | 'lease' | 'diskSpace' | 'held' | 'integrity'
 >;
 
 /** Why a server refuses requests for a bucket. With the last two, it still serves reads. */
@@ -88,8 +88,8 @@ export function exclusionOf({ view, self }: ServerFacts): string {
 }
 
 /** Returns why no other server may go although all are in sync (M3), or ''. */
-export function repairOf({ isRepairing }: ServerFacts): string {
-  return isRepairing ? 'it fetches damaged records from other replicas' : '';
+export function repairOf({ integrity }: ServerFacts): string {
+  return integrity.isRepairing ? 'it fetches damaged records from other replicas' : '';
 }
 
 /**

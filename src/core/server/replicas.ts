@@ -191,7 +191,7 @@ export class Replicas {
       this.reviewFormer();
     }
     for (const { state } of this.byLog.values()) {
-      if (state.damage !== null) this.host.noteDamage(state.damage);
+      if (state.damage !== null) this.host.integrity.note(state.damage);
       state.damage = null;
     }
     for (const { state, learner } of Array.from(this.learning)) {
@@ -743,7 +743,8 @@ export class Replicas {
       return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
-      if (this.planDueMs !== null || !buckets.every((one) => this.host.isReleased(one))) return [];
+      if (this.planDueMs !== null || !buckets.every((one) => this.host.integrity.isReleased(one)))
+        return [];
       return state !== undefined || this.hasRecords(buckets) ? buckets : [];
     }
     return [];

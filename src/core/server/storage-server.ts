@@ -5,22 +5,14 @@ import { BeaconSender } from '../replication/beacon-sender.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { CausalServer } from '../causal/causal-server.js';
 import { isCausal } from '../protocol/causal-messages.js';
-import { isCausalStore, strongStore } from '../protocol/causal-record.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
 import { FullDisks } from '../common/full-disks.js';
-import { type Entry, EntryTooLarge } from '../protocol/entry.js';
+import { EntryTooLarge } from '../protocol/entry.js';
 import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { PlaceId, ServerSettings } from '../protocol/server-context.js';
-import {
-  ballotEpoch,
-  type BucketId,
-  type Epoch,
-  type Key,
-  type LogId,
-  type Ordinal,
-} from '../common/ids.js';
+import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import { type HashKey, keyedHash } from '../common/keyed-hash.js';
 import { PrimaryLease, UNNOTICED } from '../replication/primary-lease.js';
 import { PaceMonitor } from '../replication/pace-monitor.js';
@@ -44,9 +36,7 @@ import {
 } from '../common/operation.js';
 import {
   type Completion,
-  DamagedBucket,
   type Outbox,
-  type Outlook,
   type SelfMessage,
   type StateStore,
 } from '../protocol/outbox.js';
@@ -69,13 +59,9 @@ import { Quotas } from './quotas.js';
 import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import { Replicas } from './replicas.js';
 import { CommitStalls } from './commit-stalls.js';
-import { CopyCheck, CopyRelease } from './copy-release.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
-import { lossOf, Repair } from './repair.js';
-import { describeRecord } from '../ordered/rows.js';
 import { SegmentLoader } from '../ordered/segment-loader.js';
-import { mayRead } from '../view/access.js';
-import { Scrub } from './scrub.js';
+import { ServerIntegrity } from '../integrity/server-integrity.js';
 import { TickSchedule } from './tick-schedule.js';
 import { ViewExchange } from './view-exchange.js';
 import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
@@ -135,11 +121,9 @@ export class StorageServer implements ReplicationContext {
   private readonly donor = new Donor(
     this,
     (log) => this.replicas.get(log)?.state,
-    (buckets) => this.repair.mayLackRows(buckets),
+    (buckets) => this.integrity.repair.mayLackRows(buckets),
   );
   private readonly segments = new SegmentLoader(this, (log) => this.replicas.get(log)?.state);
-  readonly release = new CopyRelease(this);
-  readonly copyCheck: CopyCheck;
   readonly parking: ParkedOperations;
   readonly stalls: CommitStalls;
   private readonly open: OpenOperations;
@@ -147,12 +131,7 @@ export class StorageServer implements ReplicationContext {
   private readonly multiReads: SnapshotReads;
   private readonly snapshots: LogSnapshots;
   private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
-  readonly scrub: Scrub;
-  readonly repair: Repair;
-  /** The damage that was noted last. */
-  private damage: { readonly error: DamagedBucket; readonly outlook: Outlook } | null = null;
-  /** True if operations wait whose damaged records are replaced already. */
-  private isRetryDue = false;
+  readonly integrity: ServerIntegrity;
   readonly causal: CausalServer;
   private readonly router: OperationRouter;
   private readonly views: ViewExchange;
@@ -198,35 +177,21 @@ export class StorageServer implements ReplicationContext {
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
-    this.copyCheck = new CopyCheck(this, recovered.unread, (donor, storeIds) => {
-      const lost = this.repair.repairFrom(donor);
-      return storeIds.filter((storeId) => {
-        return isCausalStore(storeId)
-          ? this.causal.repair.repairFrom(donor, strongStore(storeId))
-          : lost.has(storeId);
-      });
-    });
-    this.views = new ViewExchange(this, recovered.view ?? this.view, this.copyCheck);
-    this.scrub = new Scrub(
-      this,
-      this.incarnation,
-      (one) => this.primaryOf(logOf(one, this.running)),
-      this.awaited,
-    );
     let drawn = 0;
     const draw = (): number => keyedHash(identity.secret, [++drawn]);
-    this.repair = new Repair(this, {
+    this.integrity = new ServerIntegrity(this, this.incarnation, recovered.unread, {
       heldLog: (log) => this.replicas.get(log)?.state,
+      primaryOf: (bucket) => this.primaryOf(logOf(bucket, this.running)),
+      causalRepair: () => this.causal.repair,
+      lastToken: () => this.awaited.lastToken,
       draw,
-      onFound: (bucket) => this.scrub.searchNear(bucket),
     });
-    this.replicas = new Replicas(this, this.incarnation, recovered, (bucket) => {
-      this.scrub.onForgotten(bucket);
-      this.repair.onForgotten(bucket);
-    });
-    this.backfill = new Backfill(this, this.replicas.learning, draw, (state) => {
-      this.copyCheck.onCopied(state);
-    });
+    const { copyCheck, repair, onForgotten } = this.integrity;
+    this.views = new ViewExchange(this, recovered.view ?? this.view, copyCheck);
+    this.replicas = new Replicas(this, this.incarnation, recovered, onForgotten);
+    this.backfill = new Backfill(this, this.replicas.learning, draw, (log) =>
+      copyCheck.onCopied(log),
+    );
     this.reporter = new HeartbeatSender(this, this.incarnation, this, () => [
       ...this.open.nearlyFull(),
       ...this.leaseTimers.nearlyFull(),
@@ -239,7 +204,7 @@ export class StorageServer implements ReplicationContext {
     // After a start from an old copy of the disk, the incarnation may have a used number.
     const name = `${this.self}-${this.incarnation}-${this.wallMs}`;
     this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
-    const { causal, repair, multiReads, history, snapshots } = this;
+    const { causal, multiReads, history, snapshots } = this;
     const primaryOf = (log: LogId) => this.primaryOf(log);
     const parts = { causal, repair, multiReads, history, snapshots, primaryOf };
     this.router = new OperationRouter(this, parts);
@@ -301,7 +266,7 @@ export class StorageServer implements ReplicationContext {
   submit(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.ticks.onActivity();
-    if (!isWatch(operation)) this.scrub.onUse();
+    if (!isWatch(operation)) this.integrity.scrub.onUse();
     const why = this.open.admit(request, operation, this.isDiskBehind);
     if (why === '') this.route(request, operation);
     else this.refuse(request, NO_LOG, Code.Overloaded, why);
@@ -325,13 +290,10 @@ export class StorageServer implements ReplicationContext {
     this.enter(now, outbox);
     this.ticks.onActivity();
     // Copies for other servers, and watches that catch up, read the store, too.
-    if (completion.type === 'scanned') this.scrub.onUse();
-    this.damage = null;
-    for (const error of damageIn(completion)) {
-      if (!this.scrub.isOutdated(error.bucket, completion.token)) this.noteDamage(error);
-    }
+    if (completion.type === 'scanned') this.integrity.scrub.onUse();
+    const damage = this.integrity.noteAll(completion);
     // If a record is damaged, the client gets no answer and tries again.
-    this.guarded(() => this.awaited.complete(completion));
+    this.integrity.guarded(() => this.awaited.complete(completion, damage));
     this.leave();
   }
 
@@ -359,15 +321,10 @@ export class StorageServer implements ReplicationContext {
     }
     this.revocations.tick();
     this.multiReads.tick();
-    this.guarded(() => this.causal.tick());
-    if (this.isRetryDue) {
-      this.isRetryDue = false;
-      this.parking.retryAll();
-    }
-    this.repair.tick();
-    this.release.tick();
+    this.integrity.guarded(() => this.causal.tick());
+    this.integrity.tick();
     this.segments.tick();
-    this.scrub.tick(this.replicas.primaries);
+    this.integrity.scrub.tick(this.replicas.primaries);
     this.quotas.tick();
     this.reporter.tick(joiningMs);
     this.leave();
@@ -383,7 +340,7 @@ export class StorageServer implements ReplicationContext {
   /** True while something waits for a time, or is repeated until it succeeds. */
   private readonly isWaiting = (): boolean => {
     if (this.open.hasOperations || this.causal.isNeeded) return true;
-    return this.replicas.isWaiting || this.isRetryDue || this.isRepairing;
+    return this.replicas.isWaiting || this.integrity.isRetryDue || this.integrity.isRepairing;
   };
 
   /** Asks the view leader to take this server out of the write path, before it stops. */
@@ -421,12 +378,12 @@ export class StorageServer implements ReplicationContext {
   /** Call at the end of a batch of inputs. */
   flush(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    this.repair.flush();
+    this.integrity.repair.flush();
     this.snapshots.flush();
     this.quotas.flush();
     this.replicas.flush();
     this.pace.flush();
-    this.guarded(() => this.causal.flush());
+    this.integrity.guarded(() => this.causal.flush());
     if (this.slices.resume()) outbox.flushIn(0);
     this.leave();
     this.caches.trim();
@@ -510,59 +467,12 @@ export class StorageServer implements ReplicationContext {
         this.refuse(request, log, Code.TooLarge, error.message);
         return;
       }
-      this.noteDamage(error);
-      this.onDamaged(request, operation, log);
+      this.integrity.onDamaged(this.integrity.note(error), request, operation, log);
     }
-  }
-
-  onDamaged(request: number, operation: Operation, at: PlaceId, isLogged = false): void {
-    const { error, outlook = 'replaced' } = this.damage ?? {};
-    if (outlook !== 'lost') {
-      this.isRetryDue ||= outlook === 'replaced';
-      const why = 'a record is damaged on this server, and is fetched from another replica';
-      this.parking.add(request, operation, at, Code.Unavailable, why);
-      return;
-    }
-    const key = error?.key;
-    const isNamed = key !== undefined && mayRead(this.view.users, operation.identity, key);
-    const what = isNamed ? describeRecord(key, this.view) : 'a record that the request needs';
-    const why = lossOf(what);
-    if (isLogged)
-      this.refuse(request, at, Code.AlreadyResolved, `the write took effect, but ${why}`);
-    else this.refuse(request, at, Code.Damaged, why);
-  }
-
-  get damaged(): BucketId[] {
-    return [...this.repair.damaged, ...this.causal.repair.alarmed];
-  }
-
-  /** True while this server fetches damaged records, so that no other replica may go (M3). */
-  get isRepairing(): boolean {
-    return this.repair.needsOthers || this.causal.repair.needsOthers;
-  }
-
-  isReleased(storeId: BucketId): boolean {
-    return this.release.isReleased(storeId);
-  }
-
-  readAgain(storeId: BucketId): void {
-    this.copyCheck.readAgain(storeId);
-  }
-
-  areLost(damage: readonly DamagedBucket[] = []): boolean {
-    return damage.every((error) => this.noteDamage(error) === 'lost');
-  }
-
-  isLost(key: Key, isHead?: boolean): boolean {
-    return this.repair.isLost(key, isHead);
   }
 
   applyLater(state: ReplicaState): void {
     this.replicas.applyLater(state);
-  }
-
-  onDigestEntry(state: ReplicaState, entry: Entry): void {
-    this.scrub.onEntry(state, entry);
   }
 
   markUncertain(request: number, operation: Operation): void {
@@ -664,9 +574,10 @@ export class StorageServer implements ReplicationContext {
       }
       return;
     }
-    if (message.type === 'causalPush' || message.type === 'voteRequest') this.scrub.onUse();
+    if (message.type === 'causalPush' || message.type === 'voteRequest')
+      this.integrity.scrub.onUse();
     if (isCausal(message)) {
-      this.guarded(() => this.causal.onMessage(from, message));
+      this.integrity.guarded(() => this.causal.onMessage(from, message));
       return;
     }
     if ('ballot' in message && this.early.keep(from, message)) return;
@@ -725,7 +636,7 @@ export class StorageServer implements ReplicationContext {
         break;
       case 'copyPage':
         this.backfill.onPage(from, message);
-        this.repair.onPage(from, message);
+        this.integrity.repair.onPage(from, message);
         break;
       case 'voteRequest':
       case 'voteProgress':
@@ -734,16 +645,16 @@ export class StorageServer implements ReplicationContext {
       case 'decideAck':
       case 'decisionQuery':
         // The sender repeats a message that gets no answer.
-        this.guarded(() => this.commits.deliver(message));
+        this.integrity.guarded(() => this.commits.deliver(message));
         break;
       case 'digestReport':
-        this.scrub.onReport(from, message);
+        this.integrity.scrub.onReport(from, message);
         break;
       case 'releaseRequest':
-        this.copyCheck.onRequest(from, message);
+        this.integrity.copyCheck.onRequest(from, message);
         break;
       case 'release':
-        if (!this.release.onRelease(from, message)) break;
+        if (!this.integrity.release.onRelease(from, message)) break;
         this.replicas.reviewFormer();
         this.reporter.hurry();
         break;
@@ -765,23 +676,6 @@ export class StorageServer implements ReplicationContext {
     const { view, lease, replicas } = this;
     if (this.isKnown || this.now >= lease.startedMs + view.parameters.graceMs) return true;
     return epoch <= view.epoch && !replicas.isComparing;
-  }
-
-  /** Records damage. The failed step has changed nothing, because it reads before it writes. */
-  noteDamage(error: unknown): Outlook {
-    if (!(error instanceof DamagedBucket)) throw error;
-    const repair = isCausalStore(error.bucket) ? this.causal : this.repair;
-    const outlook = repair.onDamage(error);
-    this.damage = { error, outlook };
-    return outlook;
-  }
-
-  guarded(work: () => void): void {
-    try {
-      work();
-    } catch (error) {
-      this.noteDamage(error);
-    }
   }
 
   primaryOf(log: LogId): ServedPrimary | null | undefined {
@@ -833,13 +727,13 @@ export class StorageServer implements ReplicationContext {
     for (const [server, member] of view.members) {
       if (server !== this.self && hasLeft(member)) this.diskSpace.note(server, false);
     }
-    this.scrub.onUse();
+    this.integrity.scrub.onUse();
     this.revocations.onView(before.users);
     this.lease.adopted(view.epoch);
     // Servers that got our beacons must learn that we have adopted this view.
     this.beacons.send(this.replicas.primaries);
     this.quotas.adopt();
-    this.release.adopt(before);
+    this.integrity.release.adopt(before);
     this.replicas.adopt(before);
     this.causal.adopt(before);
     this.pace.adopt();
@@ -856,9 +750,4 @@ export class StorageServer implements ReplicationContext {
     this.parking.retryAll();
     for (const { from, message } of this.early.takeAll()) this.dispatch(from, message);
   }
-}
-
-function damageIn(completion: Completion): readonly DamagedBucket[] {
-  if (completion.type === 'damaged') return [completion.error];
-  return ('damage' in completion && completion.damage) || [];
 }

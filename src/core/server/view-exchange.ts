@@ -3,7 +3,7 @@ import type { ViewUpdate } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { canFollow } from '../view/later-view.js';
 import { applyDelta, type View } from '../view/view.js';
-import type { CopyCheck } from './copy-release.js';
+import type { CopyCheck } from '../integrity/copy-release.js';
 
 /** Receives views, and sends the present one to servers that are behind. */
 export class ViewExchange {

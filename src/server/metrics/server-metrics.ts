@@ -174,8 +174,8 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'Committed data that waits for the storage engine; above 64 MiB writes are limited',
     storage.store.overlayBytes,
   );
-  const { damaged = [] } = driver?.machine ?? {};
-  const { differences = [] } = driver?.machine.scrub ?? {};
+  const { damaged = [] } = driver?.machine.integrity ?? {};
+  const { differences = [] } = driver?.machine.integrity.scrub ?? {};
   page.gauge(
     'kvs_data_damaged',
     '1 while a record is damaged here, or a replica has other records than this primary',

@@ -476,7 +476,9 @@ class Run {
       await this.untilIdle();
     }
     // The scrub may have found damage just now.
-    await this.whileTrue(() => world.running.some(({ machine }) => !machine.repair.isIdle));
+    await this.whileTrue(() =>
+      world.running.some(({ machine }) => !machine.integrity.repair.isIdle),
+    );
   }
 
   /** Checks that a lasting fault makes no bucket unavailable of which another server has a copy. */
@@ -648,8 +650,9 @@ class Run {
   /** D7, M2: checks that known damage is repaired, and that each record has an intact copy. */
   private checkRepairs(): Violation[] {
     const { world } = this;
-    const found = world.running.flatMap(({ machine: { repair, self } }) => {
-      return repair.isIdle ? [] : `server ${self} has not repaired ${repair.damaged.join()}`;
+    const found = world.running.flatMap(({ machine: { integrity, self } }) => {
+      const { isIdle, alarmed } = integrity.repair;
+      return isIdle ? [] : `server ${self} has not repaired ${[...alarmed].join()}`;
     });
     for (const bucket of world.damaged) {
       const hosts = world.view.rows[bucket]!.replicas.flatMap((one) => world.host(one) ?? []);

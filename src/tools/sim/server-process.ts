@@ -451,7 +451,7 @@ export class ServerProcess implements Outbox {
           this.disk.checkpoint(
             this.machine.takeDirty(),
             this.machine.view,
-            this.machine.copyCheck.unread,
+            this.machine.integrity.copyCheck.unread,
             () => this.alive,
           );
         }

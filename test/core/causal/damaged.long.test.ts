@@ -199,7 +199,7 @@ test('a scan marks a lost key that another read has found while its page was und
   const scan = store.scan.bind(store);
   store.scan = (request) => {
     const page = scan(request);
-    for (const error of page.damage ?? []) machine.noteDamage(error);
+    for (const error of page.damage ?? []) machine.integrity.note(error);
     return page;
   };
   const range = { kind: OperationKind.ScanLog, key: keyIn(1, ''), limit: 9 };
@@ -316,7 +316,7 @@ test('a server that has left repairs a lost record, but not with an earlier writ
   cluster.register();
   cluster.pass(20_000);
   expect([session.get(1, 'same'), session.ask(1, 'k')?.code]).toEqual(['old', Code.Damaged]);
-  expect(cluster.node(3).machine.release.keptForDamage).toHaveLength(1);
+  expect(cluster.node(3).machine.integrity.release.keptForDamage).toHaveLength(1);
   session.set(1, 'k', 'again');
   cluster.pass(10_000);
   expect(cluster.node(3).store.counts(causalStore(0)).records).toBe(0);
@@ -334,7 +334,7 @@ test('a server that has left repairs a record that was lost before a restart (M2
   for (const server of [1, 2]) {
     const { store, machine } = cluster.node(server);
     store.damaged.add(KEY);
-    machine.noteDamage(new DamagedBucket(causalStore(0), 'damaged', KEY));
+    machine.integrity.note(new DamagedBucket(causalStore(0), 'damaged', KEY));
   }
   cluster.pass(3000);
   for (const server of [1, 2]) {
@@ -355,7 +355,7 @@ test('a bucket of which rows have vanished is counted again after its repair', (
   new Session(carts, 'one').set(1, 'k', 'v');
   const node = carts.cluster.node(2);
   const digest = jest.spyOn(node as Outbox, 'digest');
-  node.machine.noteDamage(new DamagedBucket(causalStore(0), 'a row has vanished'));
+  node.machine.integrity.note(new DamagedBucket(causalStore(0), 'a row has vanished'));
   carts.cluster.pass(3000);
   expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalStore(0)], { recounts: true });
 });

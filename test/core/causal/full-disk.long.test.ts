@@ -282,7 +282,7 @@ test.each(['is damaged', 'has vanished'])('a full holder repairs a value that %s
     new Session(carts, 'reader').ask(3, name);
   } else {
     store.remove(causalStore(0), keyIn(1, name));
-    machine.noteDamage(new DamagedBucket(causalStore(0), 'a row has vanished'));
+    machine.integrity.note(new DamagedBucket(causalStore(0), 'a row has vanished'));
   }
   carts.cluster.pass(8000);
   expect(storedBytes(carts, 3)).toBe(before);

@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 
 import { SharedWalks } from '../../../src/core/causal/shared-walks.js';
 import { causalStore } from '../../../src/core/protocol/causal-record.js';
+import { NO_DAMAGE } from '../../../src/core/protocol/integrity.js';
 import {
   type Completion,
   DamagedBucket,
@@ -35,7 +36,7 @@ function walked(
   const walks = new SharedWalks({
     view,
     outbox: outbox as unknown as Outbox,
-    expect: (done) => waiting.push(done),
+    expect: (done) => waiting.push((read) => done(read, NO_DAMAGE)),
   });
   const found: (string[] | null)[] = [];
   for (const bucket of BUCKETS) {

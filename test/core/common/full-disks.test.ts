@@ -139,7 +139,7 @@ describe('while the disk of a server is full', () => {
     fill(cluster, 3);
     const { store, machine } = cluster.node(3);
     store.clear(0);
-    machine.noteDamage(new DamagedBucket(0, 'rows have vanished'));
+    machine.integrity.note(new DamagedBucket(0, 'rows have vanished'));
     cluster.pass(1000);
     expect(store.counts(0).records).toBe(8);
     fill(cluster, 3, false);

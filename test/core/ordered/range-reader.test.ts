@@ -38,12 +38,11 @@ function reader(): { reader: RangeReader; fetched: number[] } {
     outbox,
     expect: expected,
     settings: DEFAULT_SERVER_SETTINGS,
-    areLost: () => true,
-    noteDamage: () => 'lost' as const,
+    integrity: { firstRepairable: () => null, guarded: (work: () => unknown) => work() },
   };
   const rows = { stateOf: () => ({ deleted: 0, rangeTombstone: null }) };
   return {
-    reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),
+    reader: new RangeReader(host as never, ({ value }) => value, rows as never, { at } as never),
     fetched,
   };
 }

@@ -112,7 +112,7 @@ describe('the next server may stop when all are ready (M3):', () => {
       lease,
       diskSpace,
       held: () => machine.held(),
-      isRepairing: false,
+      integrity: machine.integrity,
     };
     const gate = new StartGate();
     return views.map((view) => gate.obstacle({ ...facts, view })).at(-1);

@@ -47,7 +47,7 @@ test('a watch ends the rest of the scrubs only if it reads the store (D7)', () =
   const { namespaces } = cluster.node(1).machine.view;
   cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
   cluster.pass(3000);
-  const { scrub } = cluster.node(2).machine;
+  const { scrub } = cluster.node(2).machine.integrity;
   const usesOfWatch = (after: number): number => {
     const { uses } = scrub;
     cluster.submit(2, asked({ type: 'changes', range: ALL, after, waitMs: 0, previous: false }));

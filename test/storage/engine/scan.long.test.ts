@@ -277,7 +277,7 @@ function hostOf(engine: Engine): Parameters<typeof countStep>[0] {
   return {
     outbox: { scan },
     expect: (done: never) => (complete = done),
-    areLost: () => true,
+    integrity: { firstRepairable: () => null },
     get now() {
       return (now += 1000);
     },

@@ -3,6 +3,7 @@ import type { Sequence } from '../../common/ids.js';
 import { isWrite, type Operation } from '../../common/operation.js';
 import { type KeyRange, type LeaseId, only, type Space } from '../../common/ordered.js';
 import { deletionOf } from '../../records/range-lists.js';
+import { Damage } from '../../protocol/integrity.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import { RESERVED } from '../read-sets.js';
@@ -153,14 +154,11 @@ export class KeyExpiry {
 
   /** A damaged key must not keep the others from being deleted. */
   private isIntact({ lease, start }: Deadline): boolean {
-    try {
+    const read = this.host.integrity.guarded(() => {
       this.spaces.rows.leaseOf(this.space, lease);
       this.spaces.rows.bareVersionOf(this.space, start!, false);
-      return true;
-    } catch (error) {
-      this.host.noteDamage(error);
-      return false;
-    }
+    });
+    return !(read instanceof Damage);
   }
 
   private isReserved({ start }: Deadline): boolean {

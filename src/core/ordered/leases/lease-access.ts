@@ -2,6 +2,7 @@ import { Code } from '../../common/codes.js';
 import type { Key } from '../../common/ids.js';
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
+import type { Damage } from '../../protocol/integrity.js';
 import type { ServerContext } from '../../protocol/server-context.js';
 import { mayChange, type Users } from '../../view/access.js';
 import type { OrderedLog } from '../ordered-log.js';
@@ -14,7 +15,7 @@ type WalkKeys = (
   space: Space,
   lease: LeaseId,
   visit: (keys: readonly Key[]) => boolean,
-  done: (isWhole: boolean) => void,
+  done: (damage?: Damage) => void,
 ) => void;
 
 /** For each lease whose keys were read for a request: true if its user may use the lease. */
@@ -115,11 +116,8 @@ export class LeaseAccess {
     let isAllowed = this.spaces.rows.leaseOf(space, lease)?.owner === identity;
     const visit = (keys: readonly Key[]): boolean =>
       (isAllowed = this.mayDelete(identity, space, keys));
-    this.walkKeys(space, lease, visit, (isWhole) => {
-      if (!isWhole) {
-        host.onDamaged(request, operation, this.log.id);
-        return;
-      }
+    this.walkKeys(space, lease, visit, (damage) => {
+      if (damage) return host.integrity.onDamaged(damage, request, operation, this.log.id);
       byLease.set(lease, isAllowed);
       this.read(operation, space, unread, verdicts);
     });

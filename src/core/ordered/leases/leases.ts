@@ -16,6 +16,7 @@ import {
   type OrderedRequest,
   type Space,
 } from '../../common/ordered.js';
+import { Damage } from '../../protocol/integrity.js';
 import type { Entry, EntryWrite } from '../../protocol/entry.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import { mayRead, type Users } from '../../view/access.js';
@@ -25,7 +26,7 @@ import { KeyExpiry } from './key-expiry.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from '../ordered-log.js';
-import type { NamedRow, RangeReader } from '../range-reader.js';
+import type { OnPage, RangeReader } from '../range-reader.js';
 import {
   ENDED_LEASE,
   heldKeyIn,
@@ -247,7 +248,7 @@ export class Leases {
     const table = this.tableOf(space);
     if (table.continuesAt === Infinity) return;
     for (table.owed += 2 * granted; table.owed >= ENDED_AT_ONCE; table.owed -= ENDED_AT_ONCE) {
-      this.host.guarded(() => this.step(table));
+      this.host.integrity.guarded(() => this.step(table));
     }
   }
 
@@ -448,13 +449,13 @@ export class Leases {
     }
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
     const start = heldRow(lease, '');
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage: OnPage = (rows, hasMore) => {
+      if (rows instanceof Damage) return host.integrity.onDamaged(rows, request, operation, log.id);
       const { identity } = operation;
-      const joined = rows?.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
-      const held = joined?.map(({ name }) => heldKeyIn(name)) ?? null;
-      const last = rows?.at(-1);
-      if (held === null) host.onDamaged(request, operation, log.id);
-      else if (!log.mayAnswer(request)) host.route(request, operation);
+      const joined = rows.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
+      const held = joined.map(({ name }) => heldKeyIn(name));
+      const last = rows.at(-1);
+      if (!log.mayAnswer(request)) host.route(request, operation);
       else if (held.length === 0 && hasMore && last !== undefined) readAfter(last.name);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         const page = { held, isFirst: after === '', hasMore };
@@ -509,24 +510,19 @@ export class Leases {
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
     // Throws if the state is damaged. After a page, nothing would answer the request.
     this.spaces.rows.stateOf(space, true);
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage: OnPage = (rows, hasMore) => {
       const { host, log } = this;
-      if (rows === null) {
-        host.onDamaged(request, operation, log.id);
-        return;
-      }
+      if (rows instanceof Damage) return host.integrity.onDamaged(rows, request, operation, log.id);
       if (!log.mayAnswer(request)) {
         host.route(request, operation);
         return;
       }
       // A lease may have changed since the page was read.
-      const leases = this.reader.unlessDamaged(() => {
+      const leases = host.integrity.guarded(() => {
         return rows.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
       });
-      if (leases === null) {
-        host.onDamaged(request, operation, log.id);
-        return;
-      }
+      if (leases instanceof Damage)
+        return host.integrity.onDamaged(leases, request, operation, log.id);
       if (leases.some(({ lease }) => this.mayHoldHidden(space, lease, true))) {
         this.spaces.awaitSweep(request, operation, space);
         return;
@@ -628,7 +624,7 @@ export class Leases {
   /** Call when a reservation of the namespace may have ended. */
   onFree(space: Space): void {
     const table = this.tables.get(space.prefix);
-    if (table !== undefined) this.host.guarded(() => this.endNext(space, table));
+    if (table !== undefined) this.host.integrity.guarded(() => this.endNext(space, table));
   }
 
   /** Call when an entry of the namespace is committed, which may be the end of a lease. */
@@ -688,9 +684,10 @@ export class Leases {
     space: Space,
     lease: LeaseId,
   ): boolean {
-    const damage = this.tableOf(space).stuck.get(lease);
-    if (damage === undefined || this.host.noteDamage(damage) !== 'lost') return false;
-    this.host.onDamaged(request, operation, this.log.id);
+    const error = this.tableOf(space).stuck.get(lease);
+    const damage = error === undefined ? null : this.host.integrity.note(error);
+    if (damage?.outlook !== 'lost') return false;
+    this.host.integrity.onDamaged(damage, request, operation, this.log.id);
     return true;
   }
 
@@ -699,7 +696,7 @@ export class Leases {
     try {
       return step();
     } catch (error) {
-      if (this.host.noteDamage(error) !== 'lost') throw error;
+      if (this.host.integrity.note(error).outlook !== 'lost') throw error;
       table.stuck.set(lease, error);
       table.ending.delete(lease);
       table.timers.setAside(lease, this.host.now + STUCK_MS);
@@ -749,10 +746,11 @@ export class Leases {
   /** Starts the timers of the leases that earlier primaries granted. */
   private load(space: Space, table: Table, after: string): void {
     table.stoppedAfter = null;
-    this.reader.names(space, after, (rows, hasMore) => {
+    this.reader.names(space, after, (page, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
       table.stoppedAfter = after;
+      const rows = page instanceof Damage ? null : page;
       const leases = (rows ?? []).filter(({ name }) => name.startsWith(Row.lease));
       for (const { name, bytes, damage } of leases) {
         const lease = leaseIn(name);
@@ -852,9 +850,9 @@ export class Leases {
       return found.isAll || (found.isAllowed && !isChecked);
     };
     ending.sequence = Infinity;
-    this.walkHeld(space, lease, visit, (isWhole) => {
+    this.walkHeld(space, lease, visit, (damage) => {
       if (this.tables.get(space.prefix) !== table || table.ending.get(lease) !== ending) return;
-      if (isWhole) ending.found = found;
+      if (damage === undefined) ending.found = found;
       else this.endLater(table, lease);
       this.endNext(space, table);
     });
@@ -946,21 +944,22 @@ export class Leases {
 
   /**
    * Passes the committed keys of a lease to `visit`, in pages that are not empty, until it returns
-   * false. `done` gets false if they are damaged.
+   * false. `done` gets the damage that ended the walk.
    */
   private walkHeld(
     space: Space,
     lease: LeaseId,
     visit: (keys: readonly Key[]) => boolean,
-    done: (isWhole: boolean) => void,
+    done: (damage?: Damage) => void,
     after: Key = '',
   ): void {
     const start = heldRow(lease, '');
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
-      const keys = rows?.map(({ name }) => heldKeyIn(name)) ?? [];
+    const onPage: OnPage = (rows, hasMore) => {
+      if (rows instanceof Damage) return done(rows);
+      const keys = rows.map(({ name }) => heldKeyIn(name));
       if (keys.length > 0 && visit(keys) && hasMore) {
         this.walkHeld(space, lease, visit, done, keys.at(-1));
-      } else done(rows !== null);
+      } else done();
     };
     this.reader.names(space, start + after, onPage, LIMITS.scanRecords, false, justAfter(start));
   }

@@ -78,7 +78,7 @@ test.each(NEEDED)('without %j, other namespaces, a move and the deletion work', 
   cluster.adopt({ ...moved, epoch: 6, namespaces: new Map([[FIRST_ORDERED, deleted]]) });
   cluster.pass(15_000);
   expect(servers.map((one) => cluster.node(one).store.counts(0).records)).toEqual([0, 1, 1, 1]);
-  expect(servers.flatMap((one) => cluster.node(one).machine.damaged)).toEqual([]);
+  expect(servers.flatMap((one) => cluster.node(one).machine.integrity.damaged)).toEqual([]);
 });
 
 test.each([

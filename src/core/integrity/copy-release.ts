@@ -1,11 +1,10 @@
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import { causalStore, isCausalStore, strongStore } from '../protocol/causal-record.js';
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
-import type { Unread } from '../protocol/outbox.js';
+import type { DueReads, Unread } from '../protocol/outbox.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { LogRow, View } from '../view/view.js';
-import { applyUnread, type Recovered } from './log-replay.js';
 
 /** A bucket or causal store that this server has, and that its target no longer wants here. */
 interface Leaving {
@@ -137,7 +136,7 @@ export class CopyCheck {
 
   constructor(
     private readonly host: ReplicationContext,
-    recovered: Recovered['unread'],
+    recovered: DueReads,
     /** Lets repairs use a server that leaves. Returns the stores that they cannot repair. */
     private readonly repairFrom: (donor: Ordinal, storeIds: readonly BucketId[]) => BucketId[],
   ) {
@@ -201,17 +200,12 @@ export class CopyCheck {
     this.mark(read, 'none');
   }
 
-  /** See `ServerContext.readAgain`. */
-  readAgain(storeId: BucketId): void {
-    this.mark([storeId], 'pass');
-  }
-
   onRequest(from: Ordinal, { since, buckets: asked }: ReleaseRequest): void {
     const { host, due, searched } = this;
     const { view, self } = host;
     if (view.epoch < since) return;
     const own = asked.filter((storeId) => rowOfStore(view, storeId)?.replicas.includes(self));
-    const unrepaired = new Set(host.damaged);
+    const unrepaired = new Set(host.integrity.damaged);
     const buckets: BucketId[] = [];
     for (const storeId of own) {
       if (!unrepaired.has(storeId)) searched.delete(storeId);
@@ -224,7 +218,7 @@ export class CopyCheck {
     host.outbox.sendAfter(from, { type: 'release', since, buckets, damaged });
   }
 
-  private mark(all: readonly BucketId[], due: Unread['due']): void {
+  mark(all: readonly BucketId[], due: Unread['due']): void {
     for (const storeId of all) this.reading?.delete(storeId);
     const storeIds = all.filter((storeId) => (this.due.get(storeId) ?? 'none') !== due);
     if (storeIds.length === 0) return;
@@ -245,7 +239,7 @@ export class CopyCheck {
       for (const storeId of storeIds) wanted.delete(storeId);
       if (completion.type !== 'digested') return;
       // The pass may have seen repairs that are not durable yet.
-      const unrepaired = new Set(host.damaged);
+      const unrepaired = new Set(host.integrity.damaged);
       for (const storeId of storeIds) if (unrepaired.has(storeId)) this.searched.add(storeId);
       const intact = storeIds.filter((storeId, at) => {
         return completion.digests[at] !== '' && reading.has(storeId) && !unrepaired.has(storeId);
@@ -253,6 +247,14 @@ export class CopyCheck {
       this.mark(intact, 'none');
     });
     host.outbox.digest(token, storeIds, { isAwaited: true });
+  }
+}
+
+/** Applies a log record. A running server and the replay of its log both use it. */
+export function applyUnread(all: Map<BucketId, Unread['due']>, { storeIds, due }: Unread): void {
+  for (const storeId of storeIds) {
+    if (due === 'none') all.delete(storeId);
+    else all.set(storeId, due);
   }
 }
 

@@ -26,6 +26,13 @@ const COMPARISON_PAUSE_MS = 60_000;
 /** Longest wait for a page, ms. */
 const MOST_PATIENCE_MS = 10_000;
 
+export interface RepairCallbacks {
+  /** Returns the log if it is held here. */
+  heldLog(log: LogId): ReplicaState | undefined;
+  /** Returns a request id that no other start of this server has used. */
+  draw(): number;
+}
+
 /** The repairs of one bucket. */
 class Work {
   /** Damaged keys that wait for the next batch. */
@@ -90,7 +97,7 @@ export class Repair {
   /** Requests in a row that each donor outside of a replica set has failed. */
   private readonly misses = new Map<Ordinal, number>();
   /** Buckets with an alarm that is not resolved. */
-  private readonly alarmed = new Set<BucketId>();
+  readonly alarmed = new Set<BucketId>();
   private readonly fetches = new Map<ReplicaState, Fetch>();
   /** When the last comparison of each bucket ended, monotonic ms. */
   private readonly comparedMs = new Map<BucketId, number>();
@@ -104,20 +111,9 @@ export class Repair {
 
   constructor(
     private readonly host: ReplicationContext,
-    private readonly callbacks: {
-      /** Returns the log if it is held here. */
-      heldLog(log: LogId): ReplicaState | undefined;
-      /** Returns a request id that no other start of this server has used. */
-      draw(): number;
-      /** Called for each record that is found damaged for the first time. */
-      onFound(bucket: BucketId): void;
-    },
+    private readonly callbacks: RepairCallbacks,
+    private readonly scrub: { searchNear(bucket: BucketId): void },
   ) {}
-
-  /** Buckets with damage that is not repaired yet. */
-  get damaged(): BucketId[] {
-    return Array.from(this.alarmed);
-  }
 
   get isIdle(): boolean {
     return this.works.size === 0;
@@ -161,7 +157,7 @@ export class Repair {
     return buckets.some((one) => Boolean(this.works.get(one)?.cursors));
   }
 
-  /** See `ServerContext.isLost`. */
+  /** See `Integrity.isLost`. */
   isLost(key: Key, isHead = false): boolean {
     const lost = this.lost.size === 0 ? undefined : this.lost.get(key);
     if (lost === undefined || lost.epoch !== this.rowOf(lost.bucket)?.epoch) return false;
@@ -172,7 +168,7 @@ export class Repair {
   onDamage({ bucket, key, message }: DamagedBucket): Outlook {
     if (!this.alarmed.has(bucket)) this.alarm('damaged', bucket, message);
     this.alarmed.add(bucket);
-    this.host.readAgain(bucket);
+    this.host.integrity.readAgain(bucket);
     this.repaired?.delete(bucket);
     if (key === undefined) {
       const isAlone = (this.rowOf(bucket)?.replicas.length ?? 0) < 2;
@@ -186,11 +182,10 @@ export class Repair {
       return 'replaced';
     }
     const { waiting, batch, strays } = this.workFor(bucket);
-    if (strays.has(key)) return 'repairing';
-    if (waiting.has(key) || batch.has(key) || waiting.size >= MOST_KEYS) return 'repairing';
+    const isKnown = strays.has(key) || waiting.has(key) || batch.has(key);
+    if (isKnown || waiting.size >= MOST_KEYS) return 'repairing';
     waiting.add(key);
-    if (this.lost.has(key)) return 'repairing';
-    this.callbacks.onFound(bucket);
+    if (!this.lost.has(key)) this.scrub.searchNear(bucket);
     return 'repairing';
   }
 

@@ -37,7 +37,7 @@ function held(cluster: Cluster, server: number): string {
 }
 
 function finds(cluster: Cluster, server: number, key?: string): void {
-  cluster.node(server).machine.noteDamage(new DamagedBucket(0, 'damaged', key));
+  cluster.node(server).machine.integrity.note(new DamagedBucket(0, 'damaged', key));
 }
 
 /** Keeps the pages that are sent from now on. The result delivers them. */
@@ -74,7 +74,7 @@ describe('a record with one intact copy', () => {
       expect(held(cluster, server)).toBe('abcd');
       const kinds = cluster.node(server).alarms.map(({ kind }) => kind);
       expect(new Set(kinds)).toEqual(new Set(['damaged', 'repaired']));
-      expect(cluster.node(server).machine.repair.damaged).toEqual([]);
+      expect(cluster.node(server).machine.integrity.damaged).toEqual([]);
     }
   });
 
@@ -174,7 +174,7 @@ describe('a record without an intact copy', () => {
     cluster.pass(11_000);
     for (const server of ALL) {
       expect(held(cluster, server)).toBe(values);
-      expect(cluster.node(server).machine.repair.damaged).toEqual([]);
+      expect(cluster.node(server).machine.integrity.damaged).toEqual([]);
     }
   });
 
@@ -301,11 +301,14 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.node(1).digest = () => undefined;
     cluster.adopt(viewOf(2, rowOf(1, ALL, [1]), ALL));
     cluster.pass(1000);
-    expect(cluster.node(3).machine.release.unreleased).toEqual([LOG]);
+    expect(cluster.node(3).machine.integrity.release.unreleased).toEqual([LOG]);
     restartWith(cluster, [1], 'a');
     cluster.register();
     cluster.pass(4000);
-    expect([held(cluster, 1), cluster.node(3).machine.release.unreleased]).toEqual(['abcd', []]);
+    expect([held(cluster, 1), cluster.node(3).machine.integrity.release.unreleased]).toEqual([
+      'abcd',
+      [],
+    ]);
   });
 
   test('is kept for a lost key only after the other damage is repaired, with one pass', () => {
@@ -496,7 +499,7 @@ describe('a copy that is no longer wanted (M2)', () => {
       const digests = FOUR.map((server) => jest.spyOn(cluster.node(server), 'digest'));
       cluster.lost = () => false;
       cluster.pass(500);
-      expect(cluster.node(3).machine.release.unreleased).toEqual([]);
+      expect(cluster.node(3).machine.integrity.release.unreleased).toEqual([]);
       expect(digests.flatMap(({ mock }) => mock.calls)).toEqual([]);
     },
   );
@@ -533,7 +536,7 @@ describe('rows that have vanished', () => {
     const { store, machine } = cluster.node(2);
     store.remove(0, `${PREFIX}a`);
     finds(cluster, 2);
-    for (let round = 0; round < 20 && !machine.repair.isIdle; round += 1) {
+    for (let round = 0; round < 20 && !machine.integrity.repair.isIdle; round += 1) {
       const pages: Cluster['packets'] = [];
       cluster.lost = (packet) => packet.message.type === 'copyPage' && pages.push(packet) > 0;
       cluster.pass(100);
@@ -542,7 +545,7 @@ describe('rows that have vanished', () => {
       cluster.packets.push(...pages);
       cluster.step();
     }
-    expect(machine.repair.isIdle).toBe(true);
+    expect(machine.integrity.repair.isIdle).toBe(true);
     expect(store.get(0, `${PREFIX}a`)).toBeDefined();
   });
 

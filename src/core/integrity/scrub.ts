@@ -1,5 +1,5 @@
 import { hasBucket } from '../view/bucket-spans.js';
-import type { ReplicaState } from '../replication/replica-state.js';
+import type { DigestedLog } from '../protocol/integrity.js';
 import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
@@ -18,6 +18,8 @@ interface Round {
   own: string | null;
   readonly others: Map<Ordinal, string>;
 }
+
+type Choice = { readonly primary: ServedPrimary; readonly bucket: BucketId };
 
 /** Maximum number of differences in a heartbeat. */
 const REPORTED = 32;
@@ -56,8 +58,6 @@ export class Scrub {
   /** Buckets whose logs are to be searched for further damage. */
   private readonly damaged = new Set<BucketId>();
   private isSearching = false;
-  /** The last token before the records of each bucket were deleted here. */
-  private readonly forgottenAt = new Map<BucketId, number>();
   private readonly rounds = new Map<BucketId, Round>();
   private readonly different = new Map<string, Difference>();
   /** When the last digest began, and the number of intervals until the next one. */
@@ -71,8 +71,7 @@ export class Scrub {
   constructor(
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
-    private readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
-    private readonly awaited: { readonly lastToken: number },
+    readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
   ) {
     this.lastMs = host.now;
   }
@@ -85,11 +84,6 @@ export class Scrub {
       return replicas?.[0] === this.host.self && replicas.includes(server);
     });
     return present.slice(0, REPORTED);
-  }
-
-  /** True if the read with this token saw a copy of the bucket that was deleted since. */
-  isOutdated(bucket: BucketId, token: number): boolean {
-    return token <= (this.forgottenAt.get(bucket) ?? 0);
   }
 
   /** Call when records are read, written or may begin to move. It ends a rest of the scrub. */
@@ -106,7 +100,6 @@ export class Scrub {
   /** Call when the records of the bucket are deleted here. */
   onForgotten(bucket: BucketId): void {
     this.rounds.delete(bucket);
-    this.forgottenAt.set(bucket, this.awaited.lastToken);
   }
 
   /** Verifies the checksums of all records in the logs of the `hurt` buckets, on this server. */
@@ -152,7 +145,7 @@ export class Scrub {
   }
 
   /** Returns the buckets of a log that are checked together with this one. */
-  private groupOf(bucket: BucketId, { buckets }: ReplicaState): BucketId[] {
+  private groupOf(bucket: BucketId, { buckets }: DigestedLog): BucketId[] {
     const size = Math.ceil(this.host.view.parameters.bucketCount / GROUPS);
     const first = Math.floor(buckets.indexOf(bucket) / size) * size;
     return first < 0 ? [] : buckets.slice(first, first + size);
@@ -180,7 +173,7 @@ export class Scrub {
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
-  onEntry(state: ReplicaState, { sequence, previous }: Entry): void {
+  onEntry(state: DigestedLog, { sequence, previous }: Entry): void {
     const { host } = this;
     if (sequence <= state.blurredUpTo || state.isPartial || this.running >= MOST_RUNNING) return;
     const bucket: number = previous;
@@ -251,10 +244,8 @@ export class Scrub {
   }
 
   /** Returns the next bucket after the last digested one, and its primary. */
-  private choose(
-    primaries: ReadonlySet<ServedPrimary>,
-  ): { readonly primary: ServedPrimary; readonly bucket: BucketId } | undefined {
-    let next: { readonly primary: ServedPrimary; readonly bucket: BucketId } | undefined;
+  private choose(primaries: ReadonlySet<ServedPrimary>): Choice | undefined {
+    let next: Choice | undefined;
     for (const primary of primaries) {
       for (const bucket of primary.state.buckets) {
         if (next === undefined || this.turn(bucket) < this.turn(next.bucket)) {

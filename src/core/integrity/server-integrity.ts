@@ -1,0 +1,124 @@
+import type { CausalRepair } from '../causal/causal-repair.js';
+import { Code } from '../common/codes.js';
+import type { BucketId, Key } from '../common/ids.js';
+import { describeRecord } from '../ordered/rows.js';
+import { isCausalStore, strongStore } from '../protocol/causal-record.js';
+import { Damage, type Integrity, NO_DAMAGE } from '../protocol/integrity.js';
+import { type Completion, DamagedBucket, type DueReads } from '../protocol/outbox.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import { mayRead } from '../view/access.js';
+import { CopyCheck, CopyRelease } from './copy-release.js';
+import { lossOf, Repair, type RepairCallbacks } from './repair.js';
+import { Scrub } from './scrub.js';
+
+interface IntegrityCallbacks extends RepairCallbacks {
+  readonly primaryOf: Scrub['primaryOf'];
+  causalRepair(): CausalRepair;
+  /** Returns the token of the asynchronous work that has begun last. */
+  lastToken(): number;
+}
+
+/** Reads and `Scrub` find damage, `Repair` replaces it, and `CopyRelease` keeps copies for that. */
+export class ServerIntegrity implements Integrity {
+  readonly scrub: Scrub;
+  readonly repair: Repair;
+  readonly release: CopyRelease;
+  readonly copyCheck: CopyCheck;
+  /** True if operations wait whose damaged records are replaced already. */
+  isRetryDue = false;
+  /** The last token before the records of each bucket were deleted here. */
+  private readonly forgottenAt = new Map<BucketId, number>();
+
+  constructor(
+    private readonly host: ReplicationContext,
+    incarnation: number,
+    unread: DueReads,
+    private readonly callbacks: IntegrityCallbacks,
+  ) {
+    this.scrub = new Scrub(host, incarnation, callbacks.primaryOf);
+    this.repair = new Repair(host, callbacks, this.scrub);
+    this.release = new CopyRelease(host);
+    this.copyCheck = new CopyCheck(host, unread, (donor, storeIds) => {
+      const [lost, causal] = [this.repair.repairFrom(donor), callbacks.causalRepair()];
+      return storeIds.filter((storeId) => {
+        return isCausalStore(storeId)
+          ? causal.repairFrom(donor, strongStore(storeId))
+          : lost.has(storeId);
+      });
+    });
+  }
+
+  readonly isLost = (key: Key, isHead?: boolean): boolean => this.repair.isLost(key, isHead);
+  readonly isReleased = (storeId: BucketId): boolean => this.release.isReleased(storeId);
+  readonly readAgain = (storeId: BucketId): void => this.copyCheck.mark([storeId], 'pass');
+  readonly onDigestEntry: Scrub['onEntry'] = (log, entry) => this.scrub.onEntry(log, entry);
+
+  get damaged(): BucketId[] {
+    return [...this.repair.alarmed, ...this.callbacks.causalRepair().alarmed];
+  }
+
+  /** True while this server fetches damaged records, so that no other replica may go (M3). */
+  get isRepairing(): boolean {
+    return this.repair.needsOthers || this.callbacks.causalRepair().needsOthers;
+  }
+
+  note(error: unknown): Damage {
+    if (!(error instanceof DamagedBucket)) throw error;
+    const repair = isCausalStore(error.bucket) ? this.callbacks.causalRepair() : this.repair;
+    return new Damage(repair.onDamage(error), error.key);
+  }
+
+  /** Notes the damage that a read has met, unless that copy was deleted since. Returns the last. */
+  noteAll(read: Completion): Damage {
+    const errors = read.type === 'damaged' ? [read.error] : ('damage' in read && read.damage) || [];
+    const present = errors.filter(({ bucket }) => read.token > (this.forgottenAt.get(bucket) ?? 0));
+    return present.map((error) => this.note(error)).at(-1) ?? NO_DAMAGE;
+  }
+
+  firstRepairable(errors: readonly DamagedBucket[] = []): Damage | null {
+    for (const error of errors) {
+      const damage = this.note(error);
+      if (damage.outlook !== 'lost') return damage;
+    }
+    return null;
+  }
+
+  guarded<T>(work: () => T): T | Damage {
+    try {
+      return work();
+    } catch (error) {
+      return this.note(error);
+    }
+  }
+
+  readonly onDamaged: Integrity['onDamaged'] = (damage, request, operation, at, isLogged) => {
+    const { host } = this;
+    const { outlook, key } = damage;
+    if (outlook !== 'lost') {
+      this.isRetryDue ||= outlook === 'replaced';
+      const why = 'a record is damaged on this server, and is fetched from another replica';
+      host.parking.add(request, operation, at, Code.Unavailable, why);
+      return;
+    }
+    const isNamed = key !== undefined && mayRead(host.view.users, operation.identity, key);
+    const what = isNamed ? describeRecord(key, host.view) : 'a record that the request needs';
+    const why = (isLogged ? 'the write took effect, but ' : '') + lossOf(what);
+    host.refuse(request, at, isLogged ? Code.AlreadyResolved : Code.Damaged, why);
+  };
+
+  /** Call when the records of the bucket are deleted here. */
+  readonly onForgotten = (bucket: BucketId): void => {
+    this.forgottenAt.set(bucket, this.callbacks.lastToken());
+    this.scrub.onForgotten(bucket);
+    this.repair.onForgotten(bucket);
+  };
+
+  tick(): void {
+    if (this.isRetryDue) {
+      this.isRetryDue = false;
+      this.host.parking.retryAll();
+    }
+    this.repair.tick();
+    this.release.tick();
+  }
+}
