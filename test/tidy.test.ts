@@ -68,6 +68,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
   replication: ['common', 'view', 'protocol', 'records'],
   ordered: ['common', 'view', 'protocol', 'records', 'watches', 'replication'],
   transactions: ['common', 'view', 'protocol', 'replication'],
+  hashed: ['common', 'view', 'protocol', 'records', 'watches', 'replication', 'transactions'],
   operations: [
     'common',
     'view',
@@ -76,6 +77,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
     'watches',
     'replication',
     'transactions',
+    'hashed',
     'ordered',
   ],
   causal: ['common', 'view', 'protocol', 'records'],
@@ -94,6 +96,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
     'view',
     'protocol',
     'records',
+    'hashed',
     'ordered',
     'replication',
     'transactions',

@@ -54,6 +54,7 @@ import {
   type KeyReadOptions,
   type Store,
   versionOf,
+  kindOfRead,
 } from '../store/store.js';
 import { progressFor, WatchTokens } from '../watch/watch-tokens.js';
 import { deletedKeysOf } from './deleted-keys.js';
@@ -109,10 +110,9 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
   }
 
   get<T>(key: Key, options: KeyReadOptions, read: (result: Result) => T): Promise<T> {
-    const { at, confirm } = options;
+    const { at } = options;
     if (at === undefined) {
-      const kind = confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
-      const operation = this.factory.make(kind, this.prefix + key, null, options);
+      const operation = this.factory.make(kindOfRead(options), this.prefix + key, null, options);
       return this.connection.send(operation, options, read, this.isOrdered);
     }
     return this.read(rangeOfKey(key), { revision: at }, options).then((result) => {

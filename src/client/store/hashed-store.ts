@@ -26,19 +26,20 @@ import { conditionOf, OperationFactory, type OperationParts } from './operation-
 import { backOff, checkedSum, hasCode, readAndWrite } from './retries.js';
 import { HashedPages } from '../scan/hashed-pages.js';
 import { ScanPosition } from '../scan/position.js';
-import type {
-  AddConditions,
-  ChangeBatch,
-  Committed,
-  Fence,
-  Fenced,
-  FollowOptions,
-  FoundKey,
-  KeyOptions,
-  KeyWrite,
-  Pages,
-  KeyReadOptions,
-  Store,
+import {
+  type AddConditions,
+  type ChangeBatch,
+  type Committed,
+  type Fence,
+  type Fenced,
+  type FollowOptions,
+  type FoundKey,
+  type KeyOptions,
+  type KeyWrite,
+  type Pages,
+  type KeyReadOptions,
+  type Store,
+  kindOfRead,
 } from './store.js';
 import { alone } from './turns.js';
 import { KeyWatch } from '../watch/key-watch.js';
@@ -65,8 +66,7 @@ export class HashedStore implements Store {
   }
 
   get<T>(key: Key, options: KeyReadOptions, read: (result: Result) => T): Promise<T> {
-    const kind = options.confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
-    return this.ask(kind, this.stored(key), null, options, read);
+    return this.ask(kindOfRead(options), this.stored(key), null, options, read);
   }
 
   write<T>(

@@ -16,6 +16,7 @@ import type { AllConditions } from './operation-factory.js';
 import type { StoreConnection } from './store-connection.js';
 import type { ScanPosition } from '../scan/position.js';
 import type { TokenScope } from '../token-scope.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 
 export type AddConditions = Pick<AddOptions, 'ifNotNegative'>;
 
@@ -79,6 +80,11 @@ export interface KeyReadOptions extends GetOptions, AtRevision {
   readonly keysOnly?: boolean;
   /** See `Operation.isQueued`. */
   readonly isQueued?: boolean;
+}
+
+/** Returns the kind of operation with which every store reads a key. */
+export function kindOfRead({ confirm }: KeyReadOptions): OperationKind {
+  return confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
 }
 
 /** What a write may ask for beside its value. */

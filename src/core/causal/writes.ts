@@ -198,7 +198,13 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.DiskFull, full);
       return;
     }
-    if (!this.host.quotas.admits(request, operation)) return;
+    const obstacle = this.host.quotas.admit(request, operation);
+    if (obstacle !== null) {
+      const { type, code, why, at = bucket.id } = obstacle;
+      if (type === 'wait') this.host.parking.add(request, operation, at, code, why);
+      else this.host.refuse(request, at, code, why);
+      return;
+    }
     assert(this.first !== null, 'a process skips the numbers of earlier ones before it writes');
     assert(order.clock > context.clock, 'a write is later than all that its session has seen');
     assert(latest !== null || order.clock >= bucket.horizon, 'no write revives a removed record');

@@ -38,6 +38,21 @@ export const Part = {
   Ordered: 256,
 } as const;
 
+/** Groups of gates, as bits. `operations/admission.ts` has the gates, in their order. */
+export const Gate = {
+  /** Every kind passes these. */
+  Arrival: 1,
+  Turn: 2,
+  Confirm: 4,
+  Open: 8,
+  Write: 16,
+  Ending: 32,
+  Lock: 64,
+  Pause: 128,
+  Resolved: 256,
+  Lease: 512,
+} as const;
+
 /** What the rest of kvs needs to know about a kind of operation. */
 export interface Traits {
   /** Value of the label `operation` of the metrics. An ordered request has its own. */
@@ -53,6 +68,8 @@ export interface Traits {
   readonly alsoIn: readonly ('ordered' | 'causal')[];
   /** The bits of `Part` that it may have. */
   readonly parts: number;
+  /** The bits of `Gate` that it passes at the primary before it is carried out. */
+  readonly gates: number;
 }
 
 /** The reads come first, and the writes follow from `set` on. */
@@ -75,37 +92,45 @@ export const LABELS = [
 type Label = (typeof LABELS)[number];
 
 const { Value, Ttl, After, Writes, Reads, Queued, Snapshot, End, Ordered } = Part;
+const { Arrival, Turn, Confirm, Write, Lock, Pause, Resolved, Lease } = Gate;
 const Kind = OperationKind;
 const BOTH = ['ordered', 'causal'] as const;
 
 /** A kind without a row does not compile. */
-export const TRAITS: Readonly<Record<OperationKind, Traits>> = {
-  [Kind.Get]: row('get', 'read', 'key', BOTH, After | Queued),
-  [Kind.ConfirmedGet]: row('get', 'read', 'key', ['ordered'], 0),
-  [Kind.GetR]: row('getr', 'read', 'keys', [], Reads),
-  [Kind.ScanLog]: row('scan', 'read', 'log', ['causal'], 0),
-  [Kind.Count]: row('count', 'read', 'log', ['causal'], End),
-  [Kind.Follow]: row('watch', 'read', 'bucket', [], Ordered),
-  [Kind.Snapshot]: row('other', 'read', 'log', ['causal'], Snapshot),
-  [Kind.OrderedRead]: row('other', 'read', 'space', ['ordered'], Ordered),
-  [Kind.Set]: row('set', 'write', 'key', BOTH, After | Value | Ttl),
-  [Kind.Delete]: row('delete', 'write', 'key', BOTH, After),
-  [Kind.Add]: row('add', 'write', 'key', [], After | Value | Ttl),
-  [Kind.Expire]: row('expire', 'write', 'key', [], After | Ttl),
-  // Its lock is the only key of an ordered namespace.
-  [Kind.SetR]: row('setr', 'write', 'keys', ['ordered'], After | Writes | Queued),
-  [Kind.Clear]: row('clear', 'write', 'log', [], After | End),
-  [Kind.OrderedWrite]: row('other', 'write', 'space', ['ordered'], After | Ordered),
-};
+export const TRAITS = {
+  [Kind.Get]: row('get', 'read', 'key', BOTH, After | Queued, Turn | Lock | Lease),
+  [Kind.ConfirmedGet]: row('get', 'read', 'key', ['ordered'], 0, Confirm | Lock | Lease),
+  [Kind.GetR]: row('getr', 'read', 'keys', [], Reads, Lock | Lease),
+  [Kind.ScanLog]: row('scan', 'read', 'log', ['causal'], 0, Resolved | Lease),
+  [Kind.Count]: row('count', 'read', 'log', ['causal'], End, Resolved | Lease),
+  [Kind.Follow]: row('watch', 'read', 'bucket', [], Ordered, Lease),
+  // These two pass `Lease` later, where their step or request needs it.
+  [Kind.Snapshot]: row('other', 'read', 'log', ['causal'], Snapshot, 0),
+  [Kind.OrderedRead]: row('other', 'read', 'space', ['ordered'], Ordered, 0),
+  [Kind.Set]: row('set', 'write', 'key', BOTH, After | Value | Ttl, Write | Lock | Pause),
+  [Kind.Delete]: row('delete', 'write', 'key', BOTH, After, Write | Lock | Pause),
+  [Kind.Add]: row('add', 'write', 'key', [], After | Value | Ttl, Write | Lock | Pause),
+  [Kind.Expire]: row('expire', 'write', 'key', [], After | Ttl, Write | Lock | Pause),
+  // Its lock is the only key of an ordered namespace. Further gates depend on the logs of its keys.
+  [Kind.SetR]: row('setr', 'write', 'keys', ['ordered'], After | Writes | Queued, Write),
+  [Kind.Clear]: row('clear', 'write', 'log', [], After | End, Write),
+  [Kind.OrderedWrite]: row('other', 'write', 'space', ['ordered'], After | Ordered, Write),
+} as const satisfies Record<OperationKind, Traits>;
 
-function row(
+/** The kinds that read one key. Their validation and their permission need no code. */
+export type KeyRead = {
+  [K in OperationKind]: (typeof TRAITS)[K] extends { access: 'read'; target: 'key' } ? K : never;
+}[OperationKind];
+
+function row<Access extends Traits['access'], Target extends Traits['target']>(
   label: Label,
-  access: Traits['access'],
-  target: Traits['target'],
+  access: Access,
+  target: Target,
   alsoIn: Traits['alsoIn'],
   parts: number,
-): Traits {
-  return { label, access, target, alsoIn, parts };
+  gates: number,
+): Traits & { readonly access: Access; readonly target: Target } {
+  return { label, access, target, alsoIn, parts, gates: Arrival | gates };
 }
 
 /** True if this number from the wire is a kind. The other functions take only those. */

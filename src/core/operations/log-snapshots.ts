@@ -16,6 +16,7 @@ import { NO_LOG } from '../view/log-layout.js';
 import { isUp, type LogRow } from '../view/view.js';
 import type { ServedPrimary } from './serving.js';
 import { SnapshotTaker } from './snapshot-taker.js';
+import { Gate } from '../common/operation-kinds.js';
 
 /** After a pause, a log commits for this multiple of its length before it pauses again. */
 const REST = 3;
@@ -77,7 +78,7 @@ export class LogSnapshots {
     const { host } = this;
     const asked = operation.snapshot!;
     // Only a primary that no other one has succeeded knows the newest commit point.
-    if (primary.serving.parksIfUnleased(request, operation)) return;
+    if (!primary.serving.admission.passes(Gate.Lease, request, operation)) return;
     const { state } = primary;
     if (asked.step === SnapshotStep.Pause) this.pause(request, operation, primary);
     else if (asked.step === SnapshotStep.Keep) this.keep(request, operation, state);

@@ -1,46 +1,25 @@
 import { assert } from '../common/assert.js';
 import type { Epoch, Key, LogId, Sequence, Version } from '../common/ids.js';
-import type { Operation, Result } from '../common/operation.js';
+import type { Operation } from '../common/operation.js';
 import type { Revision, Space } from '../common/ordered.js';
 import { KeySegments } from '../ordered/key-segments.js';
 import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
-import {
-  type Entry,
-  EntryKind,
-  type EntryWrite,
-  NO_REQUEST,
-  type TransactionBody,
-} from '../protocol/entry.js';
+import { type Entry, EntryKind, type EntryWrite, NO_REQUEST } from '../protocol/entry.js';
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
+import type { Gates } from '../protocol/verdict.js';
+import type { ServedLog } from '../transactions/served-log.js';
+import type { Waiting, WaitingForCommit } from './waiting-for-commit.js';
 
 /** The operations on a log, as far as ordered namespaces use them. */
-interface OrderedCallbacks {
-  admitWrite(request: number, operation: Operation): boolean;
-  parksIfUnleased(request: number, operation: Operation): boolean;
-  /** True if the primary holds the lease, or was confirmed after the request arrived. */
-  mayAnswer(request: number): boolean;
-  log(
-    kind: EntryKind,
-    version: Version,
-    previous: Version,
-    request: typeof NO_REQUEST,
-    key: Key,
-    value: Uint8Array | null,
-    transaction: TransactionBody | null,
-  ): Entry;
-  /** Lets retries of the request wait for the same entry. */
-  notePending(entry: Entry): void;
-  awaits(
-    sequence: Sequence,
-    request: number,
-    operation: Operation,
-    result: Result | 'written' | 'again',
-  ): void;
+interface OrderedCallbacks extends Pick<ServedLog, 'log'> {
+  readonly admission: Gates;
+  readonly pending: { add(entry: Entry): void };
+  readonly waits: WaitingForCommit;
 }
 
 /** Lets the ordered namespaces of a log use it like all other operations. */
@@ -97,7 +76,7 @@ export class OrderedAccess implements OrderedLog {
   }
 
   mayAnswer(request: number): boolean {
-    return this.serving.mayAnswer(request);
+    return this.serving.admission.mayAnswer(request);
   }
 
   segmentsOf(space: Space): KeySegments | null {
@@ -124,12 +103,8 @@ export class OrderedAccess implements OrderedLog {
     this.primary.keepTime();
   }
 
-  admitWrite(request: number, operation: Operation): boolean {
-    return this.serving.admitWrite(request, operation);
-  }
-
-  parksIfUnleased(request: number, operation: Operation): boolean {
-    return this.serving.parksIfUnleased(request, operation);
+  passes(gates: number, request: number, operation: Operation): boolean {
+    return this.serving.admission.passes(gates, request, operation);
   }
 
   logRows(
@@ -148,7 +123,7 @@ export class OrderedAccess implements OrderedLog {
     const entry = isSingle
       ? this.serving.log(EntryKind.Set, version, revision, asked, first!.key, first!.value, null)
       : this.commit(version, revision, asked, key, rows);
-    if (operation !== null && operation.client !== '') this.serving.notePending(entry);
+    if (operation !== null && operation.client !== '') this.serving.pending.add(entry);
     return entry;
   }
 
@@ -165,12 +140,7 @@ export class OrderedAccess implements OrderedLog {
     return this.serving.log(EntryKind.Commit, version, revision, asked, key, null, body);
   }
 
-  awaits(
-    sequence: Sequence,
-    request: number,
-    operation: Operation,
-    result: Result | 'written' | 'again',
-  ): void {
-    this.serving.awaits(sequence, request, operation, result);
+  awaits(sequence: Sequence, request: number, operation: Operation, next: Waiting['result']): void {
+    this.serving.waits.add(sequence, request, operation, next);
   }
 }

@@ -2,7 +2,7 @@ import { Code } from '../common/codes.js';
 import { met } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
 import { ConditionKind, type Operation, Result } from '../common/operation.js';
-import { OperationKind } from '../common/operation-kinds.js';
+import { OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   answerAt,
   type KeyVersion,
@@ -38,7 +38,6 @@ export class KeyOperations {
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
-    if (this.log.parksIfUnleased(request, operation)) return;
     const key = keyWithin(space.prefix, operation.key);
     if (this.leases.awaitsExpired(request, operation, space, key)) return;
     const version = this.spaces.rows.peek(space, key, true);
@@ -57,7 +56,6 @@ export class KeyOperations {
   /** Carries out a set or a delete. */
   write(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;
-    if (!log.admitWrite(request, operation)) return;
     const key = keyWithin(space.prefix, operation.key);
     if (spaces.readSets.isReserved(space, request, () => [only(key)])) {
       host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, space.prefix);
@@ -139,7 +137,7 @@ export class KeyOperations {
     const result = this.resultOf(space, Code.ConditionNotMet, false, version, 0, why);
     const pending = spaces.rows.pendingAt(space, newestRow(keyWithin(space.prefix, operation.key)));
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (!log.parksIfUnleased(request, operation)) host.answer(request, result);
+    else if (log.passes(Gate.Lease, request, operation)) host.answer(request, result);
   }
 
   private resultOf(

@@ -3,6 +3,7 @@ import type { Epoch, Key, LogId, Sequence, Version } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { KeySegments } from './key-segments.js';
+import type { Gates } from '../protocol/verdict.js';
 
 /** An ordered namespace with the history that it keeps. */
 export interface KeptSpace extends Space {
@@ -11,7 +12,7 @@ export interface KeptSpace extends Space {
 }
 
 /** The operations on a replicated log, as its ordered namespaces use them. */
-export interface OrderedLog {
+export interface OrderedLog extends Gates {
   readonly id: LogId;
   /** The ordered namespaces whose keys are in this log. */
   readonly spaces: readonly KeptSpace[];
@@ -36,12 +37,6 @@ export interface OrderedLog {
   segmentsOf(space: Space): KeySegments | null;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
-  /** Returns false if the write was answered, refused, or waits. */
-  admitWrite(request: number, operation: Operation): boolean;
-  /** Parks a read that cannot be answered now. Returns true if it waits. */
-  parksIfUnleased(request: number, operation: Operation): boolean;
-  /** True if the primary holds the lease, or was confirmed after the request arrived. */
-  mayAnswer(request: number): boolean;
   /**
    * Logs stored rows in one step. Without rows, the entry only records the request. `operation`:
    * null if no client asked for it. `revision`: number of the transaction, with which a retry finds

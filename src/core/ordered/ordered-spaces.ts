@@ -2,7 +2,7 @@ import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key, Sequence } from '../common/ids.js';
 import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
-import { isOfBucket, isRead, OperationKind } from '../common/operation-kinds.js';
+import { isOfBucket, isRead, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   answerAt,
   type Change,
@@ -53,6 +53,7 @@ import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';
 import { UncommittedAnswers } from './uncommitted-answers.js';
 import { covers, deletes, type RangeList } from '../records/range-lists.js';
+import { PROCEED, refuse, type Verdict } from '../protocol/verdict.js';
 
 /** A logged transaction until it is committed. */
 interface Logged {
@@ -132,14 +133,18 @@ export class OrderedSpaces implements SpaceWriter {
     });
   }
 
-  submit(request: number, operation: Operation, bucket: number): void {
-    const space = spaceOf(operation, bucket);
-    const { kind, ordered } = operation;
+  /** The gate `restore` of `Admission`. */
+  enter({ ordered }: Operation, space: Space): Verdict {
     if (this.restores.isUnderWay(space) && !passesRestore(ordered)) {
-      this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
-      return;
+      return refuse(Code.Unavailable, BEING_RESTORED);
     }
     this.skipLostRevisions(space);
+    return PROCEED;
+  }
+
+  /** Carries out an admitted operation. */
+  submit(request: number, operation: Operation, space: Space): void {
+    const { kind, ordered } = operation;
     if (ordered !== null) this.carryOut(request, operation, space, ordered);
     else if (isRead(kind)) this.keys.get(request, operation, space);
     else this.keys.write(request, operation, space);
@@ -179,27 +184,25 @@ export class OrderedSpaces implements SpaceWriter {
         this.transactions.submit(request, operation, space, ordered);
         break;
       case 'changes':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.feed.watch(request, operation, space, ordered);
         break;
       case 'grant':
-        if (!this.log.admitWrite(request, operation)) return;
         this.leases.grant(request, operation, space, ordered.lease, ordered.ttlMs);
         break;
       case 'renew':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.leases.renew(request, operation, space, ordered.leases);
         break;
       case 'revoke':
-        if (!this.log.admitWrite(request, operation)) return;
         this.leases.revoke(request, operation, space, ordered.lease);
         break;
       case 'leases':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.leases.list(request, operation, space, ordered.after);
         break;
       case 'timeToLive':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.leases.timeToLive(request, operation, space, ordered);
         break;
       case 'compact':
@@ -551,7 +554,6 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   private compact(request: number, operation: Operation, space: Space, before: Revision): void {
-    if (!this.log.admitWrite(request, operation)) return;
     const state = this.rows.stateOf(space, false);
     if (before > state.revision || before <= state.compacted) {
       this.logRefusal(request, operation, space);
@@ -584,6 +586,6 @@ function passesRestore(ordered: OrderedRequest | null): boolean {
   return ordered?.type === 'restore' || (ordered?.type === 'read' && ordered.options.countOnly);
 }
 
-function spaceOf({ key, identity }: Operation, bucket: number): Space {
+export function spaceOf({ key, identity }: Operation, bucket: number): Space {
   return { bucket, prefix: placedPart(key), user: identity };
 }

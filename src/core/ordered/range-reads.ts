@@ -21,6 +21,7 @@ import type { Outcome, Readings, Sources } from './readings.js';
 import { readableFrom, type ReadReach, seenBy, type SpaceState } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
+import { Gate } from '../common/operation-kinds.js';
 
 type Read = Extract<OrderedRequest, { type: 'read' }>;
 
@@ -204,7 +205,7 @@ export class RangeReads {
 
   /** Returns false if the request waits, or was refused because of its revision. */
   admitsRevision(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
-    if (this.log.parksIfUnleased(request, operation)) return false;
+    if (!this.log.passes(Gate.Lease, request, operation)) return false;
     const state = this.spaces.rows.stateOf(space, true);
     // Only a hold from before the compaction reaches behind it.
     const { isForNames = false, holdsHistory: holds } = reachOf(operation);

@@ -31,6 +31,7 @@ import {
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
+import { Gate } from '../common/operation-kinds.js';
 
 /** Reason for users why a request is refused during a restore. */
 export const BEING_RESTORED =
@@ -80,7 +81,7 @@ export class Restores {
    */
   submit(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { host, log, spaces } = this;
-    if (!log.admitWrite(request, operation) || log.parksIfUnleased(request, operation)) return;
+    if (!log.passes(Gate.Lease, request, operation)) return;
     const state = spaces.rows.stateOf(space, true);
     const isUnderWay = this.isUnderWay(space);
     const mayBegin = isUnused(state) && !isUnderWay;

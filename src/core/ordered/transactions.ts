@@ -18,7 +18,7 @@ import { newestRow, readableFrom, Row, unpackRangeTombstone } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, Result } from '../common/operation.js';
-import { OperationKind } from '../common/operation-kinds.js';
+import { OperationKind, Gate } from '../common/operation-kinds.js';
 import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
@@ -70,7 +70,7 @@ export class OrderedTransactions {
   ): void {
     const isWrite = operation.kind === OperationKind.OrderedWrite;
     const { log, spaces } = this;
-    if (isWrite ? !log.admitWrite(request, operation) : log.parksIfUnleased(request, operation)) {
+    if (!isWrite && !log.passes(Gate.Lease, request, operation)) {
       spaces.release(space, request);
       return;
     }
@@ -155,7 +155,7 @@ export class OrderedTransactions {
     transaction: TransactRequest,
     { previous: revision, committed: hasChanged }: DedupResult,
   ): void {
-    if (this.log.parksIfUnleased(request, operation)) return;
+    if (!this.log.passes(Gate.Lease, request, operation)) return;
     const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
     // The result of another request with this number may have any value in place of a revision.
@@ -216,7 +216,7 @@ export class OrderedTransactions {
     const pending =
       rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.rangeTombstone);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
-    else if (!log.parksIfUnleased(request, operation)) {
+    else if (log.passes(Gate.Lease, request, operation)) {
       host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
     }
     return true;
@@ -314,7 +314,7 @@ export class OrderedTransactions {
     result.version = version;
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (!log.parksIfUnleased(request, operation)) host.answer(request, result);
+    else if (log.passes(Gate.Lease, request, operation)) host.answer(request, result);
   }
 
   /** Returns undefined if ranges must be read from the store before. */

@@ -10,6 +10,7 @@ import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
 import type { LogRow, View } from '../view/view.js';
+import type { Obstacle } from './verdict.js';
 
 /** Timings of a server machine that are not part of the view. Milliseconds. */
 export interface ServerSettings {
@@ -103,8 +104,8 @@ export interface ServerContext {
   readonly store: StateStore;
   readonly diskSpace: FullDisks;
   readonly quotas: {
-    /** Call before a new write is logged. Returns false if the write was refused, or waits. */
-    admits(request: number, operation: Operation): boolean;
+    /** Call before a new write is logged. Reserves what it adds, or returns the obstacle. */
+    admit(request: number, operation: Operation): Obstacle | null;
     /** Reserves what a new entry of a primary stores, until `release`. */
     onLogged(entry: Entry): void;
     release(entry: Entry): void;

@@ -4,12 +4,11 @@ import { Code } from '../common/codes.js';
 import type { BucketId, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
-import { isOfLog, isOfBucket, OperationKind } from '../common/operation-kinds.js';
-import { ENDS } from '../operations/answers.js';
-import type { ChangeHistory } from '../operations/change-history.js';
+import { isOfLog, isOfBucket, OperationKind, Gate } from '../common/operation-kinds.js';
+import type { ChangeHistory } from '../hashed/change-history.js';
 import type { LogSnapshots } from '../operations/log-snapshots.js';
 import type { ServedPrimary } from '../operations/serving.js';
-import type { SnapshotReads } from '../operations/snapshot-reads.js';
+import type { SnapshotReads } from '../hashed/snapshot-reads.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { denialOf } from './revocations.js';
 import type { Repair } from '../integrity/repair.js';
@@ -89,7 +88,7 @@ export class OperationRouter {
     const primary = primaryOf(row.ending === null ? log : logOf(bucket, host.running));
     if (!primary) this.pass(request, operation, row);
     else if (primary.isEnding && needsMore(kind, row, primary)) {
-      primary.serving.park(request, operation, ENDS);
+      primary.serving.admission.passes(Gate.Ending, request, operation);
     } else if (row.replicas.length > 1 && this.mayLackRows(operation, bucket, row)) {
       const why = 'the primary has lost records, and fetches them from the other replicas';
       host.parking.add(request, operation, log, Code.Unavailable, why);

@@ -12,6 +12,7 @@ import type { ServerContext } from '../protocol/server-context.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { liveNamespaces, Mode, type Namespace, namespaceOf } from '../view/namespace.js';
 import { type LogRow, MemberState } from '../view/view.js';
+import { type Obstacle, PROCEED, refuse, wait } from '../protocol/verdict.js';
 
 /** Interval at which a primary reports all sizes, changed or not, ms. */
 const REPORT_MS = 500;
@@ -115,14 +116,14 @@ export class Quotas {
     return bytes !== null && bytes >= part * this.all.get(namespace)!.maxBytes;
   }
 
-  admits(request: number, operation: Operation): boolean {
-    if (this.all.size === 0) return true;
+  admit(request: number, operation: Operation): Obstacle | null {
+    if (this.all.size === 0) return PROCEED;
     // A write that waited for something else is admitted again.
     this.release(request);
     if (operation.writes === null) {
       const quota = this.all.get(namespaceOf(operation.key));
-      if (quota === undefined) return true;
-      return this.reserve(request, operation, quota, quota.copies * growthOf(operation));
+      if (quota === undefined) return PROCEED;
+      return this.reserve(request, quota, quota.copies * growthOf(operation));
     }
     const growth = new Map<Quota, number>();
     for (const { key, value, condition } of changesOf(operation)) {
@@ -132,9 +133,10 @@ export class Quotas {
       growth.set(quota, (growth.get(quota) ?? 0) + bytes);
     }
     for (const [quota, bytes] of growth) {
-      if (!this.reserve(request, operation, quota, bytes)) return false;
+      const verdict = this.reserve(request, quota, bytes);
+      if (verdict !== PROCEED) return verdict;
     }
-    return true;
+    return PROCEED;
   }
 
   /**
@@ -205,26 +207,22 @@ export class Quotas {
     this.written.add(quota);
   }
 
-  /** `bytes`: 0 for a write that adds nothing. Returns false if it was refused, or waits. */
-  private reserve(request: number, operation: Operation, quota: Quota, bytes: number): boolean {
+  /** `bytes`: 0 for a write that adds nothing. */
+  private reserve(request: number, quota: Quota, bytes: number): Obstacle | null {
     if (bytes > 0) {
       const freeBytes = quota.maxBytes - this.measured(quota).bytes;
-      if (freeBytes <= 0) {
-        this.host.refuse(request, NO_LOG, Code.QuotaExceeded, refusalOf(quota));
-        return false;
-      }
+      if (freeBytes <= 0) return { ...refuse(Code.QuotaExceeded, refusalOf(quota)), at: NO_LOG };
       // Writes in flight may replace values and add nothing, so they are no reason for a refusal.
       const shareBytes = Math.max(freeBytes, SLACK * quota.maxBytes) / quota.writers;
       if (quota.hasQueue || quota.inFlightBytes >= shareBytes || this.lacksReport(quota)) {
         this.release(request);
         quota.hasQueue = this.hasQueues = true;
         const why = `writes wait until the size of namespace ${quota.namespace.name} is known`;
-        this.host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
-        return false;
+        return { ...wait(why), at: NO_LOG };
       }
     }
     this.hold(request, quota, bytes);
-    return true;
+    return PROCEED;
   }
 
   private hold(holder: number | Entry, quota: Quota, bytes: number): void {

@@ -232,7 +232,7 @@ export class Replicas {
     const { view } = this.host;
     if (view.namespaces !== before.namespaces) {
       for (const primary of this.primaries) {
-        primary.serving.expiry.wake();
+        primary.serving.records.expiry.wake();
         this.wake(primary);
       }
     }
@@ -574,7 +574,7 @@ export class Replicas {
     let left = SWEEPS_AT_ONCE;
     for (const primary of Array.from(this.primaries)) {
       const before = left;
-      while (left > 0 && primary.serving.sweep()) left -= 1;
+      while (left > 0 && primary.serving.records.sweep()) left -= 1;
       if (left === 0) return;
       if (left === before) continue;
       // Moves the primary to the end, so that other primaries have their turn next time.

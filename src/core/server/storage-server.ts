@@ -40,9 +40,9 @@ import {
   type SelfMessage,
   type StateStore,
 } from '../protocol/outbox.js';
-import { ChangeHistory } from '../operations/change-history.js';
+import { ChangeHistory } from '../hashed/change-history.js';
 import { LogSnapshots } from '../operations/log-snapshots.js';
-import { SnapshotReads } from '../operations/snapshot-reads.js';
+import { SnapshotReads } from '../hashed/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
 import { Slices } from '../protocol/slices.js';
 import { isWatch, OpenOperations } from './open-operations.js';
@@ -605,7 +605,7 @@ export class StorageServer implements ReplicationContext {
       case 'beaconAnswer':
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
         this.lease.heard(from, this.now);
-        for (const { serving } of this.replicas.primaries) serving.onBeaconAnswer();
+        for (const { serving } of this.replicas.primaries) serving.admission.onBeaconAnswer();
         this.diskSpace.note(from, message.isFull, message.isShort);
         this.views.onEpoch(from, message.epoch);
         break;

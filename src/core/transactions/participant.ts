@@ -153,7 +153,7 @@ export class Participant {
       this.vote(message, null, no.code, no.detail);
       return true;
     }
-    const deleted = this.serving.deletedBy(message.writes);
+    const deleted = this.serving.records.deletedBy(message.writes);
     const intent = isOurs ? null : this.logIntent(message, deleted);
     const { batch, fingerprint } = message;
     const wereFree = this.locks.lock(message.writes, key, batch);
@@ -180,7 +180,7 @@ export class Participant {
   decideClaim(transaction: string, commit: boolean): readonly EntryWrite[] {
     const claim = this.claims.get(transaction);
     if (claim === undefined) return [];
-    return commit ? this.serving.stored(claim.writes) : [];
+    return commit ? this.serving.records.stored(claim.writes) : [];
   }
 
   onDecide(message: Decide): void {
@@ -351,7 +351,7 @@ export class Participant {
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (crowded !== '') return { code: Code.Conflict, detail: crowded };
     if (!this.prepared.hasCapacity(ownerOf(message.client))) return 'wait';
-    if (message.writes.some(({ key }) => this.serving.held(key))) return 'wait';
+    if (message.writes.some(({ key }) => this.serving.admission.isPaused(key))) return 'wait';
     // Before any record is read, so that no value expires that another commit is about to renew.
     if (!this.waiting.isDue(place)) {
       // Their coordinators may be gone.
@@ -361,7 +361,9 @@ export class Participant {
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
     // A delete would get a later version than the writes of the batch that are not applied yet.
-    this.serving.endWhatIsDue(place.keys.filter((key) => this.locks.holder(key) === undefined));
+    this.serving.records.endWhatIsDue(
+      place.keys.filter((key) => this.locks.holder(key) === undefined),
+    );
     for (const write of message.writes) {
       const objection = this.objectionTo(write, place);
       if (objection !== null) return objection;
@@ -375,7 +377,7 @@ export class Participant {
   ): { code: Code; detail: string } | null | 'wait' {
     // Without a condition, it also replaces a lost record (D7).
     if (write.condition === ConditionKind.None) return null;
-    const current = this.serving.current(write.key);
+    const current = this.serving.records.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
     if (current.sequence > 0) {
       // The refusal is true once that entry commits, whatever is written after it.
@@ -401,7 +403,7 @@ export class Participant {
     const body: TransactionBody = {
       coordinatorBucket: message.coordinatorBucket,
       participants: message.participants,
-      writes: this.serving.stored(message.writes),
+      writes: this.serving.records.stored(message.writes),
       commit: false,
       detail: '',
       fingerprint: message.fingerprint,

@@ -38,18 +38,19 @@ export interface ServedLog extends LogOperations {
     value: Uint8Array | null,
     transaction: TransactionBody | null,
   ): Entry;
-  /** State of the key once all logged entries are committed. */
-  current(key: Key): Current;
-  /** True while a reader or back-pressure delays writes to the key. */
-  held(key: Key): boolean;
-  /** Returns what the log stores for the writes. */
-  stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
-  /** Returns the number of existing keys that the writes delete. */
-  deletedBy(writes: readonly ConditionalWrite[]): number;
   /** True when the operation names a lock that its client does not hold any more. */
   hasLost(operation: Operation): boolean;
-  /** Logs deletes for those of the keys whose values have expired. */
-  endWhatIsDue(keys: readonly Key[]): void;
+  readonly admission: { isPaused(key: Key): boolean };
+  readonly records: {
+    /** State of the key once all logged entries are committed. */
+    current(key: Key): Current;
+    /** Returns what the log stores for the writes. */
+    stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
+    /** Returns the number of existing keys that the writes delete. */
+    deletedBy(writes: readonly ConditionalWrite[]): number;
+    /** Logs deletes for those of the keys whose values have expired. */
+    endWhatIsDue(keys: readonly Key[]): void;
+  };
 }
 
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */

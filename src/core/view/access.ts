@@ -1,7 +1,7 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
-import { isRead, isOfBucket, OperationKind } from '../common/operation-kinds.js';
+import { isRead, isOfBucket, OperationKind, type KeyRead } from '../common/operation-kinds.js';
 import {
   conditionsIn,
   type KeyRange,
@@ -179,9 +179,6 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
   const grants = user?.grants ?? NO_GRANTS;
   const { key } = operation;
   switch (operation.kind) {
-    case OperationKind.Get:
-    case OperationKind.ConfirmedGet:
-      return isGranted(grants, Right.Read, key) ? null : key;
     case OperationKind.Set:
     case OperationKind.Delete:
     case OperationKind.Expire:
@@ -223,6 +220,9 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
     case OperationKind.OrderedRead:
     case OperationKind.OrderedWrite:
       return forbiddenRange(grants, key, operation.ordered);
+    default:
+      operation.kind satisfies KeyRead;
+      return isGranted(grants, Right.Read, key) ? null : key;
   }
 }
 

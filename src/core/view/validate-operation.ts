@@ -10,7 +10,7 @@ import {
   type Operation,
   sizeOf,
 } from '../common/operation.js';
-import { Part, takes, TRAITS, OperationKind } from '../common/operation-kinds.js';
+import { type KeyRead, Part, takes, TRAITS, OperationKind } from '../common/operation-kinds.js';
 import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
 import {
   type Branches,
@@ -57,9 +57,6 @@ export function objection(
     case OperationKind.OrderedRead:
     case OperationKind.OrderedWrite:
       return orderedObjection(operation);
-    case OperationKind.Get:
-    case OperationKind.ConfirmedGet:
-      return keyObjection(operation.key);
     case OperationKind.Delete:
     case OperationKind.Set:
       if (operation.condition > ConditionKind.IfVersion && !isIfMissing(operation)) {
@@ -105,6 +102,9 @@ export function objection(
         return invalid('the request is empty');
       }
       return null;
+    default:
+      operation.kind satisfies KeyRead;
+      return keyObjection(operation.key);
   }
 }
 

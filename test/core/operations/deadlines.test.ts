@@ -6,7 +6,7 @@ import type { Operation, Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only, PLAIN_READ } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
-import { Expiry } from '../../../src/core/operations/expiry.js';
+import { Expiry } from '../../../src/core/hashed/expiry.js';
 import { KeyExpiry } from '../../../src/core/ordered/leases/key-expiry.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
 import { Row } from '../../../src/core/ordered/rows.js';
@@ -233,7 +233,7 @@ test('hashed values do not outrun their cleanup', () => {
   };
   jest.spyOn(Replicas.prototype, 'sweep').mockReturnValue();
   write('old', 1);
-  for (const { serving } of cluster.node(1).machine.primaries) serving.sweep();
+  for (const { serving } of cluster.node(1).machine.primaries) serving.records.sweep();
   cluster.settle();
   write('new', HOUR_MS);
   expect(cluster.node(1).store.counts(0).records).toBe(1000);

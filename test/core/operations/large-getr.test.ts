@@ -6,7 +6,7 @@ import { expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
-import { partResult, SnapshotReads } from '../../../src/core/operations/snapshot-reads.js';
+import { partResult, SnapshotReads } from '../../../src/core/hashed/snapshot-reads.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { ReplicationContext } from '../../../src/core/replication/replication-context.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';

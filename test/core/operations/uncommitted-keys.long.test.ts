@@ -2,10 +2,7 @@ import { expect, test } from '@jest/globals';
 
 import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
 import { PreparedEntries } from '../../../src/core/replication/prepared-entries.js';
-import {
-  type PreparedKey,
-  UncommittedKeys,
-} from '../../../src/core/operations/uncommitted-keys.js';
+import { type PreparedKey, UncommittedKeys } from '../../../src/core/hashed/uncommitted-keys.js';
 import { sweep } from '../../support/suite.js';
 import {
   array,

@@ -47,6 +47,7 @@ import { deletionOf, meets } from '../../records/range-lists.js';
 import { bare } from '../../records/stored-value.js';
 import { namespaceOf } from '../../view/namespace.js';
 import { justAfter } from '../../records/scan-pages.js';
+import { Gate } from '../../common/operation-kinds.js';
 
 /** Leases that end in one step, and leases whose keys are read for their end at one time. */
 const ENDED_AT_ONCE = 64;
@@ -574,7 +575,7 @@ export class Leases {
     // Logged entries may have decided the branch. Another primary may have granted the lease.
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) this.log.awaits(pending, request, operation, result);
-    else if (!this.log.parksIfUnleased(request, operation)) this.host.answer(request, result);
+    else if (this.log.passes(Gate.Lease, request, operation)) this.host.answer(request, result);
   }
 
   get any(): boolean {

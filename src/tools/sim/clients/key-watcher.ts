@@ -6,7 +6,7 @@ import type { BucketId, Key, LogId } from '../../../core/common/ids.js';
 import type { Entry } from '../../../core/protocol/entry.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
 import type { KeyRange, KeyVersion } from '../../../core/common/ordered.js';
-import { intentFor } from '../../../core/operations/entry-changes.js';
+import { intentFor } from '../../../core/hashed/entry-changes.js';
 import { bucketOf } from '../../../core/view/key-location.js';
 import { LogPositions } from '../../../core/view/log-positions.js';
 import { keyIn, storedRange } from '../../../core/view/namespace.js';

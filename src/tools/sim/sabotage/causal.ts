@@ -5,8 +5,7 @@ import { ContextProofs } from '../../../core/causal/context-proofs.js';
 import { CausalGossip } from '../../../core/causal/gossip.js';
 import { CausalReads } from '../../../core/causal/reads.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
-import { Expiry } from '../../../core/operations/expiry.js';
-import { Serving } from '../../../core/operations/serving.js';
+import { Expiry } from '../../../core/hashed/expiry.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { separateServers } from '../faults/link-faults.js';
 import { CALM, Network } from '../network.js';
@@ -15,6 +14,7 @@ import { together, type Undo, wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 import { Result } from '../../../core/common/operation.js';
 import type { Settings } from '../settings.js';
+import { HashedRecords } from '../../../core/hashed/hashed-records.js';
 
 const CLIENTS = 4;
 
@@ -173,8 +173,8 @@ export const CAUSAL: readonly Sabotage[] = [
     install: () =>
       together(
         // The value returns only if the wall clock goes back.
-        wrap(Serving.prototype, 'sweep', () => false),
-        wrap(Serving.prototype, 'awaitsEnd', (_, self, [request, , records]) => {
+        wrap(HashedRecords.prototype, 'sweep', () => false),
+        wrap(HashedRecords.prototype, 'awaitsEnd', (_, self, [request, , records]) => {
           if (!records.some((record) => self['expiry'].isDue(record))) return false;
           const host = self['host'];
           host.answer(request, Result.from(host, 0));

@@ -2,21 +2,23 @@ import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../core/transactions/waiting-votes.js';
-import { SnapshotReads } from '../../../core/operations/snapshot-reads.js';
+import { SnapshotReads } from '../../../core/hashed/snapshot-reads.js';
 import { unmetIn } from '../../../core/view/unmet-condition.js';
 import { changesOf } from '../../../core/common/operation.js';
 import { OperationKind } from '../../../core/common/operation-kinds.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { Code } from '../../../core/common/codes.js';
-import { Scans } from '../../../core/operations/scans.js';
-import { Serving } from '../../../core/operations/serving.js';
 import { crashAtVote } from '../faults/vote-faults.js';
 import { CALM } from '../network.js';
 import { resetConnections } from '../faults/client-faults.js';
 import { crashSeveral } from '../faults/faults.js';
 import { twoReplicas } from '../settings.js';
-import { wrap } from './patch.js';
+import { wrap, during } from './patch.js';
 import { contended, type Sabotage, stormy } from './sabotage.js';
+import { HashedKeys } from '../../../core/hashed/hashed-keys.js';
+import { HashedRecords } from '../../../core/hashed/hashed-records.js';
+import { Admission } from '../../../core/operations/admission.js';
+import { PROCEED } from '../../../core/protocol/verdict.js';
 
 /** One replica on a slow disk, so that a crash loses the entry that was just logged. */
 const slowSingleCopies = stormy(({ view }) => ({
@@ -63,9 +65,11 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'M1: a getr keeps its place in a queue, so that it and an ending log await each other',
     contention: true,
     install: () =>
-      wrap(Serving.prototype, 'park', (_, self, [request, operation, why, key]) => {
+      wrap(Admission.prototype, 'stop', (original, self, [request, operation, stop]) => {
+        if (stop.type !== 'wait' || stop.code !== Code.Unavailable)
+          return original(request, operation, stop);
         const log = self['primary'].state.id;
-        self['host'].parking.add(request, operation, log, Code.Unavailable, why, key);
+        self['host'].parking.add(request, operation, stop.at ?? log, stop.code, stop.why, stop.key);
       }),
   },
   {
@@ -159,8 +163,10 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'read-past-locks',
     breaks: 'D3: a getr does not wait for a commit that holds one of its keys',
     install: () =>
-      wrap(Serving.prototype, 'parksIfLocked', (original, _self, args) => {
-        return args[1].kind === OperationKind.GetR ? false : original(...args);
+      wrap(Admission.prototype, 'locks', (original, _self, args) => {
+        if (args[1].kind !== OperationKind.GetR) return original(...args);
+        const undo = wrap(Admission.prototype, 'lock', () => PROCEED);
+        return during(undo, () => original(...args));
       }),
   },
   {
@@ -176,8 +182,8 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'D3: a commit of one bucket does not wait for another that holds one of its keys',
     settings: contended,
     install: () =>
-      wrap(Serving.prototype, 'parksIfLocked', (original, _self, args) => {
-        return args[1].kind === OperationKind.SetR ? false : original(...args);
+      wrap(Admission.prototype, 'locks', (original, _self, args) => {
+        return args[1].kind === OperationKind.SetR ? PROCEED : original(...args);
       }),
   },
   {
@@ -187,9 +193,9 @@ export const COMMIT: readonly Sabotage[] = [
     settings: (drawn) => ({ ...contended(drawn), servers: 1, keys: 1, faultEveryMs: 400 }),
     faults: [crashSeveral],
     install: () =>
-      wrap(Serving.prototype, 'commit', (original, self, args) => {
+      wrap(HashedKeys.prototype, 'commit', (original, self, args) => {
         const [request, operation] = args;
-        const why = unmetIn(changesOf(operation), (key) => self.current(key));
+        const why = unmetIn(changesOf(operation), (key) => self['records'].current(key));
         if (why === '') original(...args);
         else self['host'].refuse(request, 0, Code.ConditionNotMet, why);
       }),
@@ -198,18 +204,18 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'scan-past-commits',
     breaks: 'D3: a scan does not wait for a transaction that is not resolved in its bucket',
     settings: stormy(() => ({ clients: 6, thinkMs: 4 })),
-    install: () => wrap(Scans.prototype, 'parksIfUndecided', () => false),
+    install: () => wrap(Admission.prototype, 'earlierTransactions', () => PROCEED),
   },
   {
     name: 'judge-committed-only',
     breaks: 'D1: a condition is judged without the writes that are under way',
-    install: () => wrap(Serving.prototype, 'preparedOf', () => undefined),
+    install: () => wrap(HashedRecords.prototype, 'preparedOf', () => undefined),
   },
   {
     name: 'add-to-committed',
     breaks: 'D1: an add counts on from the committed value, without the adds that are under way',
     install: () =>
-      wrap(Serving.prototype, 'newest', (_original, self, [key]) =>
+      wrap(HashedRecords.prototype, 'newest', (_original, self, [key]) =>
         self['primary'].state.recordOf(key, self['host'].store),
       ),
   },

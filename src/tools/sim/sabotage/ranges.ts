@@ -1,8 +1,9 @@
 import { Operation } from '../../../core/common/operation.js';
-import { Scans } from '../../../core/operations/scans.js';
-import { Serving } from '../../../core/operations/serving.js';
+import { Scans } from '../../../core/hashed/scans.js';
 import { during, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
+import { HashedKeys } from '../../../core/hashed/hashed-keys.js';
+import { HashedRecords } from '../../../core/hashed/hashed-records.js';
 
 /** Sabotages of scans, counts, expires and clears. */
 export const RANGES: readonly Sabotage[] = [
@@ -28,9 +29,9 @@ export const RANGES: readonly Sabotage[] = [
     breaks: 'D4: the retry of a step of a clear is carried out again, and its count is lost',
     rangeOwner: true,
     install: () =>
-      wrap(Serving.prototype, 'tellAgain', (original, self, [request, operation, result]) => {
-        if (operation.end === '') original(request, operation, result);
-        else self.logClear(request, operation, { keys: [], count: 0, last: operation.key });
+      wrap(HashedKeys.prototype, 'answerAgain', (original, self, [request, operation, ...rest]) => {
+        if (operation.end === '') original(request, operation, ...rest);
+        else self.clears['log'](request, operation, [], 0, operation.key);
       }),
   },
   {
@@ -38,8 +39,8 @@ export const RANGES: readonly Sabotage[] = [
     breaks: 'TTL: an expire writes its key although that is absent or has expired',
     rangeOwner: true,
     install: () =>
-      wrap(Serving.prototype, 'expire', (original, _serving, args) => {
-        const undo = wrap(Serving.prototype, 'newest', (newest, _, [key]) => {
+      wrap(HashedKeys.prototype, 'expire', (original, _serving, args) => {
+        const undo = wrap(HashedRecords.prototype, 'newest', (newest, _, [key]) => {
           return newest(key) ?? { key, value: new Uint8Array(0), version: 1 };
         });
         during(undo, () => original(...args));

@@ -1,13 +1,14 @@
 import { Operation } from '../../../core/common/operation.js';
-import { ChangeHistory } from '../../../core/operations/change-history.js';
-import { LogFeed } from '../../../core/operations/log-feed.js';
-import { ReplacedValues } from '../../../core/operations/replaced-values.js';
+import { ChangeHistory } from '../../../core/hashed/change-history.js';
+import { LogFeed } from '../../../core/hashed/log-feed.js';
+import { ReplacedValues } from '../../../core/hashed/replaced-values.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { LogPositions } from '../../../core/view/log-positions.js';
 import { changeView } from '../faults/faults.js';
 import { during, together, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
+import { HashedRecords } from '../../../core/hashed/hashed-records.js';
 
 const WATCHERS = 2;
 
@@ -77,7 +78,7 @@ export const WATCHES: readonly Sabotage[] = [
       const undoLog = wrap(Serving.prototype, 'log', (original, self, args) => {
         const entry = original(...args);
         isLogged = true;
-        self['feed'].onCommitted(entry);
+        self.hashed.feed.onCommitted(entry);
         isLogged = false;
         return entry;
       });
@@ -97,7 +98,7 @@ export const WATCHES: readonly Sabotage[] = [
     watchers: WATCHERS,
     install: () =>
       wrap(ReplacedValues.prototype, 'copies', (original, _, args) => {
-        const undo = wrap(Serving.prototype, 'preparedOf', () => undefined);
+        const undo = wrap(HashedRecords.prototype, 'preparedOf', () => undefined);
         return during(undo, () => original(...args));
       }),
   },

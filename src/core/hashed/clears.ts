@@ -1,43 +1,21 @@
 import { damageMark } from '../protocol/outbox.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { Operation, StoredRecord } from '../common/operation.js';
+import type { Operation } from '../common/operation.js';
 import { rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { Expiry } from './expiry.js';
 import { logsPrevious } from './replaced-values.js';
+import { Gate } from '../common/operation-kinds.js';
+import type { HashedLog } from './hashed-log.js';
+import type { HashedRecords } from './hashed-records.js';
+import { EntryKind } from '../protocol/entry.js';
 
 /** The first keys of a range that existed after a request arrived. */
 interface Found {
   readonly keys: readonly Key[];
   /** True if the range may have later keys. */
   readonly hasMore: boolean;
-}
-
-/** What one step of a clear logs. */
-export interface ClearStep {
-  readonly keys: readonly Key[];
-  /** Number of these keys that had not expired. */
-  readonly count: number;
-  /** The key after which the next step continues; '' if the range has no later keys. */
-  readonly last: Key;
-}
-
-/** The operations on the log, as far as clears use them. */
-interface ClearCallbacks {
-  readonly expiry: Expiry;
-  readonly participant: { readonly locks: { holder(key: Key): string | undefined } };
-  admitWrite(request: number, operation: Operation): boolean;
-  /** Parks the operation while a transaction is undecided that was logged before it arrived. */
-  parksIfUndecided(request: number, operation: Operation): boolean;
-  /** True while a reader or back-pressure delays writes to the key. */
-  held(key: Key): boolean;
-  isLost(key: Key, isHead: boolean): boolean;
-  /** Parks the operation if the key is locked or `held`. Returns true if so. */
-  awaitsKey(request: number, operation: Operation, key: Key): boolean;
-  newest(key: Key, isHead: boolean): StoredRecord | undefined;
-  logClear(request: number, operation: Operation, step: ClearStep): void;
 }
 
 /**
@@ -51,16 +29,22 @@ export class Clears {
 
   constructor(
     private readonly primary: Primary,
-    private readonly serving: ClearCallbacks,
+    private readonly serving: HashedLog,
+    private readonly records: HashedRecords,
     private readonly host: ReplicationContext,
   ) {}
 
   submit(request: number, operation: Operation): void {
     const found = this.found.get(request);
     this.found.delete(request);
-    if (!this.serving.admitWrite(request, operation)) return;
+    const { admission } = this.serving;
     if (found !== undefined) this.delete(request, operation, found);
-    else if (!this.serving.parksIfUndecided(request, operation)) this.read(request, operation);
+    else if (admission.passes(Gate.Resolved, request, operation)) this.read(request, operation);
+  }
+
+  /** Forgets what a request has read, because a gate has stopped it. */
+  release(request: number): void {
+    this.found.delete(request);
   }
 
   /** Forgets requests that were answered while they waited. */
@@ -92,9 +76,13 @@ export class Clears {
 
   /** Deletes the keys up to the first one that must wait. */
   private delete(request: number, operation: Operation, found: Found): void {
-    const { serving } = this;
+    const { records } = this;
+    const { admission, participant } = this.serving;
     const [first] = found.keys;
-    if (first !== undefined && serving.awaitsKey(request, operation, first)) {
+    if (
+      first !== undefined &&
+      !admission.passes(Gate.Lock | Gate.Pause, request, operation, first)
+    ) {
       // Without another read, the request is served before the next transaction locks the key.
       this.found.set(request, { keys: [first], hasMore: true });
       return;
@@ -107,15 +95,29 @@ export class Clears {
     for (const key of found.keys) {
       // Values may have grown since the read, and the entry may have them: see `ReplacedValues`.
       const isFull = keys.length === LIMITS.clearedKeys || bytes >= SCAN_BYTES;
-      if (isFull || serving.participant.locks.holder(key) !== undefined || serving.held(key)) break;
+      if (isFull || participant.locks.holder(key) !== undefined || admission.isPaused(key)) break;
       last = key;
-      const record = serving.isLost(key, isHead) ? damageMark(key) : serving.newest(key, isHead);
+      const record = records.isLost(key, isHead) ? damageMark(key) : records.newest(key, isHead);
       if (record === undefined) continue;
       keys.push(key);
       bytes += key.length + (isHead ? 0 : record.value.length);
-      if (!serving.expiry.isDue(record)) count += 1;
+      if (!records.expiry.isDue(record)) count += 1;
     }
     const isDone = !found.hasMore && last === (found.keys.at(-1) ?? '');
-    serving.logClear(request, operation, { keys, count, last: isDone ? '' : last });
+    this.log(request, operation, keys, count, isDone ? '' : last);
+  }
+
+  /** `count`: keys that had not expired. `last`: the next step begins after it; '' at the end. */
+  private log(request: number, operation: Operation, keys: Key[], count: number, last: Key): void {
+    const { bucket } = operation;
+    const writes = keys.map((key) => ({ key, value: null }));
+    const outcome = { writes, commit: true, detail: '' };
+    const body = { coordinatorBucket: bucket, participants: [bucket], ...outcome };
+    const version = this.primary.state.version + 1;
+    const entry = this.serving.log(EntryKind.Commit, version, count, operation, last, null, body);
+    this.serving.answerAtCommit(request, operation, entry);
+    if (keys.length === 0) return;
+    const { identity: user } = operation;
+    this.host.outbox.deleted({ cause: 'DeleteRange', user, keys, revision: version, lease: 0 });
   }
 }

@@ -11,6 +11,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import { storedRange } from '../view/namespace.js';
 import { kept, shown, versionsIn } from './entry-changes.js';
 import { logsPrevious } from './replaced-values.js';
+import type { HashedLog } from './hashed-log.js';
 
 /** Changes stay in memory for this time after the last request, because the next one needs them. */
 const KEPT_MS = 10_000;
@@ -19,20 +20,6 @@ const ALL = '';
 const NO_PREVIOUS =
   'previous values of these keys are not logged; watch without them, or use a namespace that was ' +
   'created with --previous or --kind ordered';
-
-/** What the feed uses of the operations on the log. */
-interface FeedCallbacks {
-  readonly participant: {
-    /** Versions of transactions that are open begin here. */
-    readonly oldestVersion: Version;
-    /** Returns the open intent of the transaction that the entry resolves, if there is one. */
-    intentOf(entry: Entry): Entry | null;
-  };
-  /** Parks the operation while the primary has no lease. */
-  parksIfUnleased(request: number, operation: Operation): boolean;
-  /** True if the primary holds the lease, or was confirmed after the request arrived. */
-  mayAnswer(request: number): boolean;
-}
 
 /**
  * The changes of one log for watchers of hashed keys, at its primary (W1). The replicated log is
@@ -46,7 +33,7 @@ export class LogFeed {
 
   constructor(
     private readonly primary: Primary,
-    private readonly serving: FeedCallbacks,
+    private readonly serving: HashedLog,
     private readonly host: ReplicationContext,
   ) {
     this.watchers = new Watchers(host.slices, host.caches);
@@ -60,7 +47,7 @@ export class LogFeed {
   submit(request: number, operation: Operation): void {
     const { host, primary } = this;
     const { bucket, key, ordered: follow } = operation;
-    if (follow?.type !== 'follow' || this.serving.parksIfUnleased(request, operation)) return;
+    if (follow?.type !== 'follow') return;
     if (follow.previous && !logsPrevious(key, host.view)) {
       host.refuse(request, primary.state.id, Code.Invalid, NO_PREVIOUS);
       return;
@@ -124,7 +111,7 @@ export class LogFeed {
     const { host, watchers } = this;
     for (const { request, operation, after } of watchers.takeDue(host.now)) {
       // Without the lease, another primary may have gone on.
-      if (this.serving.mayAnswer(request)) this.answer(request, after, []);
+      if (this.serving.admission.mayAnswer(request)) this.answer(request, after, []);
       else host.route(request, operation);
     }
     if (!watchers.any && host.now - this.askedMs > KEPT_MS) this.end();

@@ -9,11 +9,6 @@ import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
 
-/** Why a write waits while the log ends. */
-export const ENDS = 'the bucket gets another log';
-/** Why the outcome of a write is unknown. */
-export const TOO_FEW = 'it is logged, on fewer replicas than a write needs';
-
 const EMPTY = new Uint8Array(0);
 
 /** Makes the answer for the last applied entry. */

@@ -1,0 +1,332 @@
+import { assert } from '../common/assert.js';
+import { Code } from '../common/codes.js';
+import { met, UNKNOWN } from '../common/condition.js';
+import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
+import type { BucketId, Version } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
+import { OperationKind, Gate } from '../common/operation-kinds.js';
+import {
+  changesOf,
+  type ConditionalWrite,
+  ConditionKind,
+  type Operation,
+  type StoredRecord,
+  Result,
+  sizeOf,
+  LOCK_LOST,
+} from '../common/operation.js';
+import { type Entry, EntryKind } from '../protocol/entry.js';
+import type { DedupResult } from '../protocol/messages.js';
+import { bare, unstamped, isStamped } from '../records/stored-value.js';
+import type { Primary } from '../replication/primary.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import { bucketOf } from '../view/key-location.js';
+import { logOf } from '../view/log-layout.js';
+import { unmetIn } from '../view/unmet-condition.js';
+import { recalled, writtenBy } from './answers.js';
+import { Clears } from './clears.js';
+import type { Expiry } from './expiry.js';
+import type { HashedLog } from './hashed-log.js';
+import { type HashedRecords, renewed } from './hashed-records.js';
+import { LogFeed } from './log-feed.js';
+import { Scans } from './scans.js';
+import { partResult, TOO_MUCH } from './snapshot-reads.js';
+
+const EMPTY = new Uint8Array(0);
+
+/**
+ * Carries out admitted operations on the hashed keys of one log, as `OrderedSpaces` does for
+ * ordered ones. Reads see the committed state. Conditions see all logged entries, as the log order
+ * requires, and a result that rests on an uncommitted entry is sent when that commits.
+ */
+export class HashedKeys {
+  readonly feed: LogFeed;
+  readonly clears: Clears;
+  private readonly scans: Scans;
+  private readonly expiry: Expiry;
+  /**
+   * Grows with each entry that may have deleted keys. It begins at the commit point, because a new
+   * log continues under the ballot of a former one.
+   */
+  private deletes: number;
+
+  constructor(
+    private readonly primary: Primary,
+    private readonly serving: HashedLog,
+    private readonly records: HashedRecords,
+    private readonly host: ReplicationContext,
+  ) {
+    this.expiry = records.expiry;
+    this.deletes = primary.state.commitPoint;
+    this.scans = new Scans(primary, serving.admission, records, host);
+    this.clears = new Clears(primary, serving, records, host);
+    this.feed = new LogFeed(primary, serving, host);
+  }
+
+  submit(request: number, operation: Operation, bucket: BucketId): void {
+    switch (operation.kind) {
+      case OperationKind.Get:
+      case OperationKind.ConfirmedGet:
+        return this.get(request, operation, bucket);
+      case OperationKind.ScanLog:
+        return this.scans.scan(request, operation);
+      case OperationKind.Count:
+        return this.scans.count(request, operation);
+      case OperationKind.GetR:
+        return this.getr(request, operation);
+      case OperationKind.Set:
+      case OperationKind.Delete:
+        return this.write(request, operation);
+      case OperationKind.SetR:
+        return this.setr(request, operation);
+      case OperationKind.Add:
+        return this.add(request, operation);
+      case OperationKind.Expire:
+        return this.expire(request, operation);
+      case OperationKind.Clear:
+        return this.clears.submit(request, operation);
+      case OperationKind.Follow:
+        return this.feed.submit(request, operation);
+      // These have keys of ordered namespaces, or go to `LogSnapshots`.
+      case OperationKind.OrderedRead:
+      case OperationKind.OrderedWrite:
+      case OperationKind.Snapshot:
+        break;
+      default:
+        operation.kind satisfies never;
+    }
+  }
+
+  private get(request: number, operation: Operation, bucket: BucketId): void {
+    // The answer is written at once.
+    const record = this.host.store.peek(bucket, operation.key);
+    if (record === undefined) {
+      this.host.answer(request, Result.from(this.host, bucket));
+      return;
+    }
+    const value = operation.keysOnly ? EMPTY : bare(record);
+    const result = Result.read(this.host, bucket, value, record.version);
+    if (isStamped(record.value)) {
+      if (this.records.awaitsEnd(request, operation, [record], 'again')) return;
+      result.ttlMs = this.expiry.ttlOf(record);
+    }
+    this.host.answer(request, result);
+  }
+
+  /** Reads keys of this log at one instant, which is this step. */
+  private getr(request: number, operation: Operation): void {
+    const { keys = [] } = operation.reads ?? {};
+    const { host, primary } = this;
+    const { state } = primary;
+    const stored: StoredRecord[] = [];
+    let bytes = 0;
+    for (const key of keys) {
+      const record = state.recordOf(key, host.store);
+      if (record === undefined) continue;
+      stored.push(record);
+      bytes += sizeOf([unstamped(record)]);
+      if (bytes > LIMITS.getrBytes) break;
+    }
+    if (this.records.awaitsEnd(request, operation, stored, 'again')) return;
+    if (bytes > LIMITS.getrBytes) {
+      host.refuse(request, state.id, Code.TooLarge, TOO_MUCH);
+      return;
+    }
+    const records = stored.map(unstamped);
+    const { deletes } = this;
+    const place = state.bucketOf(operation.key);
+    const from = { epoch: host.view.epoch, bucket: place, server: host.self };
+    host.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));
+  }
+
+  private write(request: number, operation: Operation): void {
+    // A set without a condition replaces a damaged record, too. Other writes read it again.
+    if (this.expiry.mayBeDue(operation.key)) {
+      this.host.integrity.guarded(() => this.records.endWhatIsDue([operation.key]));
+    }
+    const deletes = operation.kind === OperationKind.Delete;
+    const condition = this.conditionOf(operation);
+    const isPlain = condition === ConditionKind.None;
+    const current = isPlain
+      ? deletes
+        ? this.records.deleted(operation.key)
+        : UNKNOWN
+      : this.records.current(operation.key);
+    if (!met(condition, operation.ifVersion, current)) {
+      const why =
+        condition === ConditionKind.IfAbsent
+          ? 'the key exists'
+          : `the key's version is ${current.version}, not ${operation.ifVersion}`;
+      this.refuseFor(request, operation, Code.ConditionNotMet, why, current);
+      return;
+    }
+    // A delete of an absent key is logged, too, so that no retry deletes a later value (D4).
+    const previous = deletes && current.exists ? current.version : 0;
+    const kind = deletes ? EntryKind.Delete : EntryKind.Set;
+    const { key, ttlMs } = operation;
+    const value = deletes ? null : this.expiry.stamped(key, operation.value ?? EMPTY, ttlMs);
+    this.logWrite(request, operation, kind, value, previous);
+  }
+
+  /** Replaces `IfMissing` by the condition that it amounts to for the present record. */
+  private conditionOf({ key, condition }: Operation): ConditionKind {
+    if (condition !== ConditionKind.IfMissing) return condition;
+    if (this.records.isLost(key, false)) return ConditionKind.None;
+    // Throws if a large value is damaged, which a condition does not read.
+    this.records.newest(key);
+    return ConditionKind.IfAbsent;
+  }
+
+  /**
+   * The entry of an add states the sum, so every replica stores the same value, and the table of
+   * results has the sum for retries.
+   */
+  private add(request: number, operation: Operation): void {
+    const { key, ttlMs } = operation;
+    const newest = this.records.newest(key);
+    // The entry replaces an expired value, so no delete needs to be logged first.
+    const record = newest !== undefined && !this.expiry.isDue(newest) ? newest : null;
+    const ifNotNegative = operation.condition === ConditionKind.IfNotNegative;
+    const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0, ifNotNegative);
+    if (typeof sum !== 'number') {
+      // The refusal may reveal that the value has expired, so it must not come back (TTL).
+      this.records.endWhatIsDue([key]);
+      this.refuseFor(request, operation, sum.code, sum.detail);
+      return;
+    }
+    const text = toDecimal(sum);
+    const value = record === null ? this.expiry.stamped(key, text, ttlMs) : renewed(record, text);
+    this.logWrite(request, operation, EntryKind.Add, value);
+  }
+
+  /** Logs the value again with another expiry time, so watchers and replicas see a set. */
+  private expire(request: number, operation: Operation): void {
+    const { key, ttlMs } = operation;
+    this.records.endWhatIsDue([key]);
+    const record = this.records.newest(key);
+    // An absent key gets an entry, too, so that no retry changes a later value (D4).
+    if (record === undefined) this.logWrite(request, operation, EntryKind.Delete, null);
+    else {
+      const value = this.expiry.livingFor(key, bare(record), ttlMs);
+      this.logWrite(request, operation, EntryKind.Set, value, record.version);
+    }
+  }
+
+  /** Begins a transaction, at the primary of the first key's log. */
+  private setr(request: number, operation: Operation): void {
+    const { admission, coordinator } = this.serving;
+    const { id } = this.primary.state;
+    const { view, running } = this.host;
+    const isHere = changesOf(operation).every(
+      ({ key }) => logOf(bucketOf(key, view), running) === id,
+    );
+    if (isHere) this.commit(request, operation);
+    else if (admission.passes(Gate.Ending, request, operation))
+      coordinator.start(request, operation);
+  }
+
+  /**
+   * Commits a transaction that writes only to this log. It needs no votes, because one entry
+   * commits or refuses all of it. It locks nothing while it waits, so it may wait for any commit.
+   */
+  private commit(request: number, operation: Operation): void {
+    const { serving } = this;
+    const { state } = this.primary;
+    const first = operation.key;
+    const asked = changesOf(operation);
+    const keys = asked.map(({ key }) => key);
+    if (!serving.admission.passes(Gate.Lock | Gate.Pause, request, operation)) return;
+    const excess = serving.replaced.excessOf(asked);
+    const fits = excess === '';
+    if (fits) this.records.endWhatIsDue(keys);
+    const abort = fits ? this.abortOf(operation, asked) : { code: Code.TooLarge, detail: excess };
+    const commit = abort === null;
+    const writes = commit ? this.records.stored(asked) : [];
+    const version = state.version + 1;
+    const home = state.bucketOf(first);
+    const plain = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
+    const body = commit ? plain : { ...plain, detail: abort.detail, refusal: abort.code };
+    const count = commit ? this.records.deletedBy(asked) : 0;
+    const entry = serving.log(EntryKind.Commit, version, count, operation, first, null, body);
+    serving.answerAtCommit(request, operation, entry);
+  }
+
+  /** Returns the refusal because of the lock or a condition; null if there is none. */
+  private abortOf(
+    operation: Operation,
+    asked: readonly ConditionalWrite[],
+  ): { readonly code: Code; readonly detail: string } | null {
+    if (this.serving.hasLost(operation)) return { code: Code.LockLost, detail: LOCK_LOST };
+    const detail = unmetIn(asked, (key) => this.records.current(key));
+    return detail === '' ? null : { code: Code.ConditionNotMet, detail };
+  }
+
+  /** Logs the entry of a write, and answers the write once that is committed. */
+  private logWrite(
+    request: number,
+    operation: Operation,
+    kind: EntryKind,
+    value: Uint8Array | null,
+    previous: Version = 0,
+  ): void {
+    const { primary } = this;
+    const { participant } = this.serving;
+    assert(primary.ready, 'a new primary takes no write before its takeover is over');
+    assert(primary.writable, 'a write is logged only with enough replicas, in an open log');
+    assert(participant.locks.holder(operation.key) === undefined, 'a locked key is not written');
+    const version = primary.state.version + 1;
+    const entry = this.serving.log(kind, version, previous, operation, operation.key, value, null);
+    this.serving.answerAtCommit(request, operation, entry);
+  }
+
+  /** Refuses a write because of the state of its key, once that state is committed. */
+  private refuseFor(
+    request: number,
+    operation: Operation,
+    code: Code,
+    why: string,
+    current = this.records.current(operation.key),
+  ): void {
+    const { admission } = this.serving;
+    if (current.sequence === 0 && !admission.passes(Gate.Lease, request, operation)) return;
+    const bucket = this.primary.state.bucketOf(operation.key);
+    const result = Result.from(this.host, bucket, code);
+    result.version = current.version;
+    result.detail = why;
+    if (current.sequence === 0) this.host.answer(request, result);
+    else this.serving.waits.add(current.sequence, request, operation, result);
+  }
+
+  /** Returns the answer to the write that logged the entry, once it is committed. */
+  answerTo(entry: Entry, operation: Operation): Result {
+    const result = writtenBy(entry, operation, this.primary.state, this.host);
+    const { kind, key, value, version } = entry;
+    if (kind === EntryKind.Add) {
+      result.ttlMs = this.expiry.ttlOf({ key, value: value ?? EMPTY, version });
+    }
+    return result;
+  }
+
+  /** Answers the retry of a write. An add gets the time that its key has left now. */
+  answerAgain(request: number, operation: Operation, bucket: BucketId, first: DedupResult): void {
+    const { host } = this;
+    const { kind, key } = operation;
+    const result = recalled(first, kind, bucket, host);
+    if (kind === OperationKind.Add) {
+      host.integrity.guarded(() => {
+        const record = this.primary.state.headOf(key, host.store);
+        // 0 would mean that the key stays.
+        result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
+      });
+    }
+    host.answer(request, result);
+  }
+
+  onCommitted(entry: Entry): void {
+    const { kind } = entry;
+    // These may delete a key. A count that is too high only costs a getr another round.
+    const { Delete, Resolve, Commit } = EntryKind;
+    if (kind === Delete || kind === Resolve || kind === Commit) this.deletes += 1;
+    this.feed.onCommitted(entry);
+  }
+}

@@ -1,0 +1,165 @@
+import type { Current } from '../common/condition.js';
+import type { Key } from '../common/ids.js';
+import { OperationKind, Gate } from '../common/operation-kinds.js';
+import {
+  type ConditionalWrite,
+  ConditionKind,
+  type Draft,
+  type Operation,
+  type StoredRecord,
+  type Result,
+  KEPT_TTL,
+} from '../common/operation.js';
+import { type Entry, EntryKind, NO_REQUEST, type EntryWrite } from '../protocol/entry.js';
+import { bare, expiryOf, withExpiry } from '../records/stored-value.js';
+import type { Primary } from '../replication/primary.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import { Expiry } from './expiry.js';
+import type { HashedLog } from './hashed-log.js';
+import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
+
+const EMPTY = new Uint8Array(0);
+/** A lost record. Watches report only a delete that replaces a version, so it counts as 1. */
+const LOST: Current = { exists: true, version: 1, sequence: 0 };
+
+/** The hashed keys of a log as all logged entries leave them, and the deletes of expired ones. */
+export class HashedRecords {
+  readonly expiry: Expiry;
+  private readonly prepared = new UncommittedKeys();
+
+  constructor(
+    private readonly primary: Primary,
+    private readonly serving: HashedLog,
+    private readonly host: ReplicationContext,
+  ) {
+    this.expiry = new Expiry(primary, host);
+  }
+
+  /** Returns the record that all logged entries leave, committed or not. `isHead`: see `headOf`. */
+  newest(key: Key, isHead = false): StoredRecord | undefined {
+    const { state } = this.primary;
+    const prepared = this.preparedOf(key);
+    const { store } = this.host;
+    if (prepared === undefined)
+      return isHead ? state.headOf(key, store) : state.recordOf(key, store);
+    return prepared.exists ? writtenIn(state.prepared.get(prepared.sequence)!, key) : undefined;
+  }
+
+  current(key: Key): Current {
+    const prepared = this.preparedOf(key);
+    if (prepared !== undefined) return prepared;
+    const record = this.primary.state.headOf(key, this.host.store);
+    return { exists: record !== undefined, version: record?.version ?? 0, sequence: 0 };
+  }
+
+  /** Like `current`, for a key that is to be deleted, which also works if it is lost. */
+  deleted(key: Key): Current {
+    return this.isLost(key, true) ? LOST : this.current(key);
+  }
+
+  /** True if the newest record of the key is lost: see `Integrity.isLost`. */
+  isLost(key: Key, isHead: boolean): boolean {
+    return this.host.integrity.isLost(key, isHead) && this.preparedOf(key) === undefined;
+  }
+
+  /** Returns undefined if no prepared entry writes the key. */
+  private preparedOf(key: Key): PreparedKey | undefined {
+    return this.prepared.get(key, this.primary.state.prepared);
+  }
+
+  /** Returns what the log stores for the writes of a transaction. */
+  stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[] {
+    return writes.map((write) => this.storedWrite(write));
+  }
+
+  /** Returns what the log stores for a write of a transaction. */
+  private storedWrite({ key, value, condition, ttlMs = 0 }: ConditionalWrite): EntryWrite {
+    if (value === null) return { key, value };
+    const isKept = condition === ConditionKind.KeepsValue;
+    const record = isKept || ttlMs === KEPT_TTL ? this.newest(key) : undefined;
+    if (isKept)
+      return { key, value: record ? this.expiry.livingFor(key, bare(record), ttlMs) : null };
+    if (record !== undefined) return { key, value: renewed(record, value) };
+    return { key, value: this.expiry.stamped(key, value, ttlMs) };
+  }
+
+  /** Returns the number of existing keys that the writes delete. */
+  deletedBy(writes: readonly ConditionalWrite[]): number {
+    let count = 0;
+    for (const { key, value } of writes) if (value === null && this.deleted(key).exists) count += 1;
+    return count;
+  }
+
+  /** Logs deletes for the keys whose newest values have expired. */
+  endWhatIsDue(keys: readonly Key[]): void {
+    for (const key of keys) {
+      if (!this.expiry.mayBeDue(key)) continue;
+      const record = this.isLost(key, true) ? undefined : this.newest(key, true);
+      if (record !== undefined && this.expiry.isDue(record)) this.endNow(record);
+    }
+  }
+
+  /** Deletes expired records that no client reads. Returns true if there may be more. */
+  sweep(): boolean {
+    return this.expiry.sweep((record) => {
+      const { key, version } = record;
+      if (this.preparedOf(key) !== undefined) return true;
+      let newest: Current | undefined;
+      this.host.integrity.guarded(() => (newest = this.deleted(key)));
+      if (newest === undefined) return false;
+      if (newest !== LOST && newest.version !== version) return true;
+      if (
+        this.serving.participant.locks.holder(key) !== undefined ||
+        this.serving.admission.isPaused(key)
+      )
+        return false;
+      this.endNow(record);
+      return true;
+    });
+  }
+
+  private endNow({ key, version: previous }: StoredRecord): void {
+    const version = this.primary.state.version + 1;
+    this.serving.log(EntryKind.Delete, version, previous, NO_REQUEST, key, null, null);
+  }
+
+  /**
+   * Parks a read until the deletes of its expired records are committed. True if it waits. The
+   * result of a count includes the records, and is lowered by those that end.
+   */
+  awaitsEnd(
+    request: number,
+    operation: Operation,
+    records: readonly StoredRecord[],
+    result: Draft<Result> | 'again',
+  ): boolean {
+    const due = records.filter((record) => this.expiry.isDue(record)).map(({ key }) => key);
+    if (due.length === 0) return false;
+    const { admission } = this.serving;
+    // A commit that locks one of the keys may renew it, or leave it to expire.
+    if (due.some((key) => !admission.passes(Gate.Lock, request, operation, key))) return true;
+    if (!admission.passes(Gate.Open, request, operation)) return true;
+    this.endWhatIsDue(due);
+    const last = Math.max(...due.map((key) => this.preparedOf(key)?.sequence ?? 0));
+    const ended = due.filter((key) => !this.current(key).exists).length;
+    const isCount = result !== 'again' && operation.kind === OperationKind.Count;
+    if (isCount) result.count -= ended;
+    // An expire may have renewed a record since it was read, so that it was never absent.
+    const isRenewed = !isCount && ended < due.length;
+    if (last > 0) this.serving.waits.add(last, request, operation, isRenewed ? 'again' : result);
+    else if (isRenewed) this.host.slices.route(request, operation);
+    // The expired values are gone already.
+    else return false;
+    return true;
+  }
+}
+
+function writtenIn({ value, version, transaction }: Entry, key: Key): StoredRecord {
+  const write = transaction?.writes.find((one) => one.key === key);
+  return { key, value: write?.value ?? value ?? EMPTY, version };
+}
+
+/** Returns the stored form of a value that expires when the one in the record does. */
+export function renewed(record: StoredRecord, value: Uint8Array): Uint8Array {
+  return withExpiry(value, expiryOf(record));
+}

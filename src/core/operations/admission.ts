@@ -1,0 +1,370 @@
+import { Code } from '../common/codes.js';
+import type { Key } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
+import { OperationKind, Gate, isRead, TRAITS } from '../common/operation-kinds.js';
+import { changesOf, keepsValue, type Operation, OUT_OF_ORDER } from '../common/operation.js';
+import { putsOf, type Space } from '../common/ordered.js';
+import type { ReplacedValues } from '../hashed/replaced-values.js';
+import { isForOrdered, type OrderedSpaces } from '../ordered/ordered-spaces.js';
+import { Entry, entryBytes } from '../protocol/entry.js';
+import type { DedupResult } from '../protocol/messages.js';
+import {
+  BEFORE_LOSS,
+  LOST_REQUESTS,
+  RESOLVED,
+  SOON_AFTER_LOSS,
+} from '../protocol/request-results.js';
+import { transactionName } from '../protocol/transaction-identity.js';
+import { type Gates, PROCEED, refuse, type Stop, type Verdict, wait } from '../protocol/verdict.js';
+import type { Primary } from '../replication/primary.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Participant } from '../transactions/participant.js';
+import { stillQueued } from '../transactions/waiting-votes.js';
+import type { NewClients } from './new-clients.js';
+import type { UncommittedRequests } from './uncommitted-requests.js';
+import { isOverdue, UpdateTurns } from './update-turns.js';
+import type { WaitingForCommit } from './waiting-for-commit.js';
+import { WritePauses } from './write-pauses.js';
+
+/** Bound of the uncommitted values that expires have logged again, because requests are small. */
+const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
+const ENDS = wait('the bucket gets another log');
+const { Arrival, Turn, Confirm, Open, Write, Ending, Lock, Pause, Resolved, Lease } = Gate;
+
+/** What the gates use of `Serving`. */
+interface AdmissionCallbacks {
+  readonly participant: Participant;
+  readonly ordered: OrderedSpaces;
+  readonly replaced: ReplacedValues;
+  readonly newClients: NewClients;
+  readonly pending: UncommittedRequests;
+  readonly waits: WaitingForCommit;
+  answerAgain(request: number, operation: Operation, first: DedupResult): void;
+}
+
+/**
+ * Decides whether the primary of a log carries out an operation now. `passes` lists the gates in
+ * their order, and `TRAITS` says which of them a kind passes. A gate returns a verdict: proceed,
+ * wait or refuse. Only `stop` parks or answers the operation. Code that carries out an operation
+ * calls `passes` again if it needs more, such as the lease to report a failed condition.
+ *
+ * Example: a client sends `set(k)` as its request 7, while a transaction locks k.
+ *
+ * 1. A set has `Write | Lock | Pause`. The gates up to `quota` return `PROCEED`, and `locks`
+ *    returns a wait for k. `stop` parks the set.
+ * 2. The transaction is resolved, and the set is routed again. It begins at the first gate, because
+ *    a disk may have filled meanwhile. All gates proceed, and `HashedKeys` logs entry 41.
+ * 3. The connection breaks, and the client repeats request 7. `duplicate` finds entry 41, which is
+ *    not committed, so the repeat waits for that commit and gets the same result.
+ * 4. A repeat after the commit gets the recorded result, also from a full disk. That is why
+ *    `duplicate` precedes the limits: their refusal would say that nothing was written (D4).
+ *
+ * A new gate is a method and a row in `passes`. It may run many times for one request, and
+ * allocates nothing to let a plain get or set proceed.
+ */
+export class Admission implements Gates {
+  readonly turns = new UpdateTurns();
+  private readonly pauses = new WritePauses();
+  /** By request: the unresolved transactions that were logged before it arrived. */
+  private readonly awaited = new Map<number, { sinceMs: number; names: readonly string[] }>();
+  /** Bytes of the entries of expires since all were committed, and the last of these entries. */
+  private readonly kept = { bytes: 0, last: 0 };
+  /** True while a read waits for answers to beacons. */
+  private isConfirming = false;
+
+  constructor(
+    private readonly primary: Primary,
+    private readonly serving: AdmissionCallbacks,
+    private readonly host: ReplicationContext,
+  ) {}
+
+  /** Like `passes`, with the gates of the kind. `space`: its ordered namespace, if it has one. */
+  admits(request: number, operation: Operation, space?: Space): boolean {
+    const { gates } = TRAITS[operation.kind];
+    // Transactions lock only hashed keys, and readers pause only those.
+    const own = space === undefined ? gates : gates & ~(Lock | Pause);
+    return this.passes(own, request, operation, undefined, space);
+  }
+
+  /** The chain. `??=` skips all gates after a stop. `key` replaces the keys of the operation. */
+  passes(gates: number, request: number, operation: Operation, key?: Key, space?: Space): boolean {
+    let verdict: Verdict = PROCEED;
+    if (gates & Arrival) verdict ??= this.ready();
+    if (gates & Turn) verdict ??= this.callOrder(operation);
+    if (gates & Turn) verdict ??= this.updateTurn(request, operation);
+    if (gates & Confirm) verdict ??= this.confirmation(request);
+    if (space !== undefined) verdict ??= this.restore(operation, space);
+    if (gates & (Write | Open)) verdict ??= this.openLog(operation);
+    if (gates & Write) verdict ??= this.duplicate(operation);
+    if (gates & Write) verdict ??= this.callOrder(operation);
+    if (gates & Write) verdict ??= this.clientIds(operation);
+    if (gates & Write) verdict ??= this.keptValues(operation);
+    if (gates & Write) verdict ??= this.freeSpace(operation);
+    if (gates & Write) verdict ??= this.quota(request, operation);
+    if (gates & Ending) verdict ??= this.endingLog();
+    if (gates & Lock) verdict ??= this.locks(request, operation, key);
+    if (gates & Pause) verdict ??= this.pause(operation, key);
+    if (gates & Resolved) verdict ??= this.earlierTransactions(request);
+    if (gates & Lease) verdict ??= this.lease(request);
+    if (verdict !== PROCEED) this.stop(request, operation, verdict);
+    return verdict === PROCEED;
+  }
+
+  /**
+   * Parks or answers the operation. Unless it waits for a key, it loses its place in the queues of
+   * keys. That would hold up transactions, and so the end of the log that it may await.
+   */
+  private stop(request: number, operation: Operation, stop: Stop): void {
+    const { host, serving } = this;
+    const { waiting } = serving.participant;
+    const { id } = this.primary.state;
+    if (stop.type === 'wait') {
+      if (stop.key === undefined) waiting.deleteOperation(request);
+      host.parking.add(request, operation, stop.at ?? id, stop.code, stop.why, stop.key);
+      return;
+    }
+    if (stop.type === 'awaitCommit')
+      serving.waits.add(stop.sequence, request, operation, stop.next);
+    else if (stop.type === 'repeat') serving.answerAgain(request, operation, stop.first);
+    else host.refuse(request, stop.at ?? id, stop.code, stop.why);
+    waiting.deleteOperation(request);
+  }
+
+  /** A new primary first commits the entries that it inherited, and outwaits the former lease. */
+  private ready(): Verdict {
+    return this.primary.ready ? PROCEED : wait('the primary is taking over');
+  }
+
+  /**
+   * The writes in `after` must be in this log, and for a read also committed (D8). An aborted
+   * `setr` does not count, because its client may repeat it under a new number.
+   */
+  private callOrder(operation: Operation): Verdict {
+    const { client, after, kind } = operation;
+    if (after === null) return PROCEED;
+    const { dedup, prepared } = this.primary.state;
+    let last = 0;
+    for (const number of after) {
+      const sequence = this.serving.pending.find(client, number);
+      const known = sequence === undefined ? dedup.lookup(client, number) : prepared.get(sequence)!;
+      if (typeof known === 'string' || !(isForOrdered(operation) || hasEffect(known))) {
+        return refuse(Code.Unavailable, OUT_OF_ORDER);
+      }
+      last = Math.max(last, sequence ?? 0);
+    }
+    return isRead(kind) && last > 0 ? awaitCommit(last, 'again') : PROCEED;
+  }
+
+  /** Updates that contend for a key read it one after the other: see `UpdateTurns`. */
+  private updateTurn(request: number, { key, isQueued, timeoutMs }: Operation): Verdict {
+    const { host, turns } = this;
+    if (!isQueued || isOverdue(host.now - host.parking.sinceMs(request), timeoutMs)) return PROCEED;
+    // First, or each transaction that locks the key would move the whole queue to another group.
+    if (turns.isTaken(key)) return wait('other updates of the key came first', key, Code.Conflict);
+    // A get that waits after it has taken its turn would queue again.
+    const verdict = this.lock(key) ?? this.lease(request);
+    if (verdict === PROCEED) turns.take(key, host.now);
+    return verdict;
+  }
+
+  /** Waits for a round of beacons after the request's arrival. All reads of a tick share it. */
+  private confirmation(request: number): Verdict {
+    if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) return PROCEED;
+    this.isConfirming = true;
+    this.host.hastenBeacons();
+    return wait('a secondary does not answer the beacons of the primary');
+  }
+
+  /** An ordered namespace is unavailable while a backup is restored into it. */
+  private restore(operation: Operation, space: Space): Verdict {
+    return this.serving.ordered.enter(operation, space);
+  }
+
+  /** A new entry needs enough replicas (D2), and a log that is not closed for a split or merge. */
+  private openLog({ kind }: Operation): Verdict {
+    if (this.primary.writable) return PROCEED;
+    if (this.primary.isClosed) return ENDS;
+    const what = isRead(kind) ? 'to agree that a value has expired' : 'for a write';
+    return wait(`there are too few in-sync replicas ${what}`, undefined, Code.NotEnoughReplicas);
+  }
+
+  /** A numbered write proceeds only if no earlier attempt can have been logged (D4). */
+  private duplicate(operation: Operation): Verdict {
+    const { client, clientSequence, firstEpoch } = operation;
+    if (client === '') return PROCEED;
+    if (client === LOST_REQUESTS.client) {
+      return refuse(Code.Invalid, 'this client id is reserved; use 16 random bytes');
+    }
+    const first = this.primary.state.dedup.lookup(client, clientSequence);
+    if (first === 'resolved') return refuse(Code.AlreadyResolved, RESOLVED);
+    // An abort proves nothing here: it may stand in for a decision that was lost.
+    if ((first === 'new' || !first.committed) && this.mayPrecedeLoss(operation)) {
+      return refuse(Code.StaleEpoch, firstEpoch > 0 ? BEFORE_LOSS : SOON_AFTER_LOSS);
+    }
+    if (first !== 'new') return { type: 'repeat', first };
+    const sequence = this.serving.pending.find(client, clientSequence);
+    return sequence === undefined ? PROCEED : awaitCommit(sequence, 'written');
+  }
+
+  /** A new client needs a place in the table of results (R2). */
+  private clientIds({ client }: Operation): Verdict {
+    const why = client === '' ? '' : this.serving.newClients.objection(client, this.host.now);
+    return why === '' ? PROCEED : refuse(Code.Overloaded, why);
+  }
+
+  /** Back-pressure on expires: see `KEPT_VALUE_BYTES`. */
+  private keptValues(operation: Operation): Verdict {
+    const { bytes, last } = this.kept;
+    const isFull = bytes > KEPT_VALUE_BYTES && last > this.primary.state.commitPoint;
+    return isFull && keepsValue(operation) ? awaitCommit(last, 'again') : PROCEED;
+  }
+
+  /** While the disk of a replica is nearly full, only writes that store nothing proceed. */
+  private freeSpace(operation: Operation): Verdict {
+    const why = this.primary.lackOfSpace;
+    return why !== '' && storesData(operation) ? refuse(Code.DiskFull, why) : PROCEED;
+  }
+
+  /** Refuses if a namespace is full, and waits while its size is uncertain (Q1). */
+  private quota(request: number, operation: Operation): Verdict {
+    return this.host.quotas.admit(request, operation);
+  }
+
+  /** A log that is to be split or merged begins nothing that involves other logs. */
+  private endingLog(): Verdict {
+    return this.primary.isEnding ? ENDS : PROCEED;
+  }
+
+  /** Several keys also get a queue, so that later transactions do not take them in turn (T1). */
+  private locks(request: number, operation: Operation, only?: Key): Verdict {
+    const { reads, writes, isQueued } = operation;
+    if (only !== undefined || (reads ?? writes) === null) return this.lock(only ?? operation.key);
+    const keys = reads?.keys ?? changesOf(operation).map(({ key }) => key);
+    const holdMs = reads?.holdMs ?? 0;
+    let verdict: Verdict = PROCEED;
+    for (const key of keys) {
+      // A getr pauses writes also while it waits.
+      if (holdMs > 0) this.pauses.hold(key, this.host.now, holdMs);
+      verdict ??= this.lock(key);
+    }
+    if (verdict === PROCEED) this.serving.participant.waiting.deleteOperation(request);
+    else if (keys.length > 1 || isQueued) this.enqueue(request, operation, keys);
+    return verdict;
+  }
+
+  /** The value of a key is unknown until the transaction that locks it is resolved (D3). */
+  private lock(key: Key): Verdict {
+    const { participant } = this.serving;
+    const holder = participant.locks.holder(key);
+    if (holder === undefined) return PROCEED;
+    participant.hasten(holder);
+    return wait('a distributed commit holds the key', key);
+  }
+
+  /** A write waits while one of its keys `isPaused`. */
+  private pause(operation: Operation, key = operation.key): Verdict {
+    const why = 'the key waits for other requests';
+    if (operation.writes === null) return this.isPaused(key) ? wait(why, key) : PROCEED;
+    for (const one of changesOf(operation)) if (this.isPaused(one.key)) return wait(why, one.key);
+    return PROCEED;
+  }
+
+  /**
+   * A range waits for the transactions that were logged before it arrived, because its client may
+   * have their outcome. It does not wait for later ones, because there may always be some.
+   */
+  private earlierTransactions(request: number): Verdict {
+    const { intents } = this.primary.state;
+    const known = this.awaited.get(request);
+    const names = (known?.names ?? Array.from(intents.keys())).filter((name) => intents.has(name));
+    if (names.length === 0) {
+      this.awaited.delete(request);
+      return PROCEED;
+    }
+    this.awaited.set(request, { sinceMs: known?.sinceMs ?? this.host.now, names });
+    for (const name of names) this.serving.participant.hasten(name);
+    return wait('a distributed transaction is not resolved yet');
+  }
+
+  /** Without the lease, another primary may have acknowledged newer writes (D1). */
+  private lease(request: number): Verdict {
+    return this.primary.holdsLease ? PROCEED : this.confirmation(request);
+  }
+
+  mayAnswer(request: number): boolean {
+    return this.primary.holdsLease || this.primary.confirmedMs > this.host.parking.sinceMs(request);
+  }
+
+  /** True while a getr (`WritePauses`) or back-pressure (`ReplacedValues`) delays writes. */
+  isPaused(key: Key): boolean {
+    return this.pauses.on(key, this.host.now) || this.serving.replaced.delays(key);
+  }
+
+  /** A repeat takes over the place of its earlier attempt, which is answered. */
+  private enqueue(request: number, operation: Operation, keys: readonly Key[]): void {
+    const { host, primary } = this;
+    const { waiting } = this.serving.participant;
+    const home = primary.state.bucketOf(operation.key);
+    const name = operation.kind === OperationKind.SetR ? transactionName(operation, home) : '';
+    const earlier = waiting.addOperation(request, keys, name);
+    if (earlier === undefined || !operation.isQueued) return;
+    if (!host.parking.remove(earlier, primary.state.id, keys)) return;
+    waiting.deleteOperation(earlier);
+    host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));
+  }
+
+  /** True if an attempt of the write may have reached this log before an accepted loss (D4). */
+  private mayPrecedeLoss({ firstEpoch }: Operation): boolean {
+    const { primary } = this;
+    if (firstEpoch >= primary.founded) return false;
+    return firstEpoch > 0 || primary.state.dedup.lacksResults(primary.clockMs);
+  }
+
+  onLogged(entry: Entry, operation: Operation): void {
+    if (!keepsValue(operation)) return;
+    if (this.kept.last <= this.primary.state.commitPoint) this.kept.bytes = 0;
+    this.kept.bytes += entryBytes(entry);
+    this.kept.last = entry.sequence;
+  }
+
+  get isWaiting(): boolean {
+    return this.isConfirming || this.pauses.any;
+  }
+
+  tick(): void {
+    const { now } = this.host;
+    this.turns.sweep(now);
+    this.retryWaiting();
+    this.pauses.sweep(now);
+    for (const [request, { sinceMs }] of this.awaited) {
+      if (now - sinceMs < LIMITS.timeoutMs) break;
+      this.awaited.delete(request);
+    }
+  }
+
+  /** Call after each answer to a beacon. */
+  onBeaconAnswer(): void {
+    if (this.isConfirming && this.primary.ready) this.retryWaiting();
+  }
+
+  private retryWaiting(): void {
+    this.isConfirming = false;
+    this.host.parking.retry(this.primary.state.id);
+  }
+}
+
+function awaitCommit(sequence: number, next: 'written' | 'again'): Stop {
+  return { type: 'awaitCommit', sequence, next };
+}
+
+function hasEffect(write: Entry | DedupResult): boolean {
+  return write instanceof Entry ? write.transaction?.commit !== false : write.committed;
+}
+
+function storesData(operation: Operation): boolean {
+  const { kind, ordered, writes } = operation;
+  // An expire stores the value again, and a lease takes a row.
+  if (kind === OperationKind.Expire || ordered?.type === 'grant') return true;
+  const puts = ordered ? putsOf(ordered) : writes ? changesOf(operation) : [operation];
+  return puts.some(({ value }) => value !== null);
+}
