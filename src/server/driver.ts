@@ -165,7 +165,7 @@ export class Driver implements Outbox {
     this.run(() => this.machine.prepareToStop());
     const end = monotonicMs() + deadlineMs;
     const { machine } = this;
-    while ((machine.needed || machine.isGossiping) && monotonicMs() < end && !this.stopped) {
+    while ((machine.needed || machine.causal.isNeeded) && monotonicMs() < end && !this.stopped) {
       await new Promise((resolve) => setTimeout(resolve, LEAVE_MS));
     }
   }

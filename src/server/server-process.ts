@@ -341,7 +341,7 @@ export class ServerProcess {
     const sender = { clusterId, from: ordinal, incarnation };
     const network = new PeerNetwork(
       sender,
-      () => driver.machine.newestView,
+      () => driver.machine.peers.newestView,
       (message) => this.link?.send(message),
       this.guard.credentials,
     );

@@ -5,7 +5,7 @@ import type { CausalAck } from '../protocol/causal-messages.js';
 import type { RecordComparison } from './record-comparison.js';
 import type { PeerStarts } from './peer-starts.js';
 import type { Probes } from './probes.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
 import { isGivenUp, isUp } from '../view/view.js';
@@ -35,7 +35,7 @@ export class AntiEntropy {
   private readonly sentMs = new Map<Ordinal, number>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'now' | 'view' | 'outbox'>,
+    private readonly host: Pick<Environment, 'self' | 'now' | 'view' | 'outbox'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly gossip: CausalGossip,
     private readonly sync: RecordComparison,

@@ -8,7 +8,7 @@ import {
   toStored,
 } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';
 import { CausalBucket } from './bucket.js';
 import type { RecordComparison } from './record-comparison.js';
@@ -34,10 +34,7 @@ export class CausalRepair {
   readonly alarmed = new Set<BucketId>();
 
   constructor(
-    private readonly host: Pick<
-      ServerContext,
-      'self' | 'view' | 'store' | 'outbox' | 'parking' | 'expect' | 'integrity'
-    >,
+    private readonly host: HostWith<'integrity' | 'parking'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly sync: RecordComparison,
     private readonly onRepaired: (bucket: BucketId) => void,

@@ -41,7 +41,7 @@ import type { CausalReads } from './reads.js';
 import { hasCausal } from '../view/namespace.js';
 import { RecordComparison } from './record-comparison.js';
 import type { CausalWrites } from './writes.js';
-import type { PlaceId, ServerContext } from '../protocol/server-context.js';
+import type { HostWith, PlaceId } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
@@ -125,7 +125,7 @@ export class CausalServer {
   private readonly dropped = new Set<BucketId>();
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'peers' | 'integrity' | 'parking' | 'quotas'>,
     recovered: RecoveredCausal,
     /** Random, and new with each start. Only servers may learn it. */
     private readonly secret: HashKey,
@@ -646,7 +646,7 @@ export class CausalServer {
       // We left the bucket and have nothing for it, unless we lack the newest view.
       const knows = epoch <= this.host.view.epoch;
       if (bucket === undefined && knows && former.includes(self)) {
-        this.host.send(from, {
+        this.host.peers.send(from, {
           type: 'causalPush',
           bucket: id,
           since: 0,

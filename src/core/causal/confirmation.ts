@@ -7,7 +7,7 @@ import {
   type Vector,
 } from '../common/version-vector.js';
 import type { CausalAck } from '../protocol/causal-messages.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { isGivenUp, isUp } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
 import { holdersOf } from './gossip.js';
@@ -52,7 +52,7 @@ export class Confirmation {
   private askedMs = -Infinity;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'parking'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
   ) {}

@@ -3,7 +3,7 @@ import { type HashKey, keyedHash } from '../common/keyed-hash.js';
 import type { Context, Proof } from '../common/session-context.js';
 import { raise, serverOf, type Vector } from '../common/version-vector.js';
 import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import { isGivenUp } from '../view/view.js';
 import type { CausalClock } from './clock.js';
 
@@ -23,7 +23,7 @@ export class ContextProofs {
   private readonly keys = new Map<Ordinal, HashKey>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'view'>,
+    private readonly host: Pick<Environment, 'self' | 'view'>,
     private readonly clock: CausalClock,
     private readonly secret: HashKey,
     /** True if this server has used the number, and has not lost the write. */

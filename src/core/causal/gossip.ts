@@ -1,7 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.js';
 import { hasCausal } from '../view/namespace.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
@@ -74,7 +74,7 @@ interface Callbacks {
   markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
 }
 
-type Viewer = Pick<ServerContext, 'view' | 'self'>;
+type Viewer = Pick<Environment, 'view' | 'self'>;
 
 function owes({ owed, acked }: Peer): boolean {
   return owed > Math.max(0, acked);
@@ -122,10 +122,7 @@ export class CausalGossip {
   private readonly marked = new Map<Ordinal, { epoch: number; upTo: number; atMs: number }>();
 
   constructor(
-    private readonly host: Pick<
-      ServerContext,
-      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox' | 'diskSpace'
-    >,
+    private readonly host: HostWith<'peers'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly probes: Probes,
     private readonly callbacks: Callbacks,
@@ -400,7 +397,7 @@ export class CausalGossip {
     peer.sent = own?.upTo ?? durable;
     link.messages += 1;
     if (own === null) {
-      host.send(to, { type: 'causalBehind', bucket: bucket.id });
+      host.peers.send(to, { type: 'causalBehind', bucket: bucket.id });
       return false;
     }
     link.records += own.records.length;
@@ -408,7 +405,7 @@ export class CausalGossip {
     const ends = leaving && own.upTo >= bucket.ownLast && covers(peer.known, bucket.known);
     const [isConfirmed, starts] = [this.callbacks.isConfirmed(bucket), this.callbacks.startsTo(to)];
     const { upTo, records } = own;
-    host.send(to, {
+    host.peers.send(to, {
       type: 'causalPush',
       bucket: bucket.id,
       since,
@@ -427,7 +424,7 @@ export class CausalGossip {
    */
   private showRest(bucket: CausalBucket, to: Ordinal, { known }: Peer): void {
     if (!this.isLeaving(bucket.id) || covers(known, bucket.known)) return;
-    this.host.send(to, { type: 'causalBehind', bucket: bucket.id });
+    this.host.peers.send(to, { type: 'causalBehind', bucket: bucket.id });
   }
 
   /** Call when the server waits for a mark. */
@@ -447,7 +444,7 @@ export class CausalGossip {
       if (told.upTo === upTo || (this.links.get(server)?.fresh.size ?? 0) > 0) return;
     }
     this.marked.set(server, { epoch, upTo, atMs: host.now });
-    host.send(server, this.callbacks.markFor(server, upTo, this.underWay(server, upTo)));
+    host.peers.send(server, this.callbacks.markFor(server, upTo, this.underWay(server, upTo)));
   }
 
   /**

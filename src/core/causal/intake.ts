@@ -2,7 +2,7 @@ import { CHUNKS_WHILE_FULL } from '../common/full-disks.js';
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { CausalChange } from '../protocol/causal-change.js';
 import { recordWireBytes, type CausalRecord, isLost } from '../protocol/causal-record.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { CausalBucket } from './bucket.js';
 
 /** Estimated size of a tombstone without its key. */
@@ -26,7 +26,7 @@ export class Intake {
   private readonly lagging = new Map<BucketId, Map<Ordinal, number>>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'now' | 'diskSpace' | 'settings' | 'store'>,
+    private readonly host: Pick<Environment, 'self' | 'now' | 'diskSpace' | 'settings' | 'store'>,
   ) {}
 
   /** True while no values are stored. */

@@ -1,7 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalGossip } from './gossip.js';
 import type { Probes } from './probes.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
 import { isUp, type LogRow } from '../view/view.js';
@@ -22,7 +22,7 @@ export class LearnerAdmission {
   private readonly needs = new Map<BucketId, Map<Ordinal, Need>>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'view' | 'now' | 'settings' | 'send'>,
+    private readonly host: HostWith<'peers'>,
     private readonly gossip: CausalGossip,
     private readonly probes: Probes,
   ) {}
@@ -43,7 +43,7 @@ export class LearnerAdmission {
     if (!this.probes.hasPassed(learner, need.toldMs)) return false;
     need.isTold = true;
     need.toldMs = now;
-    this.host.send(learner, { type: 'causalBehind', bucket: id });
+    this.host.peers.send(learner, { type: 'causalBehind', bucket: id });
     return false;
   }
 

@@ -8,7 +8,7 @@ import type { Intake } from './intake.js';
 import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
 import { CausalWrites } from './writes.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
@@ -50,7 +50,7 @@ export class CausalOperations {
   isStopping = false;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'integrity' | 'parking' | 'quotas'>,
     private readonly clock: CausalClock,
     /** Number of the last write that this server accepted. */
     number: number,
@@ -101,7 +101,8 @@ export class CausalOperations {
     const problem = namesObjection(operation, host.view);
     if (problem !== null) {
       const { WrongNamespace, Unavailable } = Code;
-      if (context.epoch <= host.view.epoch) host.refuse(request, bucket, WrongNamespace, problem);
+      if (context.epoch <= host.view.epoch)
+        host.requests.refuse(request, bucket, WrongNamespace, problem);
       else
         host.parking.add(
           request,
@@ -120,13 +121,13 @@ export class CausalOperations {
     const context = operation.context ?? NO_CONTEXT;
     const problem = objectionTo(operation);
     if (problem !== null) {
-      host.refuse(request, bucket, Code.Invalid, problem);
+      host.requests.refuse(request, bucket, Code.Invalid, problem);
       return;
     }
     const { members, epoch } = host.view;
     if (Array.from(context.seen.keys()).some((server) => !members.has(server))) {
       const why = 'the context of the session names a server that this one does not know';
-      if (context.epoch <= epoch) host.refuse(request, bucket, Code.Invalid, why);
+      if (context.epoch <= epoch) host.requests.refuse(request, bucket, Code.Invalid, why);
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
@@ -146,11 +147,11 @@ export class CausalOperations {
     const excess = this.clock.objectionTo(context);
     // A signed clock is that of a stored write, which may never reach this server's buckets.
     if (excess !== null && this.buckets.proofs.verified(context) === null) {
-      host.refuse(request, bucket, Code.Invalid, excess);
+      host.requests.refuse(request, bucket, Code.Invalid, excess);
     } else if (this.isDeleteWithoutSpace(operation, bucket)) {
       const why = `${host.diskSpace.objectionTo([host.self])}, and it has no record of that key`;
       if (this.mayPass(operation, row)) this.pass(request, operation, bucket, row);
-      else host.refuse(request, bucket, Code.DiskFull, why);
+      else host.requests.refuse(request, bucket, Code.DiskFull, why);
     } else if (isWrite(operation)) {
       this.writes.take(request, operation, this.buckets.bucket(bucket));
     } else this.reads.submit(request, operation, bucket);
@@ -181,10 +182,11 @@ export class CausalOperations {
     this.turn += 1;
     const to = up[this.turn % Math.max(1, up.length)];
     if (to === undefined || operation.hops >= LIMITS.hops) {
-      host.refuse(request, id, Code.NotPrimary, `server ${row.replicas[0] ?? 0} holds the key`);
+      const why = `server ${row.replicas[0] ?? 0} holds the key`;
+      host.requests.refuse(request, id, Code.NotPrimary, why);
       return;
     }
-    host.forward(to, request, operation, row);
+    host.requests.forward(to, request, operation, row);
   }
 
   private mayPass({ hops }: Operation, row: LogRow): boolean {
@@ -223,6 +225,6 @@ export class CausalOperations {
     result.log = log;
     result.ttlMs = ttlMs;
     result.context = this.buckets.proofs.signed(context);
-    this.host.answer(request, result);
+    this.host.requests.answer(request, result);
   }
 }

@@ -1,7 +1,7 @@
 import type { Ordinal } from '../common/ids.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import type { Starts } from '../protocol/causal-messages.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 
 /** A start that was replaced counts again if its successor has been silent for this time. */
 const SILENT_MS = 1500;
@@ -24,7 +24,7 @@ export class PeerStarts {
   private readonly peers = new Map<Ordinal, Peer>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'now'>,
+    private readonly host: Pick<Environment, 'now'>,
     secret: HashKey,
     /** Called with the first message of each process of another server. */
     private readonly onStarted: (server: Ordinal) => void,

@@ -1,6 +1,6 @@
 import type { Ordinal } from '../common/ids.js';
 import type { CausalProbe } from '../protocol/causal-messages.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import { hasLeft, isGivenUp } from '../view/view.js';
 import type { PeerStarts } from './peer-starts.js';
 
@@ -23,7 +23,7 @@ export class Probes {
   private lastNumber = 0;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'now' | 'view' | 'settings' | 'outbox'>,
+    private readonly host: Pick<Environment, 'now' | 'view' | 'settings' | 'outbox'>,
     private readonly starts: PeerStarts,
   ) {}
 

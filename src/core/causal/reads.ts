@@ -16,7 +16,7 @@ import {
   isLost,
 } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/operation.js';
 import { isOfLog, OperationKind } from '../common/operation-kinds.js';
@@ -79,7 +79,7 @@ export class CausalReads {
   private isAdopting = false;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     private readonly clock: CausalClock,
     private readonly callbacks: Callbacks,
   ) {
@@ -179,7 +179,7 @@ export class CausalReads {
       const damage = completion.damage ? met : this.repairableIn(completion.records);
       if (damage !== null) return host.integrity.onDamaged(damage, request, operation, id);
       if (!this.servesAll(buckets)) {
-        host.route(request, operation);
+        host.requests.route(request, operation);
         return;
       }
       const records: AnsweredRecord[] = [];
@@ -205,7 +205,7 @@ export class CausalReads {
       if (more && records.length === 0 && last !== undefined) {
         if (host.now < step.untilMs) {
           this.scan(request, operation, row, nextStep(step, last.key), next);
-        } else host.refuse(request, id, Code.Unavailable, LATE_SCAN);
+        } else host.requests.refuse(request, id, Code.Unavailable, LATE_SCAN);
         return;
       }
       const found = { ...NOTHING, found: true, log, records, more };
@@ -235,7 +235,7 @@ export class CausalReads {
       isLive(fromStored(stored), this.clock.timeFor(context));
     countStep(host, causalStores(row.buckets), operation, { isCounted }, (step) => {
       if (step instanceof Damage) host.integrity.onDamaged(step, request, operation, bucket);
-      else if (!this.servesAll(row.buckets)) host.route(request, operation);
+      else if (!this.servesAll(row.buckets)) host.requests.route(request, operation);
       else {
         const found = { ...NOTHING, ...step, found: true, log: row.log };
         this.callbacks.answer(request, bucket, found, context);
@@ -323,7 +323,7 @@ export class CausalReads {
           ? 'this server was too slow'
           : `server ${host.self} lacks what the session has seen: writes ${missing.have + 1} to ` +
             `${missing.want} of server ${missing.server}${this.hope(missing.server)}`;
-      host.refuse(request, id, Code.Unavailable, why);
+      host.requests.refuse(request, id, Code.Unavailable, why);
     }
   }
 

@@ -27,7 +27,7 @@ import { hasSeenLoss, intactOf } from './lost-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
 import type { Probes } from './probes.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
 import { covers, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
@@ -141,7 +141,7 @@ export class RecordComparison {
 
   constructor(
     private readonly host: Pick<
-      ServerContext,
+      Environment,
       'now' | 'self' | 'view' | 'store' | 'outbox' | 'settings' | 'expect'
     >,
     private readonly starts: PeerStarts,

@@ -4,7 +4,7 @@ import type { StoredRecord } from '../common/operation.js';
 import type { KeyRange } from '../common/ordered.js';
 import { causalStore } from '../protocol/causal-record.js';
 import type { DamagedBucket } from '../protocol/outbox.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import { WALK_PAGE } from '../records/scan-pages.js';
 
 /** A read of the causal records of one bucket in a range, in key order. */
@@ -38,7 +38,7 @@ export class SharedWalks {
   private isReading = false;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'view' | 'outbox' | 'expect'>,
+    private readonly host: Pick<Environment, 'view' | 'outbox' | 'expect'>,
     /** See `PageRequest`. */
     private readonly isHead = false,
   ) {}

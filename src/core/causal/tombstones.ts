@@ -8,7 +8,7 @@ import {
   isLost,
   replaces,
 } from '../protocol/causal-record.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { namespaceOf, RESERVED } from '../view/namespace.js';
 import { stageOf } from '../view/view.js';
@@ -88,10 +88,7 @@ export class Tombstones {
   private isShort = false;
 
   constructor(
-    private readonly host: Pick<
-      ServerContext,
-      'view' | 'store' | 'outbox' | 'expect' | 'diskSpace'
-    >,
+    private readonly host: Pick<Environment, 'view' | 'store' | 'outbox' | 'expect' | 'diskSpace'>,
     private readonly clock: Pick<CausalClock, 'time'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,

@@ -13,7 +13,7 @@ import {
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { CausalAnswer } from './reads.js';
 import { murmur3 } from '../common/hash.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';
@@ -66,7 +66,7 @@ export class CausalWrites {
   readonly unsafe: Shares;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'parking' | 'quotas'>,
     private readonly clock: CausalClock,
     /** Number of the last write. */
     public number: number,
@@ -104,13 +104,13 @@ export class CausalWrites {
       const why =
         `server ${this.host.self} cannot verify what the session claims to have seen, and wrote ` +
         'nothing; try again when it reaches the other servers, or begin a new session';
-      this.host.refuse(request, bucket.id, Code.Unavailable, why);
+      this.host.requests.refuse(request, bucket.id, Code.Unavailable, why);
       return;
     }
     const latest = bucket.latest(key, this.host.store);
     const origin = originOf(client, clientSequence);
     if (!isInTurn(operation, latest)) {
-      this.host.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
+      this.host.requests.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
       return;
     }
     if (latest !== null && yieldsTo(operation, latest, this.clock.time)) {
@@ -125,7 +125,7 @@ export class CausalWrites {
     const { clock, isFirm } = stamp;
     if (clock <= context.clock) {
       const why = 'the clock of the write is not later than what its session has seen';
-      this.host.refuse(request, bucket.id, Code.Invalid, why);
+      this.host.requests.refuse(request, bucket.id, Code.Invalid, why);
       return;
     }
     if (!this.clock.takes(clock)) {
@@ -189,20 +189,20 @@ export class CausalWrites {
     const { identity: user } = operation;
     if (!this.unsafe.hasCapacity(user)) {
       const why = `the disk is behind: ${this.unsafe.refusal(user)}`;
-      this.host.refuse(request, bucket.id, Code.Overloaded, why);
+      this.host.requests.refuse(request, bucket.id, Code.Overloaded, why);
       return;
     }
     const { key, kind } = operation;
     const full = kind === OperationKind.Delete ? '' : this.objectionOfDisks(bucket.id);
     if (full !== '') {
-      this.host.refuse(request, bucket.id, Code.DiskFull, full);
+      this.host.requests.refuse(request, bucket.id, Code.DiskFull, full);
       return;
     }
     const obstacle = this.host.quotas.admit(request, operation);
     if (obstacle !== null) {
       const { type, code, why, at = bucket.id } = obstacle;
       if (type === 'wait') this.host.parking.add(request, operation, at, code, why);
-      else this.host.refuse(request, at, code, why);
+      else this.host.requests.refuse(request, at, code, why);
       return;
     }
     assert(this.first !== null, 'a process skips the numbers of earlier ones before it writes');
@@ -268,7 +268,7 @@ export class CausalWrites {
     const result = Result.from(this.host, id, Code.StaleClock);
     result.version = Math.max(least, this.clock.time);
     result.detail = why;
-    this.host.answer(request, result);
+    this.host.requests.answer(request, result);
   }
 
   private answer({ request, bucket, found, context }: Pending): void {

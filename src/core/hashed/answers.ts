@@ -1,6 +1,6 @@
 import type { ReplicaState } from '../replication/replica-state.js';
 import { type Entry, EntryKind, hasFound } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { BucketId } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
@@ -16,7 +16,7 @@ export function writtenBy(
   entry: Entry,
   operation: Operation,
   log: ReplicaState,
-  host: ReplicationContext,
+  host: Environment,
 ): Draft<Result> {
   const { kind, version, transaction } = entry;
   const bucket = bucketFor(operation, log);
@@ -55,7 +55,7 @@ export function recalled(
   known: DedupResult,
   write: OperationKind,
   bucket: BucketId,
-  host: ReplicationContext,
+  host: Environment,
 ): Draft<Result> {
   const { committed, found, version, previous, participants } = known;
   if (write === OperationKind.Add) {

@@ -14,7 +14,7 @@ import { Cohort, type Lagging } from '../watches/cohort.js';
 import { pageOf } from '../watches/watchers.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { LogPlace } from '../replication/lineage.js';
-import type { HistorySearch, ReplicationContext } from '../replication/replication-context.js';
+import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { storedRange } from '../view/namespace.js';
@@ -60,14 +60,14 @@ interface Search {
  * copy was made. Then it asks the other servers, because a server keeps the log of buckets that it
  * gave up for a while.
  */
-export class ChangeHistory implements HistorySearch {
+export class ChangeHistory {
   private reads = 0;
   private readonly waiting = new Turns<Wanted>(({ user }) => user);
   /** When a search first missed each server that is down. */
   private readonly missed = new Map<Ordinal, { incarnation: number; sinceMs: number }>();
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests'>,
     /** Returns the log if it is held here. */
     private readonly heldLog: (log: LogId) => ReplicaState | undefined,
   ) {}
@@ -95,16 +95,18 @@ export class ChangeHistory implements HistorySearch {
     const { log, server, after } = follow;
     if (server !== host.self) {
       // The link to that server broke.
-      host.refuse(request, NO_LOG, Code.Unavailable, `server ${server} did not answer`);
+      host.requests.refuse(request, NO_LOG, Code.Unavailable, `server ${server} did not answer`);
       return;
     }
     this.read(operation, follow, (found) => {
       const { commitPoint = 0, last = 0 } = this.heldLog(log) ?? {};
       if (found !== null) {
-        host.answer(request, followed(host, [bucket], found.upTo, changesFor(follow, found)));
+        const changes = changesFor(follow, found);
+        host.requests.answer(request, followed(host, [bucket], found.upTo, changes));
       } else if (commitPoint <= after && after < last) {
-        host.refuse(request, NO_LOG, Code.Unavailable, 'the entries are not committed here yet');
-      } else host.refuse(request, NO_LOG, Code.Compacted, 'the log is not kept here');
+        const why = 'the entries are not committed here yet';
+        host.requests.refuse(request, NO_LOG, Code.Unavailable, why);
+      } else host.requests.refuse(request, NO_LOG, Code.Compacted, 'the log is not kept here');
     });
   }
 
@@ -116,14 +118,14 @@ export class ChangeHistory implements HistorySearch {
       const awaited = silent.find((one) => isUp(host.view, one)) ?? this.awaitedServer();
       if (awaited === undefined) {
         const why = 'no server that is up has the changes after this position any more';
-        host.refuse(request, NO_LOG, Code.Compacted, why);
+        host.requests.refuse(request, NO_LOG, Code.Compacted, why);
       } else {
         const why = `server ${awaited}, which may have the changes, did not answer`;
-        host.refuse(request, NO_LOG, Code.Unavailable, why);
+        host.requests.refuse(request, NO_LOG, Code.Unavailable, why);
       }
       return;
     }
-    const part = host.expectResult((result) => this.onAnswer(search, server, result));
+    const part = host.requests.expectResult((result) => this.onAnswer(search, server, result));
     const { log, after } = place;
     const asked = { ...follow, log, after, server };
     host.outbox.forward(server, part, partOf(operation, asked, host));
@@ -157,7 +159,7 @@ export class ChangeHistory implements HistorySearch {
   }
 
   private answer(request: number, { last, buckets }: LogPlace, { changes, upTo }: Found): void {
-    this.host.answer(request, followed(this.host, buckets, Math.min(upTo, last), changes));
+    this.host.requests.answer(request, followed(this.host, buckets, Math.min(upTo, last), changes));
   }
 
   /** Reads committed changes from this server's disk; null if it does not have them. */
@@ -258,7 +260,7 @@ interface Reading {
 function partOf(
   { key, client, bucket, context, identity }: Operation,
   follow: Follow,
-  { view }: ReplicationContext,
+  { view }: Environment,
 ): Operation {
   const { epoch = 0 } = view.rows[bucket] ?? {};
   return Operation.of({

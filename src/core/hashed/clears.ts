@@ -4,7 +4,7 @@ import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import { rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { logsPrevious } from './replaced-values.js';
 import { Gate } from '../common/operation-kinds.js';
 import type { HashedLog } from './hashed-log.js';
@@ -31,7 +31,7 @@ export class Clears {
     private readonly primary: Primary,
     private readonly serving: HashedLog,
     private readonly records: HashedRecords,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests'>,
   ) {}
 
   submit(request: number, operation: Operation): void {
@@ -50,7 +50,7 @@ export class Clears {
   /** Forgets requests that were answered while they waited. */
   tick(): void {
     for (const request of this.found.keys()) {
-      if (!this.host.isOpen(request)) this.found.delete(request);
+      if (!this.host.requests.isOpen(request)) this.found.delete(request);
     }
   }
 
@@ -61,7 +61,7 @@ export class Clears {
       if (page.type !== 'scanned') return;
       this.found.set(request, { keys: page.records.map(({ key }) => key), hasMore: page.more });
       // The role, the permission and the request's number are checked again.
-      host.route(request, operation);
+      host.requests.route(request, operation);
     });
     const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES };
     const isHead = !logsPrevious(operation.key, host.view);

@@ -1,5 +1,5 @@
 import type { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import type { KeyRange } from '../common/ordered.js';
 import { isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
@@ -48,7 +48,7 @@ export class Expiry {
 
   constructor(
     private readonly primary: Primary,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'integrity'>,
   ) {}
 
   /** Returns the stored form of a value. `ttlMs`: 0 for the default of the namespace. */

@@ -19,7 +19,7 @@ import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { bare, unstamped, isStamped } from '../records/stored-value.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';
 import { unmetIn } from '../view/unmet-condition.js';
@@ -54,7 +54,7 @@ export class HashedKeys {
     private readonly primary: Primary,
     private readonly serving: HashedLog,
     private readonly records: HashedRecords,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'integrity' | 'running' | 'history' | 'caches'>,
   ) {
     this.expiry = records.expiry;
     this.deletes = primary.state.commitPoint;
@@ -101,7 +101,7 @@ export class HashedKeys {
     // The answer is written at once.
     const record = this.host.store.peek(bucket, operation.key);
     if (record === undefined) {
-      this.host.answer(request, Result.from(this.host, bucket));
+      this.host.requests.answer(request, Result.from(this.host, bucket));
       return;
     }
     const value = operation.keysOnly ? EMPTY : bare(record);
@@ -110,7 +110,7 @@ export class HashedKeys {
       if (this.records.awaitsEnd(request, operation, [record], 'again')) return;
       result.ttlMs = this.expiry.ttlOf(record);
     }
-    this.host.answer(request, result);
+    this.host.requests.answer(request, result);
   }
 
   /** Reads keys of this log at one instant, which is this step. */
@@ -129,14 +129,14 @@ export class HashedKeys {
     }
     if (this.records.awaitsEnd(request, operation, stored, 'again')) return;
     if (bytes > LIMITS.getrBytes) {
-      host.refuse(request, state.id, Code.TooLarge, TOO_MUCH);
+      host.requests.refuse(request, state.id, Code.TooLarge, TOO_MUCH);
       return;
     }
     const records = stored.map(unstamped);
     const { deletes } = this;
     const place = state.bucketOf(operation.key);
     const from = { epoch: host.view.epoch, bucket: place, server: host.self };
-    host.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));
+    host.requests.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));
   }
 
   private write(request: number, operation: Operation): void {
@@ -293,7 +293,7 @@ export class HashedKeys {
     const result = Result.from(this.host, bucket, code);
     result.version = current.version;
     result.detail = why;
-    if (current.sequence === 0) this.host.answer(request, result);
+    if (current.sequence === 0) this.host.requests.answer(request, result);
     else this.serving.waits.add(current.sequence, request, operation, result);
   }
 
@@ -319,7 +319,7 @@ export class HashedKeys {
         result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
       });
     }
-    host.answer(request, result);
+    host.requests.answer(request, result);
   }
 
   onCommitted(entry: Entry): void {

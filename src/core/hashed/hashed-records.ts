@@ -13,7 +13,7 @@ import {
 import { type Entry, EntryKind, NO_REQUEST, type EntryWrite } from '../protocol/entry.js';
 import { bare, expiryOf, withExpiry } from '../records/stored-value.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { Expiry } from './expiry.js';
 import type { HashedLog } from './hashed-log.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
@@ -30,7 +30,7 @@ export class HashedRecords {
   constructor(
     private readonly primary: Primary,
     private readonly serving: HashedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
   ) {
     this.expiry = new Expiry(primary, host);
   }
@@ -147,7 +147,7 @@ export class HashedRecords {
     // An expire may have renewed a record since it was read, so that it was never absent.
     const isRenewed = !isCount && ended < due.length;
     if (last > 0) this.serving.waits.add(last, request, operation, isRenewed ? 'again' : result);
-    else if (isRenewed) this.host.slices.route(request, operation);
+    else if (isRenewed) this.host.requests.slices.route(request, operation);
     // The expired values are gone already.
     else return false;
     return true;

@@ -7,7 +7,8 @@ import { pageOf, type Watcher, Watchers } from '../watches/watchers.js';
 import type { Entry } from '../protocol/entry.js';
 import { placeAfter } from '../replication/lineage.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { storedRange } from '../view/namespace.js';
 import { kept, shown, versionsIn } from './entry-changes.js';
 import { logsPrevious } from './replaced-values.js';
@@ -34,9 +35,9 @@ export class LogFeed {
   constructor(
     private readonly primary: Primary,
     private readonly serving: HashedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'history' | 'caches'>,
   ) {
-    this.watchers = new Watchers(host.slices, host.caches);
+    this.watchers = new Watchers(host.requests.slices, host.caches);
   }
 
   /** True while entries are kept for watchers. */
@@ -49,7 +50,7 @@ export class LogFeed {
     const { bucket, key, ordered: follow } = operation;
     if (follow?.type !== 'follow') return;
     if (follow.previous && !logsPrevious(key, host.view)) {
-      host.refuse(request, primary.state.id, Code.Invalid, NO_PREVIOUS);
+      host.requests.refuse(request, primary.state.id, Code.Invalid, NO_PREVIOUS);
       return;
     }
     this.askedMs = host.now;
@@ -65,15 +66,16 @@ export class LogFeed {
     if (place === null || place.after > state.commitPoint) {
       if (epoch > host.view.epoch) {
         const why = 'the position is from a newer view, in which the bucket may have another log';
-        host.refuse(request, state.id, Code.Unavailable, why);
+        host.requests.refuse(request, state.id, Code.Unavailable, why);
         return;
       }
-      host.refuse(request, state.id, Code.Compacted, `bucket ${bucket} has no history from there`);
+      const why = `bucket ${bucket} has no history from there`;
+      host.requests.refuse(request, state.id, Code.Compacted, why);
       return;
     }
     if (place.after > after) {
       // Nothing is between the logs of these buckets. Others may be at another position.
-      host.answer(request, followed(host, place.buckets, place.after, []));
+      host.requests.answer(request, followed(host, place.buckets, place.after, []));
       return;
     }
     const newest = state.commitPoint;
@@ -112,7 +114,7 @@ export class LogFeed {
     for (const { request, operation, after } of watchers.takeDue(host.now)) {
       // Without the lease, another primary may have gone on.
       if (this.serving.admission.mayAnswer(request)) this.answer(request, after, []);
-      else host.route(request, operation);
+      else host.requests.route(request, operation);
     }
     if (!watchers.any && host.now - this.askedMs > KEPT_MS) this.end();
   }
@@ -121,7 +123,7 @@ export class LogFeed {
   end(): void {
     this.askedMs = -Infinity;
     for (const { request, operation } of this.watchers.end())
-      this.host.slices.route(request, operation);
+      this.host.requests.slices.route(request, operation);
   }
 
   private tell(watcher: Watcher, recent: readonly Change[], newest: Sequence): void {
@@ -148,13 +150,13 @@ export class LogFeed {
     version: Version = 0,
   ): void {
     const { buckets } = this.primary.state;
-    this.host.answer(request, followed(this.host, buckets, upTo, changes, version));
+    this.host.requests.answer(request, followed(this.host, buckets, upTo, changes, version));
   }
 }
 
 /** Returns the answer to a follow: the changes of `buckets` up to a position. */
 export function followed(
-  host: Pick<ReplicationContext, 'self' | 'view'>,
+  host: Pick<Environment, 'self' | 'view'>,
   buckets: readonly BucketId[],
   upTo: Sequence,
   changes: readonly Change[],

@@ -3,7 +3,7 @@ import { LIMITS } from '../common/limits.js';
 import { NO_RECORDS, sizeOf, type StoredRecord } from '../common/operation.js';
 import { type Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { bare } from '../records/stored-value.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import { isNamed, namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 
@@ -28,7 +28,7 @@ export class ReplacedValues {
   private uncommittedBytes = 0;
 
   constructor(
-    private readonly host: Pick<ReplicationContext, 'view'>,
+    private readonly host: Pick<Environment, 'view'>,
     /** Returns the record that all logged entries leave. Throws DamagedBucket. */
     private readonly newest: (key: Key) => StoredRecord | undefined,
   ) {}

@@ -1,5 +1,5 @@
 import { Damage } from '../protocol/integrity.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { type Operation, Result, type StoredRecord } from '../common/operation.js';
 import type { Completion } from '../protocol/outbox.js';
 import type { Primary } from '../replication/primary.js';
@@ -18,7 +18,7 @@ export class Scans {
     private readonly primary: Primary,
     private readonly admission: Gates,
     private readonly records: HashedRecords,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
   ) {}
 
   count(request: number, operation: Operation): void {
@@ -34,13 +34,14 @@ export class Scans {
     };
     countStep(host, buckets, operation, counter, (step) => {
       if (step instanceof Damage) host.integrity.onDamaged(step, request, operation, id);
-      else if (!this.admission.mayAnswer(request)) host.route(request, operation);
+      else if (!this.admission.mayAnswer(request)) host.requests.route(request, operation);
       else {
         const result = Result.page(host, operation.bucket, step.records);
         result.count = step.count;
         result.more = step.more;
         result.log = id;
-        if (!this.records.awaitsEnd(request, operation, due, result)) host.answer(request, result);
+        if (!this.records.awaitsEnd(request, operation, due, result))
+          host.requests.answer(request, result);
       }
     });
   }
@@ -53,7 +54,7 @@ export class Scans {
       const damage = host.integrity.firstRepairable(completion.damage);
       if (damage !== null) host.integrity.onDamaged(damage, request, operation, primary.state.id);
       else if (this.admission.mayAnswer(request)) this.answer(request, operation, completion);
-      else host.route(request, operation);
+      else host.requests.route(request, operation);
     });
     const { buckets } = primary.state;
     host.outbox.scan(token, { ...firstStep(operation, host.now), buckets, passesDamage: true });
@@ -77,6 +78,7 @@ export class Scans {
     const result = Result.page(host, bucket, records);
     result.more = left.length > limit || isMore;
     result.log = this.primary.state.id;
-    if (!this.records.awaitsEnd(request, operation, due, result)) host.answer(request, result);
+    if (!this.records.awaitsEnd(request, operation, due, result))
+      host.requests.answer(request, result);
   }
 }

@@ -1,4 +1,4 @@
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { Key, LogId } from '../common/ids.js';
 import { Operation, Result, sizeOf, type StoredRecord } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
@@ -39,7 +39,7 @@ const HOLD_MS = { least: 10, most: 160 } as const;
 export class SnapshotReads {
   private readonly readings = new Set<Reading>();
 
-  constructor(private readonly host: ReplicationContext) {}
+  constructor(private readonly host: HostWith<'requests'>) {}
 
   /** Starts a read. Returns false if all keys are in one log, whose primary can answer alone. */
   start(request: number, operation: Operation): boolean {
@@ -78,7 +78,7 @@ export class SnapshotReads {
       if (this.host.now < reading.deadlineMs) continue;
       const why = 'a server that holds some of the keys did not answer, or they changed too often';
       this.readings.delete(reading);
-      this.host.refuse(reading.request, NO_LOG, Code.Unavailable, why);
+      this.host.requests.refuse(reading.request, NO_LOG, Code.Unavailable, why);
     }
   }
 
@@ -102,9 +102,9 @@ export class SnapshotReads {
     for (const [place, keys] of groups.entries()) {
       // Parts that are answered at once may have ended this collect, or the reading.
       if (!this.readings.has(reading) || reading.collects !== collects) return;
-      const part = this.host.expectResult((result) => this.onAnswer(reading, place, result));
+      const part = this.host.requests.expectResult((one) => this.onAnswer(reading, place, one));
       const leftMs = Math.max(1, deadlineMs - this.host.now);
-      this.host.route(part, partOf(operation, keys, holdMs, leftMs));
+      this.host.requests.route(part, partOf(operation, keys, holdMs, leftMs));
     }
   }
 
@@ -114,7 +114,7 @@ export class SnapshotReads {
     const records = results.flatMap((result) => result.records);
     if (reading.bytes > LIMITS.getrBytes) {
       this.readings.delete(reading);
-      host.refuse(reading.request, NO_LOG, Code.TooLarge, TOO_MUCH);
+      host.requests.refuse(reading.request, NO_LOG, Code.TooLarge, TOO_MUCH);
       return;
     }
     const result = Result.page(host, results[0]?.bucket ?? 0, records);
@@ -124,7 +124,7 @@ export class SnapshotReads {
 
   private end(reading: Reading, result: Result): void {
     this.readings.delete(reading);
-    this.host.answer(reading.request, result);
+    this.host.requests.answer(reading.request, result);
   }
 }
 

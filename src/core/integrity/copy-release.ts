@@ -3,7 +3,7 @@ import { causalStore, isCausalStore, strongStore } from '../protocol/causal-reco
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
 import type { DueReads, Unread } from '../protocol/outbox.js';
 import type { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { LogRow, View } from '../view/view.js';
 
 /** A bucket or causal store that this server has, and that its target no longer wants here. */
@@ -26,7 +26,7 @@ export class CopyRelease {
   private readonly leaving = new Map<BucketId, Leaving>();
   private askedMs = -Infinity;
 
-  constructor(private readonly host: ReplicationContext) {}
+  constructor(private readonly host: HostWith<'peers'>) {}
 
   isReleased(storeId: BucketId): boolean {
     const isAwaited = (this.leaving.get(storeId)?.awaited.size ?? 0) > 0;
@@ -95,7 +95,7 @@ export class CopyRelease {
       }
     }
     for (const { to, ...request } of requests.values()) {
-      host.send(to, { type: 'releaseRequest', ...request });
+      host.peers.send(to, { type: 'releaseRequest', ...request });
     }
   }
 
@@ -135,7 +135,7 @@ export class CopyCheck {
   private readonly extended = new Set<BucketId>();
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'integrity'>,
     recovered: DueReads,
     /** Lets repairs use a server that leaves. Returns the stores that they cannot repair. */
     private readonly repairFrom: (donor: Ordinal, storeIds: readonly BucketId[]) => BucketId[],

@@ -12,7 +12,7 @@ import {
 } from '../protocol/outbox.js';
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { isUp, type LogRow } from '../view/view.js';
 
 /** Keys of one request. The donor reads them on its event loop. */
@@ -110,7 +110,7 @@ export class Repair {
   private hasNews = false;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'integrity' | 'parking' | 'running' | 'throttle'>,
     private readonly callbacks: RepairCallbacks,
     private readonly scrub: { searchNear(bucket: BucketId): void },
   ) {}
@@ -436,7 +436,7 @@ export class Repair {
     const fingerprints = keys.map((key) => host.store.fingerprint(work.bucket, key));
     const range = { buckets: [work.bucket], keys, fingerprints, start, end: '' };
     const rest = { bytes: host.throttle.mostChunkBytes, seed: 0, hashes: [] };
-    host.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
+    host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
   }
 
   private fail(state: ReplicaState, { work, donor }: Fetch): void {

@@ -1,7 +1,7 @@
 import { hasBucket } from '../view/bucket-spans.js';
 import type { DigestedLog } from '../protocol/integrity.js';
 import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import { ScrubRest } from '../common/scrub-rest.js';
 import type { Difference, DigestReport } from '../protocol/messages.js';
@@ -69,7 +69,7 @@ export class Scrub {
   private last: BucketId | null = null;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'peers'>,
     private readonly incarnation: number,
     readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
   ) {
@@ -211,7 +211,7 @@ export class Scrub {
     const replicas = host.view.rows[bucket]?.replicas ?? [];
     if (digest === '' || !replicas.includes(host.self)) return;
     if (replicas[0] !== host.self) {
-      host.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
+      host.peers.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
       return;
     }
     const round = this.round(bucket, sequence);

@@ -5,7 +5,7 @@ import { describeRecord } from '../ordered/rows.js';
 import { isCausalStore, strongStore } from '../protocol/causal-record.js';
 import { Damage, type Integrity, NO_DAMAGE } from '../protocol/integrity.js';
 import { type Completion, DamagedBucket, type DueReads } from '../protocol/outbox.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { mayRead } from '../view/access.js';
 import { CopyCheck, CopyRelease } from './copy-release.js';
 import { lossOf, Repair, type RepairCallbacks } from './repair.js';
@@ -30,7 +30,9 @@ export class ServerIntegrity implements Integrity {
   private readonly forgottenAt = new Map<BucketId, number>();
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'requests' | 'peers' | 'integrity' | 'parking' | 'running' | 'throttle'
+    >,
     incarnation: number,
     unread: DueReads,
     private readonly callbacks: IntegrityCallbacks,
@@ -103,7 +105,7 @@ export class ServerIntegrity implements Integrity {
     const isNamed = key !== undefined && mayRead(host.view.users, operation.identity, key);
     const what = isNamed ? describeRecord(key, host.view) : 'a record that the request needs';
     const why = (isLogged ? 'the write took effect, but ' : '') + lossOf(what);
-    host.refuse(request, at, isLogged ? Code.AlreadyResolved : Code.Damaged, why);
+    host.requests.refuse(request, at, isLogged ? Code.AlreadyResolved : Code.Damaged, why);
   };
 
   /** Call when the records of the bucket are deleted here. */

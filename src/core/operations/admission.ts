@@ -17,7 +17,7 @@ import {
 import { transactionName } from '../protocol/transaction-identity.js';
 import { type Gates, PROCEED, refuse, type Stop, type Verdict, wait } from '../protocol/verdict.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { Participant } from '../transactions/participant.js';
 import { stillQueued } from '../transactions/waiting-votes.js';
 import type { NewClients } from './new-clients.js';
@@ -75,7 +75,7 @@ export class Admission implements Gates {
   constructor(
     private readonly primary: Primary,
     private readonly serving: AdmissionCallbacks,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'peers' | 'parking' | 'quotas'>,
   ) {}
 
   /** Like `passes`, with the gates of the kind. `space`: its ordered namespace, if it has one. */
@@ -126,7 +126,7 @@ export class Admission implements Gates {
     if (stop.type === 'awaitCommit')
       serving.waits.add(stop.sequence, request, operation, stop.next);
     else if (stop.type === 'repeat') serving.answerAgain(request, operation, stop.first);
-    else host.refuse(request, stop.at ?? id, stop.code, stop.why);
+    else host.requests.refuse(request, stop.at ?? id, stop.code, stop.why);
     waiting.deleteOperation(request);
   }
 
@@ -171,7 +171,7 @@ export class Admission implements Gates {
   private confirmation(request: number): Verdict {
     if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) return PROCEED;
     this.isConfirming = true;
-    this.host.hastenBeacons();
+    this.host.peers.hastenBeacons();
     return wait('a secondary does not answer the beacons of the primary');
   }
 
@@ -310,7 +310,7 @@ export class Admission implements Gates {
     if (earlier === undefined || !operation.isQueued) return;
     if (!host.parking.remove(earlier, primary.state.id, keys)) return;
     waiting.deleteOperation(earlier);
-    host.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));
+    host.requests.answer(earlier, stillQueued(host, primary.state.bucketOf(keys[0]!)));
   }
 
   /** True if an attempt of the write may have reached this log before an accepted loss (D4). */

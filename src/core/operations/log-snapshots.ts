@@ -9,7 +9,7 @@ import {
   SnapshotStep,
 } from '../common/snapshot.js';
 import type { DamagedBucket, KeptWrite } from '../protocol/outbox.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { SCAN_BYTES } from '../records/scan-pages.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { NO_LOG } from '../view/log-layout.js';
@@ -41,7 +41,7 @@ export class LogSnapshots {
   private taken = 0;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'integrity' | 'parking'>,
     /** Distinguishes this process from all others. */
     private readonly name: string,
     private readonly isLeading: (primary: ServedPrimary) => boolean,
@@ -62,13 +62,13 @@ export class LogSnapshots {
     if (step !== SnapshotStep.Read && step !== SnapshotStep.Release) return false;
     if (server !== host.self) {
       const mayReach = isUp(host.view, server) && operation.hops < LIMITS.hops;
-      if (mayReach) host.forward(server, request, operation, row);
-      else host.answer(request, Result.from(host, operation.bucket));
+      if (mayReach) host.requests.forward(server, request, operation, row);
+      else host.requests.answer(request, Result.from(host, operation.bucket));
     } else if (step === SnapshotStep.Read) this.read(request, operation, asked);
     else {
       for (const pause of this.pauses.values()) if (pause.id === id) pause.untilMs = host.now;
       host.outbox.release(id);
-      host.answer(request, Result.from(host, operation.bucket));
+      host.requests.answer(request, Result.from(host, operation.bucket));
     }
     return true;
   }
@@ -107,7 +107,7 @@ export class LogSnapshots {
    */
   private check(request: number, operation: Operation, state: ReplicaState): void {
     if (operation.snapshot!.pauseMs > PAUSE_MS.least && !this.mayPause(state.id)) {
-      this.host.refuse(request, state.id, Code.Unavailable, RESTING);
+      this.host.requests.refuse(request, state.id, Code.Unavailable, RESTING);
     } else this.answer(request, operation, state);
   }
 
@@ -124,7 +124,7 @@ export class LogSnapshots {
     for (const { transaction } of intents.values()) {
       // The snapshot would lack the log that decides this transaction.
       if ((transaction?.coordinatorBucket ?? 0) < host.view.rows.length) continue;
-      host.refuse(request, log, Code.Unavailable, 'this server waits for a newer view');
+      host.requests.refuse(request, log, Code.Unavailable, 'this server waits for a newer view');
       return;
     }
     if (this.mayPause(log)) {
@@ -147,7 +147,7 @@ export class LogSnapshots {
     const pause = this.pauses.get(state.id);
     if (pause?.id === id) pause.untilMs = host.now;
     if (this.hasMoved(state, sequence)) {
-      host.refuse(request, state.id, Code.Unavailable, MOVED_ON);
+      host.requests.refuse(request, state.id, Code.Unavailable, MOVED_ON);
       return;
     }
     host.outbox.keep(id, state.buckets, this.unresolved(state, committed));
@@ -186,7 +186,7 @@ export class LogSnapshots {
     result.log = state.id;
     const parts = [{ buckets, server: host.self, sequence, version, clockMs: host.wallMs }];
     result.snapshot = { id: snapshot!.id, parts, committed };
-    host.answer(request, result);
+    host.requests.answer(request, result);
   }
 
   private read(request: number, operation: Operation, asked: SnapshotRequest): void {
@@ -204,10 +204,10 @@ export class LogSnapshots {
       } else if (completion.type === 'scanned' && noted.every((one) => one.outlook === 'lost')) {
         const result = Result.page(host, bucket, completion.records);
         result.more = completion.more;
-        host.answer(request, result);
+        host.requests.answer(request, result);
       }
       // A repair does not change a snapshot, so the backup must take a new one.
-      else host.answer(request, Result.from(host, bucket));
+      else host.requests.answer(request, Result.from(host, bucket));
     });
     const { id: snapshot, start, end, keys } = asked;
     const page = { start, end, keys, records: Math.max(1, limit), bytes: SCAN_BYTES };

@@ -7,7 +7,7 @@ import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
 import { type Entry, EntryKind, type EntryWrite, NO_REQUEST } from '../protocol/entry.js';
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
@@ -30,7 +30,7 @@ export class OrderedAccess implements OrderedLog {
   constructor(
     private readonly primary: Primary,
     private readonly serving: OrderedCallbacks,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'integrity' | 'caches'>,
   ) {}
 
   get id(): LogId {

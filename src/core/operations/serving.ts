@@ -19,7 +19,7 @@ import {
 import type { DedupResult } from '../protocol/messages.js';
 import { bare } from '../records/stored-value.js';
 import type { Primary } from '../replication/primary.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import { Participant } from '../transactions/participant.js';
 import { placedPart } from '../view/namespace.js';
@@ -53,7 +53,17 @@ export class Serving {
 
   constructor(
     private readonly primary: Primary,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      | 'requests'
+      | 'peers'
+      | 'integrity'
+      | 'parking'
+      | 'quotas'
+      | 'leaseTimers'
+      | 'running'
+      | 'history'
+      | 'caches'
+    >,
   ) {
     this.newClients = new NewClients(primary.state, host, () => this.note(EntryKind.Begin));
     this.admission = new Admission(primary, this, host);
@@ -145,11 +155,11 @@ export class Serving {
     for (let one = this.waits.take(sequence); one !== null; one = one.next) {
       const { request, operation, result } = one;
       if (result === 'written') this.tellWritten(request, operation, entry);
-      else if (result === 'again') this.host.slices.route(request, operation);
+      else if (result === 'again') this.host.requests.slices.route(request, operation);
       // The entry that the condition was checked against is committed, but may not be the newest
       // one. Without the lease another primary may have continued from here (D1).
-      else if (this.admission.mayAnswer(request)) this.host.answer(request, result);
-      else this.host.route(request, operation);
+      else if (this.admission.mayAnswer(request)) this.host.requests.answer(request, result);
+      else this.host.requests.route(request, operation);
     }
     if (passed?.length) this.host.parking.retry(this.primary.state.id, passed);
     this.ordered.forget(entry);
@@ -178,9 +188,9 @@ export class Serving {
     if (primary.hasEnough) {
       const bucket = state.bucketOf(operation.key);
       const ordered = this.ordered.answerTo(entry, operation, bucket);
-      host.answer(request, ordered ?? this.hashed.answerTo(entry, operation));
-    } else if (operation.client !== '') host.reroute(request, operation);
-    else host.refuse(request, state.id, Code.OutcomeUnknown, TOO_FEW);
+      host.requests.answer(request, ordered ?? this.hashed.answerTo(entry, operation));
+    } else if (operation.client !== '') host.requests.reroute(request, operation);
+    else host.requests.refuse(request, state.id, Code.OutcomeUnknown, TOO_FEW);
   }
 
   /** Answers the retry of a committed write as its first attempt was answered (D4). */
@@ -243,7 +253,8 @@ export class Serving {
 
   /** Ends the role. Waiting requests go to the new primary, which has the outcome (D4). */
   end(): void {
-    for (const { request, operation } of this.waits.drain()) this.host.reroute(request, operation);
+    for (const { request, operation } of this.waits.drain())
+      this.host.requests.reroute(request, operation);
     this.coordinator.end();
     this.ordered.end();
     this.hashed.feed.end();

@@ -9,7 +9,7 @@ import {
   snapshotRequest,
   SnapshotStep,
 } from '../common/snapshot.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { NO_LOG } from '../view/log-layout.js';
 import type { LogRow, View } from '../view/view.js';
 
@@ -33,7 +33,7 @@ export class SnapshotTaker {
   private hasFailed = false;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests'>,
     private readonly request: number,
     private readonly operation: Operation,
     /** Never used again, so that parts of two attempts cannot be mixed. */
@@ -80,7 +80,7 @@ export class SnapshotTaker {
     this.round(keepAt, (kept) => {
       const result = Result.read(host, this.operation.bucket, null, 0);
       result.snapshot = { id, parts: kept.flatMap(({ parts }) => parts), committed: [] };
-      host.answer(this.request, result);
+      host.requests.answer(this.request, result);
     });
   }
 
@@ -112,7 +112,7 @@ export class SnapshotTaker {
   private fail(code: Code, why: string): void {
     const { id } = this;
     this.hasFailed = true;
-    this.host.refuse(this.request, NO_LOG, code, why);
+    this.host.requests.refuse(this.request, NO_LOG, code, why);
     if (!this.hasPaused) return;
     for (const server of new Set(this.rows.map(({ replicas }) => replicas[0]!))) {
       this.send(0, snapshotRequest(SnapshotStep.Release, { id, server }), () => undefined);
@@ -124,6 +124,7 @@ export class SnapshotTaker {
     const step = { kind: OperationKind.Snapshot, key: '', bucket, snapshot, identity };
     // No pause outlasts a longer wait for a log, so the client has to try again.
     const timeoutMs = Math.min(this.operation.timeoutMs, PAUSE_MS.most);
-    this.host.route(this.host.expectResult(done), Operation.of({ ...step, timeoutMs }));
+    const { requests } = this.host;
+    requests.route(requests.expectResult(done), Operation.of({ ...step, timeoutMs }));
   }
 }

@@ -14,7 +14,7 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { FormerVersions } from './former-versions.js';
 import { LaggingWatchers } from './lagging-watchers.js';
@@ -40,11 +40,11 @@ export class ChangeFeed {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'integrity' | 'caches'>,
     reader: RangeReader,
     private readonly former: FormerVersions,
   ) {
-    this.watchers = new Watchers(host.slices, host.caches);
+    this.watchers = new Watchers(host.requests.slices, host.caches);
     this.replaced = new CachedMap(host.caches);
     this.lagging = new LaggingWatchers(spaces, log, host, reader, former, (...found) => {
       this.tell(...found);
@@ -64,7 +64,7 @@ export class ChangeFeed {
       const { request, space, operation } = watcher;
       // Another primary may have continued from here.
       if (!this.log.mayAnswer(request)) {
-        this.host.route(request, operation);
+        this.host.requests.route(request, operation);
         return;
       }
       try {
@@ -82,7 +82,7 @@ export class ChangeFeed {
     const { now } = this.host;
     for (const watcher of [...this.watchers.takeDue(now), ...this.lagging.takeDue(now)]) {
       const { request, operation, space, after } = watcher;
-      if (!this.log.mayAnswer(request)) this.host.route(request, operation);
+      if (!this.log.mayAnswer(request)) this.host.requests.route(request, operation);
       else this.spaces.answer(request, space, answerAt(this.spaces.rows.atMost(space, after)));
     }
   }
@@ -90,7 +90,7 @@ export class ChangeFeed {
   end(): void {
     this.replaced.clear();
     const all = [...this.watchers.end(), ...this.lagging.end()];
-    for (const { request, operation } of all) this.host.slices.route(request, operation);
+    for (const { request, operation } of all) this.host.requests.slices.route(request, operation);
   }
 
   /**
@@ -113,7 +113,7 @@ export class ChangeFeed {
     if (isLost || start < watchableAfter(state)) {
       const oldest = readableFrom(state, start);
       const why = `revision ${start + 1} was removed; the oldest one that is left is ${oldest}`;
-      this.host.refuse(request, this.log.id, Code.Compacted, why, oldest);
+      this.host.requests.refuse(request, this.log.id, Code.Compacted, why, oldest);
       return;
     }
     const { range, waitMs, previous: wantsPrevious, within } = asked;

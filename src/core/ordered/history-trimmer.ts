@@ -5,7 +5,7 @@ import { answerAt, type Revision, type Space } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { changesWith, Effect, summaryOf } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { namespaceOf } from '../view/namespace.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import {
@@ -70,7 +70,7 @@ export class HistoryTrimmer {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'quotas'>,
   ) {
     this.knowsHoldsMs = log.commitPoint > 0 ? Infinity : 0;
   }

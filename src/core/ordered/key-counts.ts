@@ -1,7 +1,7 @@
 import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { Damage } from '../protocol/integrity.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { KeySegments, KeySegment } from './key-segments.js';
 import type { RangeReader } from './range-reader.js';
 
@@ -40,7 +40,7 @@ export class KeyCounts {
 
   constructor(
     private readonly reader: RangeReader,
-    private readonly host: Pick<ReplicationContext, 'now'>,
+    private readonly host: Pick<Environment, 'now'>,
     /** Returns null while keys are added without transactions. */
     private readonly segmentsOf: (space: Space) => KeySegments | null,
   ) {}

@@ -13,7 +13,7 @@ import {
   type Space,
 } from '../common/ordered.js';
 import type { DedupResult } from '../protocol/messages.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -32,7 +32,7 @@ export class KeyOperations {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'parking'>,
     private readonly former: FormerVersions,
     private readonly leases: Pick<Leases, 'timeLeft' | 'awaitsExpired'>,
   ) {}
@@ -42,7 +42,7 @@ export class KeyOperations {
     if (this.leases.awaitsExpired(request, operation, space, key)) return;
     const version = this.spaces.rows.peek(space, key, true);
     if (version === undefined) {
-      this.host.answer(request, Result.from(this.host, space.bucket));
+      this.host.requests.answer(request, Result.from(this.host, space.bucket));
       return;
     }
     const { lease } = version;
@@ -50,7 +50,7 @@ export class KeyOperations {
     const result = Result.read(this.host, space.bucket, value, version.modified);
     if (lease !== 0) result.ttlMs = this.leases.timeLeft(space, lease);
     result.lineage = version;
-    this.host.answer(request, result);
+    this.host.requests.answer(request, result);
   }
 
   /** Carries out a set or a delete. */
@@ -137,7 +137,7 @@ export class KeyOperations {
     const result = this.resultOf(space, Code.ConditionNotMet, false, version, 0, why);
     const pending = spaces.rows.pendingAt(space, newestRow(keyWithin(space.prefix, operation.key)));
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (log.passes(Gate.Lease, request, operation)) host.answer(request, result);
+    else if (log.passes(Gate.Lease, request, operation)) host.requests.answer(request, result);
   }
 
   private resultOf(

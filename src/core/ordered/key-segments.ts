@@ -11,7 +11,7 @@ import { covers, NO_RANGES } from '../records/range-lists.js';
 import { justAfter } from '../records/scan-pages.js';
 import { bare, STAMP_BYTES } from '../records/stored-value.js';
 import type { DerivedState, ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import {
   BEFORE_KEYS,
   isHidden,
@@ -56,7 +56,7 @@ interface Load {
   isVoid: boolean;
 }
 
-type Host = Pick<ReplicationContext, 'caches' | 'expect' | 'integrity' | 'outbox' | 'store'>;
+type Host = LogHostWith<'integrity' | 'caches'>;
 
 /**
  * Divides the keys of an ordered namespace into segments with known counts. Every replica keeps

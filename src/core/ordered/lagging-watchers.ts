@@ -5,7 +5,7 @@ import { Damage, NO_DAMAGE } from '../protocol/integrity.js';
 import { DamagedBucket } from '../protocol/outbox.js';
 import { type Recorded, transactionsIn } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { Cohort } from '../watches/cohort.js';
 import type { FormerVersions } from './former-versions.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -53,7 +53,7 @@ export class LaggingWatchers {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     private readonly reader: RangeReader,
     private readonly former: FormerVersions,
     private readonly onFound: OnFound,
@@ -175,12 +175,12 @@ export class LaggingWatchers {
       const { request, operation } = watcher;
       const met = host.integrity.guarded(() => {
         if (this.isReadable(watcher, watcher.after)) this.deliver(watcher, changes, cohort.upTo);
-        else host.route(request, operation);
+        else host.requests.route(request, operation);
       });
       if (met instanceof Damage) host.integrity.onDamaged(met, request, operation, this.log.id);
     }
     if (waiting.delete(first)) {
-      if (damage === null) host.route(first.request, first.operation);
+      if (damage === null) host.requests.route(first.request, first.operation);
       else host.integrity.onDamaged(damage, first.request, first.operation, this.log.id);
     }
     this.read = null;

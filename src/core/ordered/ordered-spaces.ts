@@ -20,7 +20,7 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { countedBytes } from '../protocol/slices.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
@@ -90,7 +90,9 @@ export class OrderedSpaces implements SpaceWriter {
 
   constructor(
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'requests' | 'integrity' | 'parking' | 'quotas' | 'leaseTimers' | 'caches'
+    >,
     bareOf: BareOf,
   ) {
     this.rows = new SpaceRows(
@@ -212,7 +214,7 @@ export class OrderedSpaces implements SpaceWriter {
         this.restores.submit(request, operation, space, ordered);
         break;
       case 'follow':
-        this.host.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
+        this.host.requests.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
         break;
     }
   }
@@ -338,7 +340,7 @@ export class OrderedSpaces implements SpaceWriter {
     const { ordered } = operation;
     if (ordered === null) {
       try {
-        this.host.answer(request, this.keys.recalled(operation, space, known));
+        this.host.requests.answer(request, this.keys.recalled(operation, space, known));
       } catch (error) {
         const { integrity } = this.host;
         integrity.onDamaged(integrity.note(error), request, operation, this.log.id, true);
@@ -352,7 +354,8 @@ export class OrderedSpaces implements SpaceWriter {
     const { previous: revision, committed } = known;
     const refusal = committed ? null : this.refusalOf(space, ordered, revision);
     const leases = ordered.type === 'grant' ? [{ lease: ordered.lease, ttlMs: ordered.ttlMs }] : [];
-    this.host.answer(request, refusal ?? this.resultOf(space, answerAt(revision, { leases })));
+    const result = refusal ?? this.resultOf(space, answerAt(revision, { leases }));
+    this.host.requests.answer(request, result);
   }
 
   /**
@@ -564,7 +567,7 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   answer(request: number, space: Space, answer: OrderedAnswer, hasMore = false): void {
-    this.host.answer(request, this.resultOf(space, answer, hasMore));
+    this.host.requests.answer(request, this.resultOf(space, answer, hasMore));
   }
 
   private resultOf({ bucket }: Space, answer: OrderedAnswer, hasMore = false): Result {

@@ -10,7 +10,7 @@ import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import { Damage, type OnCompleted } from '../protocol/integrity.js';
 import { DamagedBucket, isDamageMark, type PageRequest } from '../protocol/outbox.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { inside, outside } from '../records/range-lists.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
@@ -78,7 +78,7 @@ export class RangeReader {
   private continuing: string | null = null;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'outbox' | 'expect' | 'settings' | 'integrity'>,
+    private readonly host: HostWith<'integrity'>,
     private readonly bareOf: BareOf,
     private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,

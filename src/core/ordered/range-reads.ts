@@ -13,7 +13,7 @@ import { Code } from '../common/codes.js';
 import { RunsResult } from '../common/kept-run.js';
 import type { Operation } from '../common/operation.js';
 import { LATE_SCAN, restOf } from '../records/scan-pages.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, PageBudget } from './page.js';
@@ -35,7 +35,7 @@ export class RangeReads {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     readonly readings: Readings,
     private readonly sources: Sources & {
       readonly history: Pick<HistoryTrimmer, 'hold' | 'heldIn'>;
@@ -113,7 +113,7 @@ export class RangeReads {
     const { range, options } = asked;
     const begin = (base: Base) => select(new KeyState(base), range, options, new PageBudget());
     const onRead = (found: StepResult | null): void => {
-      if (found === null) this.host.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
+      if (found === null) this.host.requests.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
       else {
         const { hasMore = false, ...result } = found;
         this.answer(request, space, { asked, revision, result, hasMore });
@@ -162,7 +162,7 @@ export class RangeReads {
     this.readings.inPages(run, begin, (outcome) => {
       if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
       else if (this.log.mayAnswer(request)) onRead(outcome.value);
-      else this.host.route(request, operation);
+      else this.host.requests.route(request, operation);
     });
   }
 
@@ -194,12 +194,13 @@ export class RangeReads {
     const { host, log } = this;
     if (outcome.type === 'damaged')
       host.integrity.onDamaged(outcome.damage, request, operation, log.id);
-    else if (outcome.type === 'late') host.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
+    else if (outcome.type === 'late')
+      host.requests.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
     else if (
       outcome.type !== 'unreadable' ||
       this.admitsRevision(request, operation, space, outcome.revision)
     ) {
-      host.route(request, operation);
+      host.requests.route(request, operation);
     }
   }
 
@@ -213,7 +214,7 @@ export class RangeReads {
     const oldest = readableFrom(seenBy(state, { isForNames, holdsHistory }), wanted);
     if (wanted <= state.revision && wanted === oldest) return true;
     const { code, detail, version } = refusalAt(wanted, state);
-    this.host.refuse(request, this.log.id, code, detail, version);
+    this.host.requests.refuse(request, this.log.id, code, detail, version);
     return false;
   }
 }

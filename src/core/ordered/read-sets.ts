@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import type { Change, KeyRange, Space } from '../common/ordered.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { covers, meets, type RangeList } from '../records/range-lists.js';
 
 /** Longest reservation of a user that may not write all keys of the namespace. */
@@ -44,7 +44,7 @@ export class ReadSets {
   /** By namespace and request. None is empty. */
   private readonly open = new Map<Key, Map<number, ReadSet>>();
 
-  constructor(private readonly host: Pick<ServerContext, 'now' | 'isOpen'>) {}
+  constructor(private readonly host: HostWith<'requests'>) {}
 
   /** True if a request other than this one has reserved a key of the ranges. 0: no request. */
   isReserved(space: Space, request: number, ranges: () => readonly KeyRange[]): boolean {
@@ -61,7 +61,7 @@ export class ReadSets {
     const reserves = reservedMs > 0;
     const sets = this.open.get(space.prefix) ?? new Map<number, ReadSet>();
     // A request may be refused while it waits, for example because it lost its permission.
-    for (const other of sets.keys()) if (!host.isOpen(other)) sets.delete(other);
+    for (const other of sets.keys()) if (!host.requests.isOpen(other)) sets.delete(other);
     if (!sets.has(request) && sets.size >= MOST_SETS) return false;
     if (reserves && this.reservationIn(space, request) !== undefined) return false;
     const { reservedUntilMs: earlier = 0 } = sets.get(request) ?? {};
@@ -99,7 +99,8 @@ export class ReadSets {
     if (this.open.size === 0) return undefined;
     const { host } = this;
     for (const [request, set] of this.open.get(prefix) ?? []) {
-      if (request !== except && host.now < set.reservedUntilMs && host.isOpen(request)) return set;
+      if (request !== except && host.now < set.reservedUntilMs && host.requests.isOpen(request))
+        return set;
     }
     return undefined;
   }

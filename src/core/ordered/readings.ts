@@ -1,7 +1,7 @@
 import type { Key } from '../common/ids.js';
 import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { Damage } from '../protocol/integrity.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
@@ -92,7 +92,7 @@ class MeteredBase implements Base {
 export class Readings {
   constructor(
     private readonly spaces: Pick<SpaceWriter, 'rows' | 'uncommittedIn'>,
-    private readonly host: Pick<ServerContext, 'now' | 'integrity'>,
+    private readonly host: HostWith<'integrity'>,
     private readonly reader: RangeReader,
     private readonly sources: Sources,
   ) {}

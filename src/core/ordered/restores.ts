@@ -12,7 +12,7 @@ import {
   type Space,
 } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { AHEAD_MS, isAhead } from '../view/version-floor.js';
 import { withCheckpoint, withDeadline } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -61,7 +61,7 @@ export class Restores {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests'>,
     /** Called when a namespace was closed. */
     private readonly onBegun: (space: Space) => void,
   ) {}
@@ -99,7 +99,7 @@ export class Restores {
     }
     if (isTooLarge(part)) {
       const why = `a part of a backup has at most ${LIMITS.orderedKeys} keys, and fewer large ones`;
-      host.refuse(request, log.id, Code.TooLarge, why);
+      host.requests.refuse(request, log.id, Code.TooLarge, why);
       return;
     }
     // The namespaces of a log share its versions, so the revision would raise theirs, too (S3).
@@ -107,7 +107,7 @@ export class Restores {
       !isUnderWay &&
       isAhead(part.oldest, host.view.parameters.versionFloor, host.wallMs + AHEAD_MS)
     ) {
-      host.refuse(request, log.id, Code.Invalid, AHEAD);
+      host.requests.refuse(request, log.id, Code.Invalid, AHEAD);
       return;
     }
     if (!isUnderWay) this.begin(space, part);
@@ -115,14 +115,14 @@ export class Restores {
     const { compacted } = spaces.rows.stateOf(space, false);
     if (isOurs && compacted !== part.oldest) {
       const why = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
-      host.refuse(request, log.id, Code.Compacted, why, compacted);
+      host.requests.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
     if (isOurs) this.addKeys(space, part);
     const obstacle = isOurs ? this.addChanges(space, part) : OTHER_BACKUP;
     if (obstacle === null) this.conclude(request, operation, space, part);
     else if (obstacle === SWEEPING) spaces.awaitSweep(request, operation, space);
-    else host.refuse(request, log.id, Code.Invalid, obstacle);
+    else host.requests.refuse(request, log.id, Code.Invalid, obstacle);
   }
 
   end(): void {

@@ -1,6 +1,6 @@
 import type { LogId } from '../common/ids.js';
 import type { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn } from '../view/namespace.js';
 import { KeySegments } from './key-segments.js';
@@ -14,7 +14,7 @@ export class SegmentLoader {
   private isLoading = false;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'integrity' | 'running' | 'caches'>,
     private readonly heldLog: (log: LogId) => ReplicaState | undefined,
   ) {}
 

@@ -7,7 +7,7 @@ import {
   type Space,
 } from '../common/ordered.js';
 import { Damage } from '../protocol/integrity.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
 import { beforeNewest, keyOfNewest, packRangeTombstone, Row, unpackFormer } from './rows.js';
@@ -70,7 +70,7 @@ export class Sweeps {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'integrity'>,
     private readonly reader: RangeReader,
     private readonly callbacks: SweepCallbacks,
   ) {}

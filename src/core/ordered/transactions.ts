@@ -23,7 +23,7 @@ import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { REUSED } from '../protocol/request-results.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { mayChange } from '../view/access.js';
 import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
 import { attachObjection } from './leases/lease-access.js';
@@ -55,7 +55,7 @@ export class OrderedTransactions {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity' | 'parking'>,
     private readonly reads: RangeReads,
     private readonly leases: Leases,
   ) {}
@@ -160,7 +160,7 @@ export class OrderedTransactions {
     const base = hasChanged ? revision - 1 : revision;
     // The result of another request with this number may have any value in place of a revision.
     if (base < 0 || revision > this.spaces.rows.stateOf(space, true).revision) {
-      host.refuse(request, log.id, Code.Invalid, REUSED);
+      host.requests.refuse(request, log.id, Code.Invalid, REUSED);
       return;
     }
     const run = { space, revision: base, untilMs: host.now + operation.timeoutMs };
@@ -175,12 +175,12 @@ export class OrderedTransactions {
       else if (outcome.type === 'late') reads.onFailed(request, operation, space, outcome);
       else if (!log.mayAnswer(request)) {
         // A former primary may have dropped its records while they were read.
-        host.route(request, operation);
+        host.requests.route(request, operation);
       } else if (outcome.type === 'read' && outcome.value.refusal === null) {
         this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
       } else {
         const why = 'the transaction took effect, but what it read is not in the history any more';
-        host.refuse(request, log.id, Code.AlreadyResolved, why);
+        host.requests.refuse(request, log.id, Code.AlreadyResolved, why);
       }
     });
   }
@@ -217,7 +217,7 @@ export class OrderedTransactions {
       rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.rangeTombstone);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
     else if (log.passes(Gate.Lease, request, operation)) {
-      host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
+      host.requests.refuse(request, log.id, Code.LockLost, LOCK_LOST);
     }
     return true;
   }
@@ -257,7 +257,7 @@ export class OrderedTransactions {
         this.fetched = null;
         const pending = this.spaces.rows.pendingIn(space);
         if (pending > 0) this.log.awaits(pending, request, operation, 'again');
-        else this.host.route(request, operation);
+        else this.host.requests.route(request, operation);
       }
       return true;
     }
@@ -278,7 +278,7 @@ export class OrderedTransactions {
       const { users } = this.host.view;
       const forbidden = attachObjection(users, operation.identity, space, lease, row);
       if (forbidden !== null) {
-        this.host.refuse(request, this.log.id, Code.NotAllowed, forbidden);
+        this.host.requests.refuse(request, this.log.id, Code.NotAllowed, forbidden);
         return true;
       }
       if (row?.endsWithKeys === true && this.leases.mayHoldHidden(space, lease, false)) {
@@ -288,7 +288,7 @@ export class OrderedTransactions {
     if (loggedBytes(versions, deleted) <= LIMITS.orderedBytes) {
       return grants.length > 0 && this.leases.refusesNew(request, operation);
     }
-    this.host.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
+    this.host.requests.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
     return true;
   }
 
@@ -314,7 +314,7 @@ export class OrderedTransactions {
     result.version = version;
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (log.passes(Gate.Lease, request, operation)) host.answer(request, result);
+    else if (log.passes(Gate.Lease, request, operation)) host.requests.answer(request, result);
   }
 
   /** Returns undefined if ranges must be read from the store before. */
@@ -352,7 +352,7 @@ export class OrderedTransactions {
       if (outcome.type !== 'read') reads.onFailed(request, operation, space, outcome);
       else if (isValid) {
         this.fetched = { request, evaluation: outcome.value };
-        host.route(request, operation);
+        host.requests.route(request, operation);
         this.fetched = null;
       } else {
         this.conflicted.add(operation);

@@ -97,24 +97,12 @@ export interface WaitingOperations {
   retryAll(): void;
 }
 
-/** What the server machine provides to the parts of a server. */
-export interface ServerContext {
+/** What every part of a server may use: its settings, view, clocks and disk. */
+export interface Environment {
   readonly self: Ordinal;
   readonly settings: ServerSettings;
   readonly store: StateStore;
   readonly diskSpace: FullDisks;
-  readonly quotas: {
-    /** Call before a new write is logged. Reserves what it adds, or returns the obstacle. */
-    admit(request: number, operation: Operation): Obstacle | null;
-    /** Reserves what a new entry of a primary stores, until `release`. */
-    onLogged(entry: Entry): void;
-    release(entry: Entry): void;
-    /** Call when a write to the key is applied whose request another server has admitted. */
-    onWritten(key: Key): void;
-    isFull(namespace: number, part?: number): boolean;
-  };
-  /** True while this process has no processor time left. */
-  readonly isBusy: boolean;
   readonly view: View;
   /** The view leader had registered this process when it made the view. */
   readonly isKnown: boolean;
@@ -124,12 +112,12 @@ export interface ServerContext {
   readonly wallMs: number;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
-  /** Sends to a server, this one included. */
-  send(to: Ordinal, message: PeerMessage): void;
-  /** Sends to the primary of a bucket in this server's view. */
-  sendToPrimary(bucket: BucketId, message: PeerMessage): void;
-  /** Operations that cannot be served yet. */
-  readonly parking: WaitingOperations;
+  /** Returns a token for asynchronous work; `done` gets its completion, and the damage in it. */
+  expect(done: OnCompleted): number;
+}
+
+/** The requests that a server has not answered yet. */
+export interface Requests {
   readonly slices: Slices;
   /** Routes an operation as if it had just arrived. */
   route(request: number, operation: Operation): void;
@@ -138,24 +126,49 @@ export interface ServerContext {
   /** Routes an operation that may have taken effect already, or may still. */
   reroute(request: number, operation: Operation): void;
   answer(request: number, result: Result): void;
+  refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
+  /** Hands an operation on a bucket with that row to another server. */
+  forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
   /** True until a request of a client or of another server is answered. */
   isOpen(request: number): boolean;
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
-  readonly integrity: Integrity;
-  refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
-  /** Hands an operation on a bucket with that row to another server. */
-  forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
-  /** True when the learner has the causal store of the bucket; if not, its copy is hastened. */
-  causalReady(bucket: BucketId, learner: Ordinal): boolean;
+  /** Returns a request number, below 0, for an operation of this server; `done` gets its result. */
+  expectResult(done: (result: Result) => void): number;
+}
+
+/** Messages to other servers and to the view leader. */
+export interface Peers {
+  /** Newest view received. It is adopted when it is durable (V1). */
+  readonly newestView: View;
+  /** Sends to a server, this one included. */
+  send(to: Ordinal, message: PeerMessage): void;
+  /** Sends to the primary of a bucket in this server's view. */
+  sendToPrimary(bucket: BucketId, message: PeerMessage): void;
+  /** Sends this server's view to a server that is behind, at most once per `resendMs`. */
+  shareView(to: Ordinal): void;
   /** Sends beacons at the next tick, due or not. */
   hastenBeacons(): void;
   /** Sends a heartbeat at the next tick, because the view leader waits for its content. */
   hastenReport(): void;
-  /** Returns a token for asynchronous work; `done` gets its completion, and the damage in it. */
-  expect(done: OnCompleted): number;
-  /** Returns a request number, below 0, for an operation of this server; `done` gets its result. */
-  expectResult(done: (result: Result) => void): number;
-  /** Sends this server's view to a server that is behind, at most once per `resendMs`. */
-  shareView(to: Ordinal): void;
 }
+
+export interface ServerParts {
+  readonly requests: Requests;
+  readonly peers: Peers;
+  readonly integrity: Integrity;
+  readonly parking: WaitingOperations;
+  readonly quotas: {
+    /** Call before a new write is logged. Reserves what it adds, or returns the obstacle. */
+    admit(request: number, operation: Operation): Obstacle | null;
+    /** Reserves what a new entry of a primary stores, until `release`. */
+    onLogged(entry: Entry): void;
+    release(entryOrRequest: Entry | number): void;
+    /** Call when a write to the key is applied whose request another server has admitted. */
+    onWritten(key: Key): void;
+    isFull(namespace: number, part?: number): boolean;
+  };
+}
+
+/** The environment, and the parts of a server that a class uses or passes on. */
+export type HostWith<Name extends keyof ServerParts> = Environment & Pick<ServerParts, Name>;

@@ -1,6 +1,6 @@
 import { isNamed, keyIn, namespaceOf, plainKey, RESERVED, storedRange } from '../view/namespace.js';
 import type { Damage } from '../protocol/integrity.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyRange } from '../common/ordered.js';
@@ -100,7 +100,7 @@ export function scanned(
  * the walk.
  */
 export function walk(
-  host: Pick<ServerContext, 'outbox' | 'expect' | 'integrity'>,
+  host: HostWith<'integrity'>,
   buckets: readonly BucketId[],
   range: KeyRange,
   page: (records: readonly StoredRecord[], last: Key) => boolean,
@@ -144,7 +144,7 @@ interface Counter {
 
 /** Counts among the first records of the operation's range. */
 export function countStep(
-  host: Pick<ServerContext, 'outbox' | 'expect' | 'integrity' | 'now'>,
+  host: HostWith<'integrity'>,
   buckets: readonly BucketId[],
   operation: Operation,
   { isCounted, isFull }: Counter,

@@ -9,7 +9,7 @@ import { isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Pages that one donor sends before the next one has its turn. */
@@ -100,7 +100,9 @@ export class Backfill {
   private isWriting = false;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'peers' | 'integrity' | 'replicas' | 'running' | 'causal' | 'throttle'
+    >,
     private readonly learning: ReadonlySet<Learning>,
     /** Returns a number that no client can predict, and no other start of this server draws. */
     private readonly draw: () => number,
@@ -236,7 +238,7 @@ export class Backfill {
       : Math.round(pass.growth * throttle.mostChunkBytes);
     const start = first.cursor!;
     const range = { start, end, buckets: [], keys: [], fingerprints: [] };
-    host.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
+    host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
     return true;
   }
 
@@ -395,7 +397,7 @@ export class Backfill {
     pass.pending = null;
     for (const { state } of pass.parts) {
       state.awaitsPage = false;
-      if (state.commitPoint < state.committed) this.host.applyLater(state);
+      if (state.commitPoint < state.committed) this.host.replicas.applyLater(state);
     }
   }
 

@@ -1,5 +1,5 @@
 import { hasCausal } from '../view/namespace.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
@@ -18,7 +18,7 @@ export class BeaconSender {
   private sentMs = -Infinity;
   private probedMs = -Infinity;
 
-  constructor(private readonly host: ReplicationContext) {}
+  constructor(private readonly host: LogHostWith<'lease' | 'throttle'>) {}
 
   /** Sends the beacons with the next tick, due or not. */
   hasten(): void {

@@ -1,6 +1,7 @@
 import type { ReplicaState } from './replica-state.js';
 import { keepCommitted } from './lineage.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
+import type { LogHostWith } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, LearnProbe, SnapshotChunk } from '../protocol/messages.js';
 import { messageBytes } from '../protocol/message-size.js';
@@ -38,7 +39,7 @@ export class CatchUpReceiver {
 
   constructor(private readonly state: ReplicaState) {}
 
-  onProbe(from: Ordinal, message: LearnProbe, transfer: number, host: ReplicationContext): void {
+  onProbe(from: Ordinal, message: LearnProbe, transfer: number, host: LogHostWith<'causal'>): void {
     const { state } = this;
     const commitPoint = state.knownCommitted;
     if (message.ballot > state.promised) {
@@ -63,7 +64,7 @@ export class CatchUpReceiver {
     this.report(host);
   }
 
-  onChunk(message: SnapshotChunk, host: ReplicationContext): void {
+  onChunk(message: SnapshotChunk, host: Environment): void {
     const { log, ballot, transfer } = message;
     const { pieces, ahead } = this;
     let { index } = message;
@@ -90,12 +91,12 @@ export class CatchUpReceiver {
   }
 
   /** Call at each tick while the replica is a learner. */
-  tick(host: ReplicationContext): void {
+  tick(host: LogHostWith<'causal'>): void {
     if (host.now - this.reportedMs >= host.settings.resendMs) this.report(host);
   }
 
   /** Sends the progress of the copy to the primary, once it is durable. */
-  report(host: ReplicationContext): void {
+  report(host: LogHostWith<'causal'>): void {
     const { id, buckets, promised, isPartial, received, empty } = this.state;
     if (this.offered === 0 || empty) return;
     this.reportedMs = host.now;
@@ -119,7 +120,7 @@ export class CatchUpReceiver {
   }
 
   /** Replaces the state by that of the snapshot. Returns false if the snapshot is malformed. */
-  private install(transfer: number, host: ReplicationContext): boolean {
+  private install(transfer: number, host: Environment): boolean {
     const { state } = this;
     const { id: log, buckets, received } = state;
     const whole = wholeOf(this.pieces);

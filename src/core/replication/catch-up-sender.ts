@@ -2,7 +2,7 @@ import { assert } from '../common/assert.js';
 import { addedBytes, type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { type Ballot, type Epoch, type Ordinal, type Sequence } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
 import {
@@ -64,7 +64,7 @@ export class CatchUpSender {
 
   constructor(
     private readonly primary: FollowerSender,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'causal' | 'throttle'>,
   ) {}
 
   /** Sends a probe to the learner if a transfer permit is free. Otherwise a later tick does. */
@@ -86,7 +86,7 @@ export class CatchUpSender {
     follower.needsSnapshot = false;
     follower.probes += 1;
     follower.sentMs = host.now;
-    host.send(follower.ordinal, {
+    host.peers.send(follower.ordinal, {
       type: 'learnProbe',
       log: primary.state.id,
       ballot: primary.ballot,
@@ -260,7 +260,7 @@ export class CatchUpSender {
     const { host } = this;
     const { buckets } = this.primary.state;
     if (host.now - follower.lackedCausalMs < host.settings.resendMs) return false;
-    const ready = buckets.filter((one) => host.causalReady(one, follower.ordinal));
+    const ready = buckets.filter((one) => host.causal.isReady(one, follower.ordinal));
     if (follower.copy!.isNew) follower.causalSent = causalCounts(host.store, ready);
     if (ready.length < buckets.length) follower.lackedCausalMs = host.now;
     return ready.length === buckets.length;
@@ -444,7 +444,7 @@ export class CatchUpSender {
     for (const chunk of unsent.splice(0, host.settings.transfersAtOnce - sent.length)) {
       sent.push(chunk);
       follower.sentMs = host.now;
-      host.send(follower.ordinal, chunk);
+      host.peers.send(follower.ordinal, chunk);
     }
   }
 
@@ -459,7 +459,7 @@ export class CatchUpSender {
       return;
     }
     follower.sentMs = now;
-    for (const chunk of transfer.sent) this.host.send(follower.ordinal, chunk);
+    for (const chunk of transfer.sent) this.host.peers.send(follower.ordinal, chunk);
   }
 }
 

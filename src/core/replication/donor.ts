@@ -12,7 +12,7 @@ import {
 } from '../protocol/outbox.js';
 import { rowOf } from '../view/log-layout.js';
 import type { ReplicaState } from './replica-state.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { APPLIED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Most records of a page. */
@@ -33,7 +33,7 @@ export class Donor {
   private reads = 0;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'integrity' | 'running'>,
     /** Returns the log if it is held here. */
     private readonly heldLog: (log: LogId) => ReplicaState | undefined,
     private readonly mayLackRows: (buckets: readonly BucketId[]) => boolean,
@@ -50,7 +50,7 @@ export class Donor {
     const [{ last: sequence } = { last: 0 }] = states;
     const answer = (page: ScanPage | null): void => {
       const body = page === null ? REFUSAL : this.differenceOf(page, request);
-      host.send(from, { type: 'copyPage', id, sequence, ...body });
+      host.peers.send(from, { type: 'copyPage', id, sequence, ...body });
     };
     const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
     const hasKeys = isRepair && keys.length > 0;

@@ -1,4 +1,4 @@
-import type { ReplicationContext } from './replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { type Ballot, ballotEpoch, type LogId, type Ordinal } from '../common/ids.js';
 import {
   type LearnProbe,
@@ -9,7 +9,6 @@ import {
   type TailRequest,
 } from '../protocol/messages.js';
 import { messageBytes } from '../protocol/message-size.js';
-import type { View } from '../view/view.js';
 import { rowOf } from '../view/log-layout.js';
 
 /** Bounds of the queue. Messages beyond them are dropped, and their senders resend them. */
@@ -35,7 +34,7 @@ export class EarlyMessages {
   private held: { readonly from: Ordinal; readonly message: OfPrimary }[] = [];
   private bytes = 0;
 
-  constructor(private readonly host: ReplicationContext & { readonly newestView: View }) {}
+  constructor(private readonly host: HostWith<'peers'>) {}
 
   /**
    * Keeps the message if it is early, and returns false if it is not. An early answer is dropped,
@@ -44,7 +43,7 @@ export class EarlyMessages {
    */
   keep(from: Ordinal, message: PeerMessage & { ballot: Ballot; log: LogId }): boolean {
     const epoch = ballotEpoch(message.ballot);
-    const { view, newestView, self } = this.host;
+    const { view, peers, self } = this.host;
     // A log that the view lacks is of a later view, or has ended.
     if (epoch <= (rowOf(view, message.log)?.epoch ?? view.epoch)) return false;
     if (!isOfPrimary(message)) return true;
@@ -53,10 +52,10 @@ export class EarlyMessages {
       this.bytes = bytes;
       this.held.push({ from, message });
     }
-    if (newestView.epoch < epoch && from !== self) {
+    if (peers.newestView.epoch < epoch && from !== self) {
       const { log, ballot } = message;
-      const have = newestView.epoch;
-      this.host.send(from, {
+      const have = peers.newestView.epoch;
+      peers.send(from, {
         type: 'prepareRefused',
         log,
         ballot,

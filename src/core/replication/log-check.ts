@@ -1,7 +1,7 @@
 import type { ReplicaState } from './replica-state.js';
 import { addedBytes } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import {
   type Ballot,
   type Epoch,
@@ -63,7 +63,7 @@ export class LogCheck {
     private readonly state: ReplicaState,
     readonly row: LogRow,
     start: { readonly incarnation: number; readonly recoveredEpoch: Epoch },
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'peers'>,
   ) {
     this.ballot = makeBallot(row.epoch, start.incarnation);
     this.hasBeenAway = row.epoch > start.recoveredEpoch && row.epoch !== row.founded;
@@ -215,7 +215,7 @@ export class LogCheck {
       const after = server === source ? this.after : state.commitPoint;
       // A secondary needs the entries of its primary also if its own log seems more complete.
       const end = isFetching ? { last: after, lastBallot: 0 } : { last, lastBallot };
-      host.send(server, {
+      host.peers.send(server, {
         type: 'tailRequest',
         log: state.id,
         ballot,
@@ -263,7 +263,7 @@ export function answerTail(
   from: Ordinal,
   request: TailRequest,
   end: LogEnd,
-  host: ReplicationContext,
+  host: HostWith<'peers'>,
   evict?: () => void,
 ): void {
   const { last, lastBallot } = end;
@@ -274,7 +274,7 @@ export function answerTail(
   const isPrefix = state.ballotAt(request.last) === request.lastBallot;
   const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
-    host.send(from, {
+    host.peers.send(from, {
       type: 'tail',
       log: id,
       ballot,

@@ -1,4 +1,4 @@
-import type { ReplicationContext } from './replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Pulse, PulseAnswer } from '../protocol/messages.js';
 import type { Primary } from './primary.js';
@@ -75,7 +75,7 @@ export class PaceMonitor {
   private isDistant = false;
 
   constructor(
-    private readonly host: ReplicationContext & { readonly isWorking: boolean },
+    private readonly host: Environment & { readonly isWorking: boolean },
     private readonly primaries: () => ReadonlySet<Primary>,
   ) {
     this.own = new Mate(host.self, 0);

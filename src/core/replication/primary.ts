@@ -4,7 +4,7 @@ import { CatchUpSender } from './catch-up-sender.js';
 import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { FollowerProgress } from './follower-progress.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import {
   type Ballot,
   ballotEpoch,
@@ -75,7 +75,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   constructor(
     readonly state: ReplicaState,
     private row: LogRow,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'peers' | 'replicas' | 'lease' | 'pace' | 'causal' | 'throttle'
+    >,
     incarnation: number,
     takeover: TakeoverWait,
     makeOperations: (primary: Primary<Operations>) => Operations,
@@ -168,7 +170,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /** True when writes are refused, too: no transaction is left to resolve before the end. */
   get isClosed(): boolean {
-    return this.isEnding && (this.state.ended || this.host.mayEnd(this.row));
+    return this.isEnding && (this.state.ended || this.host.replicas.mayEnd(this.row));
   }
 
   get epoch(): number {
@@ -262,7 +264,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     assert(entry.ballot === this.ballot, 'an entry has the ballot of its primary');
     assert(!this.isEnding || !state.ended, 'no entry follows the end of a log');
     state.append(entry);
-    this.host.markDirty(this);
+    this.host.replicas.markDirty(this);
   }
 
   /** Gives the entries appended since the last call to the outbox. */
@@ -312,7 +314,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
     this.catchUp.advance(follower);
     // Entries may have waited for room in the window.
-    if (follower.next <= this.state.last) this.host.markDirty(this);
+    if (follower.next <= this.state.last) this.host.replicas.markDirty(this);
     this.tryCommit();
   }
 
@@ -326,7 +328,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
         return;
       case RefusedBecause.Behind:
         // The follower keeps the message until it has adopted the view.
-        this.host.shareView(from);
+        this.host.peers.shareView(from);
         return;
       case RefusedBecause.Gap:
         this.onGap(follower, message.have);
@@ -367,7 +369,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     answerTail(state, from, message, end, host, () => {
       host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: this.epoch, evict: from }));
     });
-    host.markDirty(this);
+    host.replicas.markDirty(this);
   }
 
   /** Call when the log is durable on this server up to `upTo`. */
@@ -402,7 +404,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
     this.catchUp.beforeCommit(all);
     state.commitUpTo(all, this.host.store, (entry) => this.serving.onCommitted(entry));
-    this.host.markDirty(this);
+    this.host.replicas.markDirty(this);
     this.catchUp.propose();
     this.beginWhenReady();
   }
@@ -477,7 +479,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const previous = follower.next - 1;
     const previousBallot = state.ballotAt(previous) ?? follower.previousBallot;
     const { id, commitPoint } = state;
-    host.send(
+    host.peers.send(
       follower.ordinal,
       new Prepare(id, this.ballot, previous, previousBallot, commitPoint, settle, run),
     );
@@ -539,7 +541,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (this.isEnding) follower.mode = 'replicate';
       else if (learner) this.catchUp.probe(follower);
     }
-    host.markDirty(this);
+    host.replicas.markDirty(this);
     this.tryCommit();
   }
 

@@ -2,7 +2,8 @@ import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { Environment, HostWith } from '../protocol/server-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { ballotEpoch, type Ordinal, type Sequence } from '../common/ids.js';
 import { type Prepare, PrepareAck, RefusedBecause } from '../protocol/messages.js';
 import { rowOf } from '../view/log-layout.js';
@@ -19,7 +20,7 @@ export function onPrepare(
   state: ReplicaState,
   from: Ordinal,
   message: Prepare,
-  host: ReplicationContext,
+  host: LogHostWith<'peers' | 'integrity' | 'replicas' | 'running'>,
 ): void {
   assert(message.ballot >= state.promised, 'a replica never follows an older ballot');
   const row = rowOf(host.running, state.id);
@@ -44,7 +45,7 @@ export function onPrepare(
   // A prepare without entries requests an acknowledgement of what is applied.
   const isLearner = row?.replicas.includes(host.self) === false;
   if (run === null) applyCommitted(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
-  if (state.commitPoint < state.committed) host.applyLater(state);
+  if (state.commitPoint < state.committed) host.replicas.applyLater(state);
   acknowledge(state, from, isLearner, host);
 }
 
@@ -56,7 +57,7 @@ export function acknowledge(
   state: ReplicaState,
   primary: Ordinal,
   isLearner: boolean,
-  host: ReplicationContext,
+  host: Environment,
 ): void {
   const { id, matched, commitPoint, promised } = state;
   assert(matched <= state.last, 'a replica acknowledges only entries that it holds');
@@ -74,11 +75,11 @@ export function refuse(
   message: Prepare,
   have: Sequence,
   reason: RefusedBecause,
-  host: ReplicationContext,
+  host: HostWith<'peers'>,
 ): void {
   const { log, ballot } = message;
   const bucketEpoch = rowOf(host.view, log)?.epoch ?? 0;
-  host.send(to, { type: 'prepareRefused', log, ballot, bucketEpoch, have, reason });
+  host.peers.send(to, { type: 'prepareRefused', log, ballot, bucketEpoch, have, reason });
 }
 
 /** Entries applied in one step. Each may replace a record that must be read from the disk. */
@@ -89,7 +90,7 @@ export const LEARNED_AT_ONCE = 256;
 /** Applies at most `most` entries that are known to be committed, and returns their number. */
 export function applyCommitted(
   state: ReplicaState,
-  host: ReplicationContext,
+  host: HostWith<'integrity'>,
   most = Infinity,
 ): number {
   if (state.awaitsPage) return 0;
@@ -107,7 +108,7 @@ function follows(state: ReplicaState, message: Prepare): boolean {
 }
 
 /** Appends what is missing of a run that continues the log, and cuts what differs from it. */
-export function logRun(state: ReplicaState, run: EntryRun, host: ReplicationContext): void {
+export function logRun(state: ReplicaState, run: EntryRun, host: Environment): void {
   const { id, commitPoint } = state;
   let logged: EntryRun | null = run;
   if (run.first === state.last + 1) state.appendRun(run);
@@ -139,12 +140,7 @@ function appendMissing(state: ReplicaState, run: EntryRun): EntryRun | null {
  * Cuts what a former primary left beyond the end of the new primary's log. Entries with the ballot
  * of this message stay, because they are newer than the message, which was delayed.
  */
-function settle(
-  state: ReplicaState,
-  end: Sequence,
-  message: Prepare,
-  host: ReplicationContext,
-): void {
+function settle(state: ReplicaState, end: Sequence, message: Prepare, host: Environment): void {
   const next = state.prepared.get(end + 1);
   if (next === undefined || next.ballot === message.ballot) return;
   assert(end >= state.commitPoint, 'an applied entry is never cut');

@@ -1,6 +1,6 @@
 import type { BucketId, Ordinal, Sequence } from '../common/ids.js';
 import type { CommitStall } from '../protocol/commit-stall.js';
-import type { PlaceId, ServerContext } from '../protocol/server-context.js';
+import type { Environment, PlaceId } from '../protocol/server-context.js';
 import type { ParkedOperations } from './parked-operations.js';
 import type { Replicas } from './replicas.js';
 
@@ -35,7 +35,7 @@ export class CommitStalls {
   private checkedMs = Infinity;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: Environment,
     private readonly parking: ParkedOperations,
   ) {}
 

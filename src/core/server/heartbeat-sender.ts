@@ -1,7 +1,7 @@
 import { causalStore } from '../protocol/causal-record.js';
 import type { CommitStall } from '../protocol/commit-stall.js';
 import { causalCounts } from '../replication/follower-progress.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import {
   type BucketCount,
@@ -16,6 +16,7 @@ import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
+import { ChangePhase, isUp, type View } from '../view/view.js';
 import { ROOT } from '../view/access.js';
 import type { ServerIntegrity } from '../integrity/server-integrity.js';
 import type { TickSchedule } from './tick-schedule.js';
@@ -54,7 +55,7 @@ export class HeartbeatSender {
   private readonly peers = new Map<Ordinal, number>();
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'integrity' | 'lease'> & { readonly isBusy: boolean },
     private readonly incarnation: number,
     private readonly checks: {
       readonly integrity: ServerIntegrity;
@@ -74,6 +75,22 @@ export class HeartbeatSender {
   /** Reports at the next tick, because the view leader has something that we lack. */
   hurry(): void {
     this.beatMs = -Infinity;
+  }
+
+  adopt(before: View): void {
+    const { view, self } = this.host;
+    // The view leader waits for what this server has to send.
+    if (view.change.phase === ChangePhase.Prime) this.hurry();
+    // It leaves a replica set to one server only after that server has reported this view.
+    const hasDownReplica = Array.from(view.logs.values()).some(({ replicas }) => {
+      return replicas.includes(self) && !replicas.every((server) => isUp(view, server));
+    });
+    // Commands for namespaces and users wait for the report, too.
+    const isCommand = view.namespaces !== before.namespaces || view.users !== before.users;
+    if (hasDownReplica || (isCommand && before.epoch > 0)) {
+      this.hurry();
+      this.tick();
+    }
   }
 
   /** Time at which the next heartbeat is to be requested. */

@@ -9,7 +9,7 @@ import type { ChangeHistory } from '../hashed/change-history.js';
 import type { LogSnapshots } from '../operations/log-snapshots.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { SnapshotReads } from '../hashed/snapshot-reads.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { denialOf } from './revocations.js';
 import type { Repair } from '../integrity/repair.js';
 import { accessObjection } from '../view/access.js';
@@ -34,7 +34,7 @@ export class OperationRouter {
   private awaited = { epoch: 0, sinceMs: 0 };
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'parking' | 'running'>,
     private readonly parts: Parts,
   ) {}
 
@@ -44,7 +44,7 @@ export class OperationRouter {
     const { causal, multiReads, history, snapshots, primaryOf } = this.parts;
     const problem = objection(operation, host.view);
     if (problem !== null) {
-      host.refuse(request, NO_LOG, problem.code, problem.detail);
+      host.requests.refuse(request, NO_LOG, problem.code, problem.detail);
       return;
     }
     const { kind } = operation;
@@ -57,16 +57,16 @@ export class OperationRouter {
     }
     if (operation.identity !== '') {
       // `Revocations` has answered it while it waited.
-      if (request >= 0 && !host.isOpen(request)) return;
-      const revocation = host.revocationOf(request);
+      if (request >= 0 && !host.requests.isOpen(request)) return;
+      const revocation = host.requests.revocationOf(request);
       if (revocation !== null) {
-        host.answer(request, revocation);
+        host.requests.answer(request, revocation);
         return;
       }
       const why = accessObjection(operation, host.view);
       if (why !== null) {
         const { code, detail } = denialOf(operation, host.view, why);
-        host.refuse(request, row.log, code, detail);
+        host.requests.refuse(request, row.log, code, detail);
         return;
       }
     }
@@ -126,8 +126,8 @@ export class OperationRouter {
           : `server ${to ?? '?'}, which holds the key, is down`;
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (operation.hops >= LIMITS.hops) {
-      host.refuse(request, log, Code.NotPrimary, `server ${to} holds the key`);
-    } else host.forward(to, request, operation, row);
+      host.requests.refuse(request, log, Code.NotPrimary, `server ${to} holds the key`);
+    } else host.requests.forward(to, request, operation, row);
   }
 }
 

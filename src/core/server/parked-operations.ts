@@ -1,4 +1,4 @@
-import type { PlaceId, ServerContext } from '../protocol/server-context.js';
+import type { HostWith, PlaceId } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import { isWrite, type Operation } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
@@ -31,7 +31,7 @@ export class ParkedOperations {
   private readonly since = new Map<number, number>();
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests'>,
     /** Called when a request is removed, because its repeat continues the wait. */
     private readonly onRemoved: (at: PlaceId) => void = () => undefined,
   ) {}
@@ -112,7 +112,7 @@ export class ParkedOperations {
     const group = groups.get(name) ?? [];
     groups.delete(name);
     for (const [at, parked] of group.entries()) {
-      this.host.slices.route(parked.request, parked.operation);
+      this.host.requests.slices.route(parked.request, parked.operation);
       const again = groups.get(name);
       if (again?.at(-1)?.request !== parked.request) continue;
       // The retried operation waits again, so the rest of the group stays.
@@ -137,7 +137,8 @@ export class ParkedOperations {
   }
 
   retryAll(): void {
-    for (const { request, operation } of this.takeAll()) this.host.slices.route(request, operation);
+    for (const { request, operation } of this.takeAll())
+      this.host.requests.slices.route(request, operation);
   }
 
   takeAll(): Parked[] {

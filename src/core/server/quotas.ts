@@ -8,7 +8,7 @@ import { sizeText } from '../common/size-text.js';
 import type { Entry } from '../protocol/entry.js';
 import type { LogSize, SizeReport } from '../protocol/messages.js';
 import { logsOf, MOST_SIZES, ReportedSizes, sizeIn } from '../protocol/namespace-sizes.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { liveNamespaces, Mode, type Namespace, namespaceOf } from '../view/namespace.js';
 import { type LogRow, MemberState } from '../view/view.js';
@@ -78,7 +78,7 @@ export class Quotas {
   private allReportedMs = -Infinity;
   private reportedMs = -Infinity;
 
-  constructor(private readonly host: ServerContext) {}
+  constructor(private readonly host: HostWith<'parking'>) {}
 
   /** Call when the server has adopted a view. */
   adopt(): void {

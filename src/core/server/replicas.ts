@@ -19,7 +19,7 @@
 import { hasBucket } from '../view/bucket-spans.js';
 import { assert } from '../common/assert.js';
 import { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import { TakeoverWait } from '../replication/primary-lease.js';
 import { CatchUpReceiver } from '../replication/catch-up-receiver.js';
@@ -32,7 +32,8 @@ import {
   type Tail,
   type TailRequest,
 } from '../protocol/messages.js';
-import { Serving, type ServedPrimary } from '../operations/serving.js';
+import type { ServedPrimary, Serving } from '../operations/serving.js';
+import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import { Primary } from '../replication/primary.js';
 import type { Recovered } from './log-replay.js';
 import {
@@ -122,11 +123,22 @@ export class Replicas {
   readonly recoveredEpoch: Epoch;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      | 'peers'
+      | 'integrity'
+      | 'parking'
+      | 'replicas'
+      | 'lease'
+      | 'running'
+      | 'pace'
+      | 'causal'
+      | 'throttle'
+    >,
     readonly incarnation: number,
     recovered: Recovered,
     /** Called when the records of a bucket are deleted. */
     private readonly onForgotten: (bucket: BucketId) => void,
+    private readonly serve: (primary: ServedPrimary) => Serving,
   ) {
     this.recoveredEpoch = recovered.view?.epoch ?? 0;
     for (const state of recovered.logs.values()) {
@@ -140,6 +152,21 @@ export class Replicas {
   /** Replicas held here, by log. */
   get all(): ReadonlyMap<LogId, Replica> {
     return this.byLog;
+  }
+
+  /** Returns the learner that this message is for, if its sender is the primary in our view. */
+  learnerFor(from: Ordinal, message: { log: LogId; ballot: number }): CatchUpReceiver | undefined {
+    const row = rowOf(this.host.view, message.log);
+    const replica = this.get(message.log);
+    if (row === undefined || row.replicas[0] !== from) return undefined;
+    if (ballotEpoch(message.ballot) < row.epoch) return undefined;
+    if (replica === undefined || message.ballot < replica.state.promised) return undefined;
+    return this.learning.has(replica) ? replica.learner : undefined;
+  }
+
+  limitResults(): void {
+    const tables = Array.from(this.all.values(), ({ state }) => state.dedup);
+    RequestResults.limit(tables, DEDUP_LIMITS.serverResults);
   }
 
   get(log: LogId): Replica | undefined {
@@ -300,8 +327,8 @@ export class Replicas {
     const { host } = this;
     this.ended.add(firstEnding(row));
     this.takeRoles(false);
-    host.hastenBeacons();
-    host.hastenReport();
+    host.peers.hastenBeacons();
+    host.peers.hastenReport();
     host.parking.retryAll();
   }
 
@@ -314,7 +341,7 @@ export class Replicas {
     const row = rowOf(host.view, log);
     if (row !== undefined) this.onEnded(firstEnding(row));
     else if (Array.from(this.running.logs.values()).some((one) => follows(one, log))) {
-      host.send(from, {
+      host.peers.send(from, {
         type: 'prepareRefused',
         log,
         ballot,
@@ -436,7 +463,7 @@ export class Replicas {
     if (!this.running.logs.has(log)) this.onOtherLog(from, message);
     const row = rowOf(this.running, log);
     if (row === undefined || ballotEpoch(ballot) < row.epoch) {
-      host.shareView(from);
+      host.peers.shareView(from);
       return;
     }
     const replica = this.byLog.get(log);
@@ -445,7 +472,7 @@ export class Replicas {
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from && !isSecondary) return;
     else if (isSecondary || replica === undefined || replica.state.isPartial)
-      host.send(from, {
+      host.peers.send(from, {
         type: 'tail',
         log,
         ballot,
@@ -499,7 +526,7 @@ export class Replicas {
     this.takeRole(check.row, true, null);
   }
 
-  /** See `ReplicationContext.applyLater`. */
+  /** See `HeldReplicas.applyLater`. */
   applyLater(state: ReplicaState): void {
     this.lagging.add(state);
   }
@@ -677,8 +704,8 @@ export class Replicas {
   }
 
   private lead(replica: Replica, row: LogRow, wait: TakeoverWait): void {
-    const serve = (primary: ServedPrimary): Serving => new Serving(primary, this.host);
-    replica.primary = new Primary(replica.state, row, this.host, this.incarnation, wait, serve);
+    const { host, incarnation, serve } = this;
+    replica.primary = new Primary(replica.state, row, host, incarnation, wait, serve);
     this.primaries.add(replica.primary);
     this.markDirty(replica.primary);
   }

@@ -7,7 +7,7 @@ import {
   type StepResult,
   stepsThatRan,
 } from '../common/ordered.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import {
   accessObjection,
   hasLostToken,
@@ -38,7 +38,7 @@ export class Revocations {
   private readonly revoked = new Map<number, Revocation>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'view' | 'now' | 'self' | 'answer'>,
+    private readonly host: HostWith<'requests'>,
     private readonly open: OpenOperations,
   ) {}
 
@@ -58,7 +58,7 @@ export class Revocations {
       if (operation.identity === '' || this.revoked.has(request)) continue;
       const refusal = this.refusalOf(operation, before);
       if (refusal === null) continue;
-      if (!isWrite(operation)) host.answer(request, refusal);
+      if (!isWrite(operation)) host.requests.answer(request, refusal);
       else this.revoked.set(request, { refusal, untilMs: host.now + OUTCOME_MS });
     }
   }
@@ -66,7 +66,7 @@ export class Revocations {
   /** Ends the revoked writes whose outcome is still unknown. */
   tick(): void {
     for (const [request, { refusal, untilMs }] of this.revoked) {
-      if (this.host.now >= untilMs) this.host.answer(request, unknownAfter(refusal));
+      if (this.host.now >= untilMs) this.host.requests.answer(request, unknownAfter(refusal));
     }
   }
 

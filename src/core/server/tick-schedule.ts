@@ -1,6 +1,6 @@
 import type { PeerMessage } from '../protocol/messages.js';
 import type { SelfMessage } from '../protocol/outbox.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import { ChangePhase } from '../view/view.js';
 
 /** Longest interval of ticks while data moves. Late ticks show that the move must slow down. */
@@ -23,7 +23,7 @@ export class TickSchedule {
   private tickedMs: number;
   private activeMs: number;
 
-  constructor(private readonly host: Pick<ServerContext, 'now' | 'settings' | 'view'>) {
+  constructor(private readonly host: Pick<Environment, 'now' | 'settings' | 'view'>) {
     this.tickedMs = this.activeMs = host.now;
     this.dueMs = host.now + host.settings.tickMs;
   }

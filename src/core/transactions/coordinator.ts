@@ -6,7 +6,7 @@ import {
   transactionName,
 } from '../protocol/transaction-identity.js';
 import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
 import type {
   DecideAck,
@@ -120,7 +120,7 @@ export class Coordinator {
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'peers'>,
   ) {
     this.batches = new Batches(primary.state.id, (members, batch) => {
       for (const transaction of members) {
@@ -153,7 +153,7 @@ export class Coordinator {
     if (known !== undefined) {
       if (known.isAlive && operation.isQueued && this.mayCommit(known)) {
         known.isAlive = false;
-        this.host.answer(request, stillQueued(this.host, known.home));
+        this.host.requests.answer(request, stillQueued(this.host, known.home));
       } else known.requests.push({ request, operation });
       known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
       return;
@@ -257,7 +257,7 @@ export class Coordinator {
 
   private revocationOf(requests: Transaction['requests']): Result | null {
     for (const { request } of requests) {
-      const revocation = this.host.revocationOf(request);
+      const revocation = this.host.requests.revocationOf(request);
       if (revocation !== null) return revocation;
     }
     return null;
@@ -300,7 +300,7 @@ export class Coordinator {
 
   private answerQuery(query: DecisionQuery, commit: boolean, version: Version): void {
     const { client, clientSequence, bucket, coordinatorBucket } = query;
-    this.host.sendToPrimary(bucket, {
+    this.host.peers.sendToPrimary(bucket, {
       type: 'decide',
       client,
       clientSequence,
@@ -342,8 +342,8 @@ export class Coordinator {
     for (const { request, operation } of transaction.requests) {
       // With too few replicas the client is answered when more have the entry (D2).
       if (!transaction.commit || this.primary.hasEnough) {
-        this.host.answer(request, this.outcome(transaction, operation.key));
-      } else this.host.reroute(request, operation);
+        this.host.requests.answer(request, this.outcome(transaction, operation.key));
+      } else this.host.requests.reroute(request, operation);
     }
     transaction.requests.length = 0;
     this.tell(transaction);
@@ -406,7 +406,7 @@ export class Coordinator {
   /** Ends the role. The next primary finds the decision, or aborts the transaction. */
   end(): void {
     for (const { requests } of this.transactions.values()) {
-      for (const { request, operation } of requests) this.host.reroute(request, operation);
+      for (const { request, operation } of requests) this.host.requests.reroute(request, operation);
     }
     this.transactions.clear();
     this.finished = [];
@@ -505,7 +505,7 @@ export class Coordinator {
     const left = participants.length - 1 - at;
     // This log locks its keys without a message, so as the last one it waits for the votes.
     const isOwnLast = parts.get(participants.at(-1)!)!.log === this.primary.state.id;
-    this.host.sendToPrimary(bucket, {
+    this.host.peers.sendToPrimary(bucket, {
       type: 'voteRequest',
       client: id.client,
       clientSequence: id.clientSequence,
@@ -559,7 +559,7 @@ export class Coordinator {
   private tellOne(transaction: Transaction, bucket: BucketId): void {
     assert(transaction.phase === 'decided', 'a participant receives only a committed decision');
     const { id, home, commit, version } = transaction;
-    this.host.sendToPrimary(bucket, {
+    this.host.peers.sendToPrimary(bucket, {
       type: 'decide',
       client: id.client,
       clientSequence: id.clientSequence,

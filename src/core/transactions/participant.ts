@@ -10,7 +10,7 @@ import {
   type EntryWrite,
   type TransactionBody,
 } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
 import type { Decide, DecideAck, Vote, VoteRequest } from '../protocol/messages.js';
@@ -74,7 +74,7 @@ export class Participant {
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'parking' | 'quotas' | 'running'>,
   ) {
     this.prepared = Shares.of('prepared', host.settings.bounds);
     this.waiting = new WaitingVotes(host, this.locks);
@@ -173,7 +173,7 @@ export class Participant {
   private report(request: VoteRequest, isLocked: boolean, isQueued = false): void {
     const { client, clientSequence, coordinatorBucket, bucket } = request;
     const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked, isQueued };
-    this.host.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
+    this.host.peers.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
   }
 
   /** Call when this log has decided a transaction. Returns the writes for the entry. */
@@ -294,7 +294,7 @@ export class Participant {
     if (body === null) return;
     const { coordinatorBucket, participants, fingerprint = 0 } = body;
     const place = this.placeIn(held.intent);
-    this.host.sendToPrimary(coordinatorBucket, {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'decisionQuery',
       client,
       clientSequence,
@@ -394,7 +394,7 @@ export class Participant {
       return { code: Code.ConditionNotMet, detail };
     }
     this.confirming.set(transaction, sinceMs);
-    this.host.hastenBeacons();
+    this.host.peers.hastenBeacons();
     return 'wait';
   }
 
@@ -434,7 +434,7 @@ export class Participant {
     detail: string,
   ): void {
     const { client, clientSequence, coordinatorBucket, bucket } = of;
-    this.host.sendToPrimary(coordinatorBucket, {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'vote',
       client,
       clientSequence,
@@ -470,7 +470,7 @@ export class Participant {
     bucket: BucketId,
   ): void {
     const { client, clientSequence, coordinatorBucket } = of;
-    this.host.sendToPrimary(coordinatorBucket, {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'decideAck',
       client,
       clientSequence,

@@ -1,4 +1,4 @@
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, LogId } from '../common/ids.js';
 import type {
   Decide,
@@ -25,7 +25,7 @@ interface TransactionLog extends ServedLog {
 /** Delivers messages of distributed commits to their log, if this server is its primary. */
 export class TransactionRouter {
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'running'>,
     private readonly primaryOf: (log: LogId) => Primary<TransactionLog> | null | undefined,
   ) {}
 

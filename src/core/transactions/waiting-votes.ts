@@ -3,7 +3,7 @@ import type { BucketId, Key, Sequence } from '../common/ids.js';
 import { Result, sizeOf } from '../common/operation.js';
 import { ownerOf, Shares } from '../common/shares.js';
 import type { VoteRequest } from '../protocol/messages.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { KeyLocks } from './key-locks.js';
 import { KeyQueues, type Waiter } from './key-queues.js';
 
@@ -39,7 +39,7 @@ export class WaitingVotes {
   private readonly queues = new KeyQueues<Waiter | WaitingVote>();
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'peers' | 'parking'>,
     private readonly locks: KeyLocks,
   ) {
     this.shares = Shares.of('votes', host.settings.bounds);
@@ -138,7 +138,7 @@ export class WaitingVotes {
 
   private judge(vote: WaitingVote): void {
     // Sent as a message, because the handler of messages catches errors of damaged records.
-    if (this.isDue(vote)) this.host.send(this.host.self, vote.request);
+    if (this.isDue(vote)) this.host.peers.send(this.host.self, vote.request);
   }
 }
 
@@ -151,7 +151,7 @@ function isFor({ keys, bytes }: WaitingVote, { writes }: VoteRequest): boolean {
  * Returns the refusal of one of two attempts of a transaction that waits for others. The other one
  * keeps the place. It shows the client that the cluster works, so that it can wait longer (T1).
  */
-export function stillQueued(host: ServerContext, bucket: BucketId): Result {
+export function stillQueued(host: Environment, bucket: BucketId): Result {
   const result = Result.from(host, bucket, Code.Unavailable);
   result.detail = 'the transaction waits in the queue of a key';
   result.more = true;

@@ -98,7 +98,7 @@ function addRequests(page: MetricsPage, { counts, driver }: ServerState): void {
     'Operations that took 250 ms or more on this server, also forwarded ones',
     driver?.monitor.slow.count ?? 0,
   );
-  const watches = driver?.machine.openWatches ?? 0;
+  const watches = driver?.machine.requests.open.watchCount ?? 0;
   page.gauge(
     'kvs_requests_in_flight',
     'Operations that are not answered yet, without watches',

@@ -103,9 +103,9 @@ test('a server that stops waits until the holders know that it has left a bucket
   cluster.adopt(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]));
   cluster.pass(500);
   machine.prepareToStop();
-  expect(machine.isGossiping).toBe(true);
+  expect(machine.causal.isNeeded).toBe(true);
   carts.heal();
-  expect(machine.isGossiping).toBe(false);
+  expect(machine.causal.isNeeded).toBe(false);
 });
 
 test('causal records count as moved after a new primary and a restart of the learner (V4)', () => {

@@ -58,9 +58,9 @@ test('no session waits for a server that has stopped cleanly (C1)', () => {
   carts.cut(1);
   anna.set(1, 'early', 'A');
   machine.prepareToStop();
-  expect(machine.isGossiping).toBe(true);
+  expect(machine.causal.isNeeded).toBe(true);
   carts.heal();
-  expect(machine.isGossiping).toBe(false);
+  expect(machine.causal.isNeeded).toBe(false);
   // It would be too late to gossip this write.
   carts.cluster.lost = ({ from }) => from === 1;
   expect(anna.set(1, 'late', 'B')).toMatchObject({ code: Code.Ok });

@@ -8,7 +8,6 @@ import { Operation } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { partResult, SnapshotReads } from '../../../src/core/hashed/snapshot-reads.js';
 import type { Result } from '../../../src/core/common/operation.js';
-import type { ReplicationContext } from '../../../src/core/replication/replication-context.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -27,10 +26,7 @@ test('a getr over many buckets keeps no more values in memory than it may answer
   const parts: { readonly key: string; readonly done: (result: Result) => void }[] = [];
   const answers: Result[] = [];
   let next: (result: Result) => void = () => undefined;
-  const host = {
-    now: 0,
-    self: 1,
-    view,
+  const requests = {
     expectResult: (done: (result: Result) => void) => {
       next = done;
       return -1;
@@ -39,7 +35,7 @@ test('a getr over many buckets keeps no more values in memory than it may answer
     answer: (_: number, result: Result) => answers.push(result),
     refuse: (_: number, _at: number, code: Code) => answers.push({ code } as Result),
   };
-  const reads = new SnapshotReads(host as unknown as ReplicationContext);
+  const reads = new SnapshotReads({ now: 0, self: 1, view, requests } as never);
   const { GetR } = OperationKind;
   const keys = Array.from(byBucket.values());
   const asked = { keys, holdMs: 0 };

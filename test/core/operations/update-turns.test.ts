@@ -54,7 +54,7 @@ test.each([
   const cluster = two();
   const get = () => as('', cluster.get(key), { isQueued: true });
   const requests = Array.from({ length: 300 }, () => cluster.submit(server, get()));
-  const route = jest.spyOn(cluster.node(server).machine, 'route');
+  const route = jest.spyOn(cluster.node(server).machine.requests, 'route');
   for (let count = 1; count <= 10; count += 1) {
     expect(cluster.run(1, cluster.setr([writeOf('a'), writeOf('b')]))?.code).toBe(Code.Ok);
     cluster.pass(20);

@@ -24,7 +24,7 @@ test('a part of a getr that is sent again leaves nothing in memory', () => {
   cluster.pass(300);
   expect(broken.length).toBe(10);
   expect(reads.map((read) => cluster.results.get(read)?.code)).toEqual(reads.map(() => Code.Ok));
-  expect(node.machine['uncertain'].size).toBe(0);
+  expect(node.machine.requests['uncertain'].size).toBe(0);
 });
 
 test('an operation whose forwards all break is refused because the primary is silent', () => {

@@ -1,7 +1,6 @@
 // Operations that wait are served as soon as they can be, and do not slow others down.
 import { describe, expect, test } from '@jest/globals';
 
-import type { ServerContext } from '../../../src/core/protocol/server-context.js';
 import { Operation } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { ParkedOperations } from '../../../src/core/server/parked-operations.js';
@@ -16,8 +15,8 @@ class BusyServer {
   readonly served: number[] = [];
   tries = 0;
   now = 0;
-  readonly slices = new Slices(Infinity, this);
-  readonly parking = new ParkedOperations(this as unknown as ServerContext);
+  readonly requests = { slices: new Slices(Infinity, this) };
+  readonly parking = new ParkedOperations(this as never);
 
   route(request: number, operation: Operation): void {
     this.tries += 1;

@@ -1,4 +1,4 @@
-import type { ServerContext } from '../../protocol/server-context.js';
+import type { Environment } from '../../protocol/server-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { LeaseRow } from '../rows.js';
 
@@ -18,12 +18,12 @@ export function withDeadline(row: LeaseRow, wallMs: number, leftMs = row.ttlMs):
 }
 
 /** A cluster ignores the deadline of a lease that the store of `open` has left. */
-export function endsByWall(row: LeaseRow, { settings }: ServerContext): boolean {
+export function endsByWall(row: LeaseRow, { settings }: Environment): boolean {
   return row.hasDeadline && (row.endsWithKeys || settings.countsStops);
 }
 
 /** Returns the time that a stored lease has left. Joining logs may set their clock back. */
-export function leftOf(log: OrderedLog, row: LeaseRow, host: ServerContext): number {
+export function leftOf(log: OrderedLog, row: LeaseRow, host: Environment): number {
   if (row.hasDeadline) return endsByWall(row, host) ? row.endMs - host.wallMs : row.ttlMs;
   return hasCheckpoint(log, row) ? Math.min(row.ttlMs, row.endMs - log.clockMs) : row.ttlMs;
 }

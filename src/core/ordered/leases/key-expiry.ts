@@ -4,7 +4,7 @@ import { isWrite, type Operation } from '../../common/operation.js';
 import { type KeyRange, type LeaseId, only, type Space } from '../../common/ordered.js';
 import { deletionOf } from '../../records/range-lists.js';
 import { Damage } from '../../protocol/integrity.js';
-import type { ReplicationContext } from '../../replication/replication-context.js';
+import type { LogHostWith } from '../../replication/replication-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import { RESERVED } from '../read-sets.js';
 import type { LeaseRow } from '../rows.js';
@@ -41,7 +41,7 @@ export class KeyExpiry {
     private readonly space: Space,
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'integrity' | 'parking' | 'leaseTimers'>,
     private readonly leases: LeaseCallbacks,
   ) {
     this.deadlines = new Deadlines(host.leaseTimers);

@@ -3,7 +3,7 @@ import type { Key } from '../../common/ids.js';
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
 import type { Damage } from '../../protocol/integrity.js';
-import type { ServerContext } from '../../protocol/server-context.js';
+import type { HostWith } from '../../protocol/server-context.js';
 import { mayChange, type Users } from '../../view/access.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { LeaseRow } from '../rows.js';
@@ -52,7 +52,7 @@ export class LeaseAccess {
   constructor(
     private readonly spaces: Pick<SpaceWriter, 'rows'>,
     private readonly log: Pick<OrderedLog, 'id'>,
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     private readonly walkKeys: WalkKeys,
   ) {}
 
@@ -83,7 +83,7 @@ export class LeaseAccess {
     else {
       const why = 'it holds keys that this user may not write, or none and is of another user';
       const detail = `${identity} may not use lease ${leases[0]}: ${why}`;
-      host.refuse(request, this.log.id, Code.NotAllowed, detail);
+      host.requests.refuse(request, this.log.id, Code.NotAllowed, detail);
     }
     return null;
   }
@@ -108,7 +108,7 @@ export class LeaseAccess {
     const lease = unread.pop();
     if (lease === undefined) {
       this.verdicts = verdicts;
-      host.route(request, operation);
+      host.requests.route(request, operation);
       this.verdicts = null;
       return;
     }

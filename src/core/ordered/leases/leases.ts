@@ -18,7 +18,7 @@ import {
 } from '../../common/ordered.js';
 import { Damage } from '../../protocol/integrity.js';
 import type { Entry, EntryWrite } from '../../protocol/entry.js';
-import type { ReplicationContext } from '../../replication/replication-context.js';
+import type { LogHostWith } from '../../replication/replication-context.js';
 import { mayRead, type Users } from '../../view/access.js';
 import { endsByWall, hasCheckpoint, leftOf, withCheckpoint, withDeadline } from './checkpoints.js';
 import type { Deadline } from './deadlines.js';
@@ -128,7 +128,7 @@ export class Leases {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'integrity' | 'parking' | 'leaseTimers'>,
     private readonly reader: RangeReader,
   ) {
     this.access = new LeaseAccess(spaces, log, host, (...walk) => this.walkHeld(...walk));
@@ -196,7 +196,7 @@ export class Leases {
   refusesNew(request: number, { identity }: Operation): boolean {
     const { leaseTimers: shares } = this.host;
     if (shares.hasCapacity(identity)) return false;
-    this.host.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
+    this.host.requests.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
     return true;
   }
 
@@ -456,14 +456,14 @@ export class Leases {
       const joined = rows.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
       const held = joined.map(({ name }) => heldKeyIn(name));
       const last = rows.at(-1);
-      if (!log.mayAnswer(request)) host.route(request, operation);
+      if (!log.mayAnswer(request)) host.requests.route(request, operation);
       else if (held.length === 0 && hasMore && last !== undefined) readAfter(last.name);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         const page = { held, isFirst: after === '', hasMore };
         this.report(request, operation, space, lease, page);
       } else {
         const why = `${identity} may not read all keys of lease ${lease}`;
-        host.refuse(request, log.id, Code.NotAllowed, why);
+        host.requests.refuse(request, log.id, Code.NotAllowed, why);
       }
     };
     const readAfter = (name: string): void =>
@@ -515,7 +515,7 @@ export class Leases {
       const { host, log } = this;
       if (rows instanceof Damage) return host.integrity.onDamaged(rows, request, operation, log.id);
       if (!log.mayAnswer(request)) {
-        host.route(request, operation);
+        host.requests.route(request, operation);
         return;
       }
       // A lease may have changed since the page was read.
@@ -558,7 +558,7 @@ export class Leases {
       const table = this.tableOf(space);
       table.timers.revoke(lease, operation);
       this.endNext(space, table);
-      this.host.markUncertain(request, operation);
+      this.host.requests.markUncertain(request, operation);
       this.awaitEnd(request, operation, space, lease);
     }
   }
@@ -575,7 +575,8 @@ export class Leases {
     // Logged entries may have decided the branch. Another primary may have granted the lease.
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) this.log.awaits(pending, request, operation, result);
-    else if (this.log.passes(Gate.Lease, request, operation)) this.host.answer(request, result);
+    else if (this.log.passes(Gate.Lease, request, operation))
+      this.host.requests.answer(request, result);
   }
 
   get any(): boolean {

@@ -177,7 +177,7 @@ export const CAUSAL: readonly Sabotage[] = [
         wrap(HashedRecords.prototype, 'awaitsEnd', (_, self, [request, , records]) => {
           if (!records.some((record) => self['expiry'].isDue(record))) return false;
           const host = self['host'];
-          host.answer(request, Result.from(host, 0));
+          host.requests.answer(request, Result.from(host, 0));
           return true;
         }),
       ),

@@ -129,7 +129,7 @@ export const COMMIT: readonly Sabotage[] = [
       wrap(Coordinator.prototype, 'decide', (original, self, [transaction, commit]) => {
         original(transaction, commit);
         for (const { request, operation } of transaction.requests) {
-          self['host'].answer(request, self['outcome'](transaction, operation.key));
+          self['host'].requests.answer(request, self['outcome'](transaction, operation.key));
         }
       }),
   },
@@ -151,7 +151,12 @@ export const COMMIT: readonly Sabotage[] = [
         }
         const { client, clientSequence, bucket, coordinatorBucket } = query;
         const id = { client, clientSequence, bucket, coordinatorBucket };
-        self['host'].sendToPrimary(bucket, { type: 'decide', ...id, commit: false, version: 0 });
+        self['host'].peers.sendToPrimary(bucket, {
+          type: 'decide',
+          ...id,
+          commit: false,
+          version: 0,
+        });
       }),
   },
   {
@@ -197,7 +202,7 @@ export const COMMIT: readonly Sabotage[] = [
         const [request, operation] = args;
         const why = unmetIn(changesOf(operation), (key) => self['records'].current(key));
         if (why === '') original(...args);
-        else self['host'].refuse(request, 0, Code.ConditionNotMet, why);
+        else self['host'].requests.refuse(request, 0, Code.ConditionNotMet, why);
       }),
   },
   {

@@ -1,6 +1,6 @@
 import { LogCheck } from '../../../core/replication/log-check.js';
 import { Replicas } from '../../../core/server/replicas.js';
-import { ViewExchange } from '../../../core/server/view-exchange.js';
+import { ServerPeers } from '../../../core/server/server-peers.js';
 import { learnersOf } from '../../../core/view/view.js';
 import { crashOne } from '../faults/faults.js';
 import { wrap, wrapGetter } from './patch.js';
@@ -40,7 +40,7 @@ export const LIVENESS: readonly Sabotage[] = [
     breaks: 'V3: servers do not send their view to peers that are behind',
     ...SETUP,
     lasting: 'behind',
-    install: () => wrap(ViewExchange.prototype, 'onEpoch', () => undefined),
+    install: () => wrap(ServerPeers.prototype, 'onEpoch', () => undefined),
   },
   {
     name: 'learner-awaits-leader',

@@ -1,0 +1,126 @@
+import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
+import type { Beacon, BeaconAnswer, PeerMessage, ViewUpdate } from '../protocol/messages.js';
+import type { Peers } from '../protocol/server-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
+import { canFollow } from '../view/later-view.js';
+import { applyDelta, type View } from '../view/view.js';
+import type { CopyCheck } from '../integrity/copy-release.js';
+import { BeaconSender } from '../replication/beacon-sender.js';
+import type { Replicas } from './replicas.js';
+import type { HeartbeatSender } from './heartbeat-sender.js';
+import type { TickSchedule } from './tick-schedule.js';
+
+/** Sends messages, and exchanges beacons and views with the other servers. */
+export class ServerPeers implements Peers {
+  /** Messages to this server itself, delivered at the end of the step. */
+  readonly inbox: PeerMessage[] = [];
+  readonly beacons: BeaconSender;
+  /** Servers that were sent the current view, and when. */
+  private readonly shown = new Map<Ordinal, { epoch: number; atMs: number }>();
+  /** Servers with an older view: its epoch, and when that was first seen, monotonic ms. */
+  private readonly behind = new Map<Ordinal, { epoch: Epoch; sinceMs: number }>();
+
+  constructor(
+    private readonly host: LogHostWith<'lease' | 'throttle'>,
+    public newestView: View,
+    private readonly parts: {
+      readonly replicas: Replicas;
+      readonly reporter: HeartbeatSender;
+      readonly ticks: TickSchedule;
+      readonly copyCheck: CopyCheck;
+    },
+  ) {
+    this.beacons = new BeaconSender(host);
+  }
+
+  send(to: Ordinal, message: PeerMessage): void {
+    if (to === this.host.self) this.inbox.push(message);
+    else this.host.outbox.send(to, message);
+  }
+
+  sendToPrimary(bucket: BucketId, message: PeerMessage): void {
+    const to = this.host.view.rows[bucket]?.replicas[0];
+    if (to !== undefined) this.send(to, message);
+  }
+
+  hastenBeacons(): void {
+    this.parts.ticks.onActivity();
+    this.beacons.hasten();
+  }
+
+  hastenReport(): void {
+    this.parts.ticks.onActivity();
+    this.parts.reporter.hurry();
+  }
+
+  onBeacon(from: Ordinal, beacon: Beacon): void {
+    const { lease, throttle, now } = this.host;
+    if (beacon.isProbe) {
+      lease.probed(from, now);
+      return;
+    }
+    lease.beacon(from, beacon.epoch, now);
+    if (beacon.isLate) throttle.onLate();
+    if (this.mayGrantLease(beacon.epoch)) this.send(from, this.beacons.answerTo(beacon));
+    this.onEpoch(from, beacon.epoch);
+  }
+
+  onBeaconAnswer(from: Ordinal, { epoch, sentMs, isFull, isShort }: BeaconAnswer): void {
+    const { lease, diskSpace, view, now } = this.host;
+    lease.answer(from, epoch, sentMs, view.epoch);
+    lease.heard(from, now);
+    for (const { serving } of this.parts.replicas.primaries) serving.admission.onBeaconAnswer();
+    diskSpace.note(from, isFull, isShort);
+    this.onEpoch(from, epoch);
+  }
+
+  /**
+   * False while answering a beacon of this epoch could renew the lease of a primary that an older
+   * disk does not know to be deposed. After a grace, such a lease needs answers that all other
+   * replicas gave since this start, which prove the same as `LogCheck`: none has a newer row.
+   */
+  private mayGrantLease(epoch: Epoch): boolean {
+    const { view, lease, isKnown, now } = this.host;
+    if (isKnown || now >= lease.startedMs + view.parameters.graceMs) return true;
+    return epoch <= view.epoch && !this.parts.replicas.isComparing;
+  }
+
+  /** Logs a newer view, which is adopted when it is durable. `from`: 0 for the view leader. */
+  onView(from: Ordinal, { view, delta }: ViewUpdate): void {
+    const { host, newestView: newest } = this;
+    // Only the view leader sends deltas.
+    if (from !== 0 && view === null) return;
+    const next = view ?? (delta === null ? null : applyDelta(newest, delta));
+    if (next === null) {
+      this.hastenReport();
+      return;
+    }
+    if (next.epoch <= newest.epoch || !canFollow(next, newest, from)) return;
+    this.newestView = next;
+    this.parts.copyCheck.foresee(newest, next);
+    // A whole view is large, and most epochs change a few logs.
+    if (delta === null) host.outbox.persist({ type: 'view', view: next });
+    else host.outbox.persist({ type: 'viewDelta', delta });
+    host.outbox.sendAfter(host.self, { type: 'adopt', view: next });
+  }
+
+  /**
+   * Call with the epoch of each beacon and answer. Sends the view to a server that stays behind,
+   * because the view leader may have died before it had sent the view to all servers (V3).
+   */
+  private onEpoch(from: Ordinal, epoch: Epoch): void {
+    const { now, settings, view } = this.host;
+    const known = this.behind.get(from);
+    if (epoch >= view.epoch) this.behind.delete(from);
+    else if (known?.epoch !== epoch) this.behind.set(from, { epoch, sinceMs: now });
+    else if (now - known.sinceMs >= settings.resendMs) this.shareView(from);
+  }
+
+  shareView(to: Ordinal): void {
+    const { now, settings, view } = this.host;
+    const last = this.shown.get(to);
+    if (last?.epoch === view.epoch && now - last.atMs < settings.resendMs) return;
+    this.shown.set(to, { epoch: view.epoch, atMs: now });
+    this.send(to, { type: 'viewUpdate', view, delta: null });
+  }
+}
