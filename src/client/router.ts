@@ -1,3 +1,13 @@
+// Example: a `set` with a timeout of 5 s, whose primary A freezes. States: see `CallState`.
+//
+//      0 ms  `submit`    No earlier call uses the key, so `send` gives attempt 1 to A.
+//   1000 ms  `sweep`     The attempt is late, but stays open. `mayCopy` allows attempt 2, with the
+//                        same number. It goes through B, because the link to A may be cut.
+//   1200 ms  `onView`    C is the new primary, and gets attempt 3 at once.
+//   1300 ms  `onResult`  C answers Ok, and the call has `ended`. Later answers are dropped.
+//
+// Had C denied the write, the call would be `refused`, and wait for attempts 1 and 2, which may
+// have succeeded. With one of them still open at 5000 ms, `giveUp` would report OUTCOME_UNKNOWN.
 import { backoffMs } from '../runtime/backoff.js';
 import { clock, type Timer } from '../runtime/clock.js';
 import type { BucketId, Epoch, LogId, Ordinal } from '../core/common/ids.js';
@@ -21,7 +31,7 @@ import { WindowMap } from '../core/common/window-map.js';
 import { Code, CODES } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import { slownessOf } from '../core/view/slow-members.js';
-import { isUp, type Member, type View } from '../core/view/view.js';
+import { isUp, type LogRow, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from './write-clock.js';
 import { perProcess } from '../runtime/this-process.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
@@ -78,66 +88,90 @@ interface Silence {
   isBypassed: boolean;
 }
 
+/**
+ * trying → refused: an attempt is refused for good, but another open one may still succeed.
+ * refused → trying: the refusal only asks for a later clock or epoch (`repeat`).
+ * trying, refused → ended: the outcome is reported (`finish`).
+ * Only a `trying` call is sent, and only while its `place` does not wait for earlier calls.
+ */
+type CallState = 'trying' | 'refused' | 'ended';
+
+/**
+ * unsent → sent: the first attempt.
+ * sent → silent: the server of a long poll misses a ping, so the attempt is late at once.
+ * silent → sent: the wait for an answer begins again (`waitFrom`).
+ */
+type Contact = 'unsent' | 'sent' | 'silent';
+
 /** One operation until its outcome is reported. Receives the results of its attempts. */
 class Call implements Asker, OrderedCall {
-  bucketEpoch = 0;
-  timeoutMs = 0;
+  state: CallState = 'trying';
+  contact: Contact = 'unsent';
+  place: CallPlace | null = null;
+  /** Attempts since the call got its turn, and how many of them are unanswered. */
   attempts = 0;
-  /** The log that the last attempt was for, and the deadline at that time. */
-  log: LogId = -1;
-  sentDeadlineMs = 0;
-  /** When the first attempt was sent. */
-  sentMs = Infinity;
-  /** True once a sweep has found it unanswered `ATTEMPT_MS` after that. */
-  isSlow = false;
-  /** Number of unanswered attempts. */
   open = 0;
-  /** True if an attempt may have taken effect, or still may. */
-  uncertain = false;
-  /** Address of the last attempt. */
+  /** The server, the row of the view, the timeout and the call's deadline at the last attempt. */
   address = '';
-  /** Time of the next attempt; Infinity while one is open. */
+  row: LogRow | undefined = undefined;
+  timeoutMs = 0;
+  sentDeadlineMs = 0;
+  firstSentMs = 0;
+  /** Time of the next attempt; Infinity if none is planned. */
   retryMs = 0;
-  /** A final refusal that waits for other open attempts, because one of them may have succeeded. */
-  refusal: Result | null = null;
-  /** The last refusal of any attempt. */
+  /** True if an attempt that is no longer open may have taken effect, or still may. */
+  mayHaveEffect = false;
+  /** Why the call is `refused`. */
+  finalRefusal: Result | null = null;
+  /** The last refusal of any attempt, which explains a timeout. */
   lastRefusal: Result | null = null;
-  finished = false;
   /** When a server first did not know the user. */
-  deniedMs = Infinity;
+  deniedMs: number | null = null;
   /** Number of clocks of a causal write that were refused as too early. */
   refusedClocks = 0;
   /** A causal write needs a later clock than this one. */
   leastClock = 0;
-  place: CallPlace | null = null;
   /** The silence for which the call was last sent as a probe. */
   probed: Silence | null = null;
-  /** False if the call is exempt from the order of calls. */
-  isOrdered = true;
-  /** After this time without an answer, a second attempt is sent in parallel, ms. */
+  /** An attempt is late this long after `waitingSinceMs`. Another may then be sent in parallel. */
   readonly patienceMs: number;
-  /** The latest that `deadlineMs` can become. */
-  readonly lastMs: number;
+  deadlineMs: number;
+  readonly latestDeadlineMs: number;
 
   constructor(
     readonly number: number,
     /** The operation as the next attempt sends it. */
     public operation: Operation,
     readonly outcome: ResultReceiver,
-    public deadlineMs: number,
-    public attemptMs: number,
-    private readonly router: CallKeeper,
+    readonly isOrdered: boolean,
+    public waitingSinceMs: number,
+    private readonly router: Router,
   ) {
     const { ordered, isQueued, timeoutMs } = operation;
     // The server answers a watch when a key changes, or when this time is over.
     const waitMs = ordered !== null && 'waitMs' in ordered ? ordered.waitMs : 0;
     // A second attempt of a queued get would take a turn that no update uses.
     this.patienceMs = ATTEMPT_MS + (isQueued && !isWrite(operation) ? timeoutMs : waitMs);
-    this.lastMs = outcome.isPatient === true ? attemptMs + LIMITS.timeoutMs : deadlineMs;
+    this.deadlineMs = waitingSinceMs + timeoutMs;
+    this.latestDeadlineMs = waitingSinceMs + (outcome.isPatient ? LIMITS.timeoutMs : timeoutMs);
+  }
+
+  get bucketEpoch(): Epoch {
+    return this.row?.epoch ?? 0;
   }
 
   get isLongPoll(): boolean {
     return this.patienceMs > ATTEMPT_MS;
+  }
+
+  refuse(refusal: Result): void {
+    if (this.state === 'trying') this.state = 'refused';
+    this.finalRefusal = refusal;
+  }
+
+  waitFrom(now: number): void {
+    if (this.contact === 'silent') this.contact = 'sent';
+    this.waitingSinceMs = now;
   }
 
   onSilent(address: string): void {
@@ -153,12 +187,6 @@ class Call implements Asker, OrderedCall {
     this.open -= 1;
     this.router.onBroken(this, broken, address);
   }
-}
-
-interface CallKeeper {
-  onResult(call: Call, result: Result, address: string): void;
-  onBroken(call: Call, broken: LinkBroken, address: string): void;
-  onSilent(call: Call): void;
 }
 
 /** The source of the router's view, which the router notifies if the view seems old. */
@@ -183,7 +211,7 @@ export interface Views {
  * until it is answered or its time is over (D4). Reports done, not done, or unknown. "Not done"
  * means that no attempt can have taken effect.
  */
-export class Router implements CallKeeper, CallSender<Call> {
+export class Router implements CallSender<Call> {
   /** All handles of a connection write under one client id. */
   readonly numbering = Numbering.take();
   readonly order = new CallOrder<Call>(this);
@@ -194,6 +222,8 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Fires for the next due call. Does not keep an idle client's process running. */
   private timer: Timer | null = null;
   private timerMs = Infinity;
+  /** The last sweep has judged the calls as of this time. */
+  private sweptMs = -Infinity;
   private turn = 0;
   /** The gateway that gets operations first. It changes when another one had to serve them. */
   private gateway: string | undefined;
@@ -205,7 +235,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   private readonly silentReads = new Map<string, Silence>();
   private readonly silentWrites = new Map<string, Silence>();
   /** When a call of each log last succeeded late. That shows a queue which moves, no outage. */
-  private readonly movedMs = new Map<LogId, number>();
+  private readonly movedMs = new Map<LogId | undefined, number>();
   /** The server whose answer is being reported; otherwise ''. */
   private answering = '';
   private closed = false;
@@ -231,10 +261,9 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (this.closed) throw closedError();
     const now = clock.now();
     const number = ++this.lastCall;
-    const call = new Call(number, operation, outcome, now + operation.timeoutMs, now, this);
+    const call = new Call(number, operation, outcome, isOrdered, now, this);
     if (this.calls.size === 0 && !this.isUnref) this.timer?.ref();
     this.calls.set(number, call);
-    call.isOrdered = isOrdered;
     if (!isOrdered || this.order.admit(call)) this.send(call, now);
     this.wakeAt(dueOf(call), now);
     return number;
@@ -248,12 +277,8 @@ export class Router implements CallKeeper, CallSender<Call> {
   mayFollow({ operation }: Call, before: Call): boolean {
     const { view } = this.views;
     if (view === null || before.open === 0) return false;
-    if (
-      !isWrite(operation) &&
-      (operation.kind !== OperationKind.Get || isCausal(operation, view))
-    ) {
-      return false;
-    }
+    const isGet = operation.kind === OperationKind.Get;
+    if (!isWrite(operation) && (!isGet || isCausal(operation, view))) return false;
     const rowOf = (one: Operation): unknown => view.rows[this.bucketOf(one, view)]?.log;
     return operation.key === before.operation.key || rowOf(operation) === rowOf(before.operation);
   }
@@ -261,26 +286,16 @@ export class Router implements CallKeeper, CallSender<Call> {
   begin(call: Call, before: readonly Call[]): void {
     if (this.closed) return;
     const now = clock.now();
-    if (call.refusal !== null) {
-      this.wakeAt(call.deadlineMs, now);
-      return;
-    }
+    if (call.state !== 'trying') return this.wakeAt(call.deadlineMs, now);
     if (call.place?.hasStalled !== true) renew(call, now);
     // The server is only slow. Copies of a whole pipeline would make it slower.
     if (call.open === 1 && call.attempts === 1 && call.address === this.answering) {
-      call.attemptMs = now;
+      call.waitFrom(now);
       this.wakeAt(dueOf(call), now);
       return;
     }
-    if (isTooLate(call, now)) {
-      this.timeOut(call);
-      return;
-    }
-    const { operation, leastClock } = operationBehind(
-      call,
-      before,
-      call.uncertain || call.open > 0,
-    );
+    if (isTooLate(call, now)) return this.timeOut(call);
+    const { operation, leastClock } = operationBehind(call, before, isUnsure(call));
     call.operation = operation;
     call.leastClock = leastClock;
     if (call.open === 0) call.attempts = 0;
@@ -320,7 +335,7 @@ export class Router implements CallKeeper, CallSender<Call> {
       if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
         this.finish(call, refused(Code.WrongNamespace, `${namespaceText(space.name)} was deleted`));
       }
-      if (call.finished || call.refusal !== null || !this.isMisdirected(call, view)) continue;
+      if (call.state !== 'trying' || !this.isMisdirected(call, view)) continue;
       this.attempt(call, now, true);
       this.wakeAt(dueOf(call), now);
     }
@@ -359,28 +374,26 @@ export class Router implements CallKeeper, CallSender<Call> {
     const bucket = this.bucketOf(call.operation, view);
     const wanted = to ?? this.addressOf(call, bucket, view, isDirect);
     if (wanted === null) {
-      call.attemptMs = now;
+      call.waitFrom(now);
       call.retryMs = now + BACKOFF_MS.most;
       return;
     }
     const address = to ?? this.routes.to(wanted, call.address);
-    if (view !== null && isWrite(call.operation) && isCausal(call.operation, view)) {
-      this.stamp(call);
-    }
+    if (isWrite(call.operation) && isCausal(call.operation, view)) this.stamp(call);
     if (call.attempts > 0) askForProgress(call);
     call.attempts += 1;
     call.open += 1;
     call.address = address;
-    call.attemptMs = now;
+    call.row = view?.rows[bucket];
+    if (call.contact === 'unsent') call.firstSentMs = now;
+    call.contact = 'sent';
+    call.waitFrom(now);
     call.retryMs = Infinity;
     // The server answers before the deadline, so that the client receives why the operation waits.
     const left = call.deadlineMs - now;
     const spare = Math.min(ANSWER_MOST_MS, Math.max(ANSWER_MS, left * ANSWER_SHARE));
     call.timeoutMs = Math.max(1, Math.ceil(left - spare));
-    call.bucketEpoch = view?.rows[bucket]?.epoch ?? 0;
-    call.log = view?.rows[bucket]?.log ?? -1;
     call.sentDeadlineMs = call.deadlineMs;
-    call.sentMs = Math.min(call.sentMs, now);
     this.links.to(address, view?.clusterId).submit(call);
   }
 
@@ -389,10 +402,10 @@ export class Router implements CallKeeper, CallSender<Call> {
    * effect once, whichever servers receive it (D4).
    */
   private stamp(call: Call): void {
-    const { operation, open, uncertain, refusedClocks } = call;
+    const { operation, refusedClocks } = call;
     const seen = Math.max(operation.context?.clock ?? 0, call.leastClock);
     const stamp = operation.stamp?.clock ?? this.clock.next(wallMs(), seen);
-    const isFirm = open > 0 || uncertain || refusedClocks >= CLOCKS_TRIED;
+    const isFirm = isUnsure(call) || refusedClocks >= CLOCKS_TRIED;
     call.operation = stamped(operation, { clock: stamp, isFirm });
   }
 
@@ -412,24 +425,22 @@ export class Router implements CallKeeper, CallSender<Call> {
   }
 
   private repeat(call: Call): void {
-    call.refusal = null;
+    call.state = 'trying';
     const now = clock.now();
     this.attempt(call, now);
     this.wakeAt(dueOf(call), now);
   }
 
   onResult(call: Call, result: Result, address: string): void {
-    if (result.epoch > (this.views.view?.epoch ?? 0)) {
-      this.views.newer(result.epoch, address);
-    }
+    if (result.epoch > (this.views.view?.epoch ?? 0)) this.views.newer(result.epoch, address);
     this.silencesOf(call).delete(address);
     // An answer shows that the own cluster is back.
     if (this.views.replaced !== undefined) this.views.revalidate();
-    if (call.finished) return;
+    if (call.state === 'ended') return;
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {
       if (call.attempts > 1) this.gateway = address;
-      if (call.isSlow) this.movedMs.set(call.log, clock.now());
+      if (this.isSlow(call)) this.movedMs.set(call.row?.log, clock.now());
       if (call.probed !== null) call.probed.isBypassed = true;
       this.answering = address;
       this.finish(call, result);
@@ -438,14 +449,14 @@ export class Router implements CallKeeper, CallSender<Call> {
     }
     // A caller that numbers its own writes may have sent this one before, in another call.
     const mayBeRetry = result.code === Code.StaleEpoch && call.operation.firstEpoch === 0;
-    if (!noEffect || mayBeRetry) call.uncertain = true;
+    if (!noEffect || mayBeRetry) call.mayHaveEffect = true;
     call.lastRefusal = result;
-    if (result.more && call.deadlineMs < call.lastMs) this.onQueued(call);
+    if (result.more && call.deadlineMs < call.latestDeadlineMs) this.onQueued(call);
     const isStale = result.code === Code.StaleClock;
     if (isStale) this.clock.correct(wallMs(), result.version);
     // A permission may be newer than the view of the server.
     const isOld = result.code === Code.NotAllowed && result.epoch < (this.views.view?.epoch ?? 0);
-    if ((!retryable && !isOld) || isStale) call.refusal = result;
+    if ((!retryable && !isOld) || isStale) call.refuse(result);
     this.proceed(call);
   }
 
@@ -459,56 +470,49 @@ export class Router implements CallKeeper, CallSender<Call> {
 
   onBroken(call: Call, broken: LinkBroken, address: string): void {
     const { sent, why, isDenied = false, isForeign = false } = broken;
-    if (sent) call.uncertain = true;
+    if (sent) call.mayHaveEffect = true;
     if (isForeign && !this.routes.isBypassed(address)) this.views.suspect(address);
     const { replaced } = this.views;
-    if (replaced !== undefined) call.refusal = refused(Code.WrongCluster, replaced);
-    if (broken.isIncompatible === true) call.refusal = refused(Code.IncompatibleBuild, why);
+    if (replaced !== undefined) call.refuse(refused(Code.WrongCluster, replaced));
+    if (broken.isIncompatible === true) call.refuse(refused(Code.IncompatibleBuild, why));
     if (isDenied) {
       const refusal = refused(Code.NotAllowed, why, {});
       call.lastRefusal = refusal;
       // A user may be newer than the view of the server.
-      call.deniedMs = Math.min(call.deniedMs, clock.now());
-      if (clock.now() - call.deniedMs >= DENIED_MS) call.refusal = refusal;
+      call.deniedMs ??= clock.now();
+      if (clock.now() - call.deniedMs >= DENIED_MS) call.refuse(refusal);
     }
     this.broken.set(address, { untilMs: clock.now() + AVOID_MS, why });
     this.views.revalidate();
-    if (!call.finished) this.proceed(call);
+    if (call.state !== 'ended') this.proceed(call);
   }
 
   /** Makes a long poll late, because its server may be cut off or frozen (H1). */
   onSilent(call: Call): void {
-    call.attemptMs = -Infinity;
-    if (!call.finished) this.wakeAt(dueOf(call), clock.now());
+    call.contact = 'silent';
+    if (call.state !== 'ended') this.wakeAt(dueOf(call), clock.now());
   }
 
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
   private proceed(call: Call): void {
-    if (call.refusal === null && this.isRecalled(call)) return;
-    // Other attempts matter only to a write, which one of them may have carried out. After a
-    // recorded abort none can, and a copy would report a false condition as a conflict.
-    if (call.open > 0 && (call.refusal === null || mayYetSucceed(call, call.refusal))) return;
-    // A write that may have taken effect keeps its clock.
-    if (call.refusal?.code === Code.StaleClock && !call.uncertain) {
-      this.takeLaterClock(call);
-      return;
-    }
-    if (call.refusal?.code === Code.StaleEpoch && !call.uncertain) {
-      this.takeLaterEpoch(call, call.refusal.epoch);
-      return;
-    }
-    if (call.refusal !== null) {
-      const { operation, refusal: final, uncertain } = call;
-      this.finish(call, uncertain ? afterUncertainty(operation, final) : final);
-      return;
-    }
+    if (call.state === 'refused') return this.conclude(call, call.finalRefusal!);
+    if (this.isRecalled(call) || call.open > 0) return;
     const now = clock.now();
-    if (isTooLate(call, now)) {
-      this.timeOut(call);
-      return;
-    }
+    if (isTooLate(call, now)) return this.timeOut(call);
     call.retryMs = now + backoffMs(call.attempts, BACKOFF_MS);
     this.wakeAt(call.retryMs, now);
+  }
+
+  private conclude(call: Call, refusal: Result): void {
+    const { operation } = call;
+    // Other attempts matter only to a write, which one of them may have carried out. After a
+    // recorded abort none can, and a copy would report a false condition as a conflict.
+    if (call.open > 0 && isWrite(operation) && !isRecordedAbort(operation, refusal)) return;
+    // A write that may have taken effect keeps its clock and its epoch.
+    if (call.mayHaveEffect) this.finish(call, afterUncertainty(operation, refusal));
+    else if (refusal.code === Code.StaleClock) this.takeLaterClock(call);
+    else if (refusal.code === Code.StaleEpoch) this.takeLaterEpoch(call, refusal.epoch);
+    else this.finish(call, refusal);
   }
 
   private wakeAt(dueMs: number, now: number): void {
@@ -543,27 +547,30 @@ export class Router implements CallKeeper, CallSender<Call> {
   private sweep(readMs: number): void {
     this.timer = null;
     this.timerMs = Infinity;
+    this.sweptMs = readMs;
     const now = clock.now();
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
       const isWaiting = call.place?.isWaiting === true;
-      call.isSlow = !call.isLongPoll && readMs - call.sentMs >= ATTEMPT_MS;
-      if (call.isSlow && mayQueue(call)) renew(call, this.movedMs.get(call.log) ?? -Infinity);
-      if (readMs >= (isWaiting ? call.lastMs : call.deadlineMs)) {
+      const movedMs = this.isSlow(call) ? this.movedMs.get(call.row?.log) : undefined;
+      if (movedMs !== undefined && mayQueue(call)) renew(call, movedMs);
+      if (readMs >= (isWaiting ? call.latestDeadlineMs : call.deadlineMs)) {
         this.timeOut(call);
         continue;
       }
-      if (isWaiting) {
-        nextMs = Math.min(nextMs, call.lastMs);
-        continue;
+      if (!isWaiting) {
+        const isLate = call.contact === 'silent' || readMs - call.waitingSinceMs >= call.patienceMs;
+        if (isLate) this.views.late?.();
+        const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
+        if (isDue && call.state === 'trying') this.attempt(call, now);
       }
-      const isLate = readMs - call.attemptMs >= call.patienceMs;
-      if (isLate) this.views.late?.();
-      const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
-      if (isDue && call.refusal === null) this.attempt(call, now);
       nextMs = Math.min(nextMs, dueOf(call));
     }
     if (nextMs < Infinity) this.wakeAt(nextMs, now);
+  }
+
+  private isSlow({ contact, isLongPoll: isHeld, firstSentMs }: Call): boolean {
+    return this.sweptMs - firstSentMs >= ATTEMPT_MS && contact !== 'unsent' && !isHeld;
   }
 
   /**
@@ -583,15 +590,13 @@ export class Router implements CallKeeper, CallSender<Call> {
     // Such a call is not sent, but waits for those before it.
     if (operation.after !== null && (call.place?.blockers ?? 0) > 0) return true;
     // The replica may only lack what the session has seen.
-    if (view !== null && !isWrite(operation) && isCausal(operation, view)) return true;
-    const silence = this.silencesOf(call).get(address) ?? {
-      probedMs: -Infinity,
-      isBypassed: false,
-    };
+    if (!isWrite(operation) && isCausal(operation, view)) return true;
+    const silences = this.silencesOf(call);
+    const silence = silences.get(address) ?? { probedMs: -Infinity, isBypassed: false };
     if (silence.isBypassed) return true;
-    if (silence.probedMs === now || call.refusal !== null) return false;
+    if (silence.probedMs === now || call.state === 'refused') return false;
     silence.probedMs = now;
-    this.silencesOf(call).set(address, silence);
+    silences.set(address, silence);
     call.probed = silence;
     return true;
   }
@@ -631,23 +636,20 @@ export class Router implements CallKeeper, CallSender<Call> {
       return `no result in time: ${other}${refusalIn(view, lastRefusal)}`;
     }
     const now = clock.now();
-    const trouble = new Map(
-      Array.from(this.broken).flatMap(([one, { untilMs, why }]) => {
-        return untilMs < now ? [] : [[one, why] as const];
-      }),
-    );
+    const trouble = new Map<string, string>();
+    for (const [one, { untilMs, why }] of this.broken) if (untilMs >= now) trouble.set(one, why);
     const waits = isWrite(operation) ? ', and may wait for another replica' : '';
-    const silent =
-      address === '' || trouble.has(address) ? '' : `${address} has not answered${waits}`;
+    const isUnsent = call.contact === 'unsent';
+    const silent = isUnsent || trouble.has(address) ? '' : `${address} has not answered${waits}`;
     const others = silenceIn(view, trouble);
-    const waited = address === '' && place?.before ? WAITED : '';
+    const waited = isUnsent && place?.before ? WAITED : '';
     const parts = [waited, silent, others].filter((part) => part !== '');
     return `no answer in time: ${parts.join('; ')}`;
   }
 
   private finish(call: Call, result: Result): void {
-    if (call.finished) return;
-    call.finished = true;
+    if (call.state === 'ended') return;
+    call.state = 'ended';
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
     const { outcome, place } = call;
@@ -695,8 +697,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   }
 
   private bucketOf(operation: Operation, view: View | null): BucketId {
-    const { kind } = operation;
-    if (isOfBucket(kind)) return operation.bucket;
+    if (isOfBucket(operation.kind)) return operation.bucket;
     return view === null ? 0 : bucketOf(operation.key, view);
   }
 
@@ -734,7 +735,7 @@ function wallMs(): number {
  * Neither is time in an overloaded log that still serves the client's other calls (R3).
  */
 function renew(call: Call, fromMs: number): void {
-  const deadlineMs = Math.min(call.lastMs, fromMs + call.operation.timeoutMs);
+  const deadlineMs = Math.min(call.latestDeadlineMs, fromMs + call.operation.timeoutMs);
   call.deadlineMs = Math.max(call.deadlineMs, deadlineMs);
 }
 
@@ -748,13 +749,13 @@ export function failsFast(operation: Operation): boolean {
   return !isLongPoll(operation) && operation.ordered?.type !== 'renew';
 }
 
-function mayYetSucceed({ operation }: Call, refusal: Result): boolean {
-  return isWrite(operation) && !isRecordedAbort(operation, refusal);
+/** True if an attempt may have taken effect, or still may. */
+function isUnsure({ mayHaveEffect, open }: Call): boolean {
+  return mayHaveEffect || open > 0;
 }
 
-/** True for a write of which an attempt may have taken effect, or still may. */
-function isUnknown({ operation, uncertain, open }: Call): boolean {
-  return isWrite(operation) && (uncertain || open > 0);
+function isUnknown(call: Call): boolean {
+  return isWrite(call.operation) && isUnsure(call);
 }
 
 /** True for a patient `setr`, whose timeout is renewed only by the answer to a repeat. */
@@ -765,18 +766,17 @@ function needsProgress({ operation, outcome }: Call): boolean {
 /** Marks the repeat of a patient `setr`. A first attempt is faster without the flag. */
 function askForProgress(call: Call): void {
   if (!needsProgress(call)) return;
-  const { operation } = call;
-  const draft: Draft<Operation> = stamped(operation, operation.stamp);
+  const draft: Draft<Operation> = stamped(call.operation, call.operation.stamp);
   draft.isQueued = true;
   call.operation = draft;
 }
 
 /** Returns when the call must be checked if nothing happens before. */
 function dueOf(call: Call): number {
-  const { deadlineMs, refusal: final, retryMs, attemptMs, patienceMs, place } = call;
-  if (place?.isWaiting === true) return call.lastMs;
-  if (final !== null) return deadlineMs;
-  return Math.min(deadlineMs, retryMs, attemptMs + patienceMs);
+  if (call.place?.isWaiting === true) return call.latestDeadlineMs;
+  if (call.state === 'refused') return call.deadlineMs;
+  if (call.contact === 'silent') return -Infinity;
+  return Math.min(call.deadlineMs, call.retryMs, call.waitingSinceMs + call.patienceMs);
 }
 
 /** True if it is too late for another attempt, whose outcome might remain unknown. */
@@ -784,6 +784,6 @@ function isTooLate({ deadlineMs, operation }: Call, now: number): boolean {
   return deadlineMs - now <= Math.min(ANSWER_MS, operation.timeoutMs * ANSWER_SHARE);
 }
 
-function isCausal({ context, key }: Operation, { namespaces }: View): boolean {
-  return context !== null && namespaces.get(namespaceOf(key))?.mode === Mode.Causal;
+function isCausal({ context, key }: Operation, view: View | null): boolean {
+  return context !== null && view?.namespaces.get(namespaceOf(key))?.mode === Mode.Causal;
 }

@@ -262,7 +262,7 @@ describe('writes of many keys in an overloaded log (R3)', () => {
     const beganMs = cluster.now;
     machines.fate = (asker) => {
       // While an attempt is late, each step of a promise takes a round of virtual time.
-      if ('finished' in asker && asker.finished === true) return 'lost';
+      if ('state' in asker && asker.state === 'ended') return 'lost';
       if (asker.operation.key !== B) return left-- > 0 ? 'served' : 'late';
       silentMs = cluster.now - beganMs;
       return 'late';

@@ -1,3 +1,12 @@
+// Example: the active view leader freezes. `silenceMs` is 700, and this is the first standby.
+//
+//     0 ms  `onProbed`     The last answer arrives. The state is `probing`, every 140 ms.
+//   467 ms  `awaitsStore`  The check is due, so the election first reads the store.
+//   470 ms  `probe`        The store has answered, and the check is sent: `checking`.
+//   704 ms  `verdict`      The check has had its 233 ms: "does not answer". The election claims
+//                          the role; unless `trustsProbes`, only after an unanswered challenge.
+//
+// After a crash, the next probe is `refused`, and so is the check: `stopped`, with no such wait.
 import type { Candidate } from './record.js';
 
 /** Probes within the time of silence that leads to a takeover. */
@@ -27,6 +36,14 @@ export interface Probe {
 }
 
 /**
+ * probing → refused: a probe is refused, so the check is due at once.
+ * probing, refused → checking: the check was due, the store has answered, and the check is sent.
+ * checking → stopped: the check or a later probe is refused.
+ * any → probing: an answer, another active view leader, or a long loss of the store.
+ */
+type ProbeState = 'probing' | 'refused' | 'checking' | 'stopped';
+
+/**
  * Decides when a standby claims the active role. Safety does not depend on it: a wrong decision
  * costs one takeover. It probes the active view leader directly, because periodic writes would fill
  * a store that keeps its history.
@@ -40,19 +57,18 @@ export class Succession {
   /** True once this process has led, or an active view leader has answered it. */
   hasSeenLeader = false;
   private active: Candidate | null = null;
+  private state: ProbeState = 'probing';
+  private stateSinceMs = 0;
+  /** True from an answer of the active view leader until `onDeserted` or `onStoreAway`. */
   private hasAnswered = false;
   /** When the active view leader last wrote although it failed the probes. */
   private refutedMs = -Infinity;
   /** When probes last proved to be unreliable. */
   private misledMs = -Infinity;
-  private heardMs = 0;
+  private silentSinceMs = 0;
   private probedMs = -Infinity;
-  /** Times of the first refusal and of the check since the last answer; Infinity for none. */
-  private refusedMs = Infinity;
-  private checkedMs = Infinity;
-  private isCheckRefused = false;
   /** Since when the active view leader has lost the store and this process has not. */
-  private storelessMs = Infinity;
+  private storelessMs: number | null = null;
   /** The slowest recent round trip, which shows a machine that is short of CPU time. */
   private slowestMs = 0;
   /** The last stall of this process as the active view leader, and as a standby. */
@@ -77,9 +93,9 @@ export class Succession {
     }
     this.active = active;
     this.hasAnswered = false;
-    this.forgetSilence(now);
+    this.enter('probing', now);
     this.probedMs = -Infinity;
-    this.storelessMs = Infinity;
+    this.storelessMs = null;
     this.slowestMs = 0;
   }
 
@@ -116,7 +132,7 @@ export class Succession {
     if (this.active === null) return null;
     const isCheck = storeAnsweredMs >= this.checkDueMs(rank);
     if (!isCheck && now - this.probedMs < this.silenceMs / PROBES) return null;
-    if (isCheck) this.checkedMs = now;
+    if (isCheck) this.enter('checking', now);
     this.probedMs = now;
     return { to: this.active, sentMs: now, isCheck };
   }
@@ -124,16 +140,16 @@ export class Succession {
   onProbed({ to, sentMs }: Probe, result: ProbeResult, now: number): void {
     if (to.id !== this.active?.id) return;
     if (result === 'refused') {
-      this.refusedMs = Math.min(this.refusedMs, now);
-      this.isCheckRefused ||= sentMs >= this.checkedMs;
+      if (this.state === 'probing') this.enter('refused', now);
+      if (this.state === 'checking' && sentMs >= this.stateSinceMs) this.enter('stopped', now);
       return;
     }
     if (this.isSuspicious && this.isWary(now)) this.misledMs = now;
     if (this.hasAnswered) this.slowestMs = Math.max(this.slowestMs * DECAY, now - sentMs);
     this.hasSeenLeader = true;
     this.hasAnswered = true;
-    this.forgetSilence(now);
-    this.storelessMs = result === 'healthy' ? Infinity : Math.min(this.storelessMs, now);
+    this.enter('probing', now);
+    this.storelessMs = result === 'healthy' ? null : (this.storelessMs ?? now);
   }
 
   /**
@@ -141,9 +157,9 @@ export class Succession {
    * depose a healthy view leader when it returns. `isLong`: a takeover is late in any case.
    */
   onStoreAway(isLong: boolean, now: number): void {
-    this.storelessMs = Infinity;
+    this.storelessMs = null;
     this.hasAnswered = false;
-    if (isLong) this.forgetSilence(now);
+    if (isLong) this.enter('probing', now);
   }
 
   /**
@@ -153,10 +169,12 @@ export class Succession {
   verdict(rank: number, storeAnsweredMs: number, now: number): string {
     if (this.active === null) return 'no view leader is active';
     const who = `the view leader at ${this.active.address}`;
-    if (this.isCheckRefused) return `${who} has stopped`;
+    if (this.state === 'stopped') return `${who} has stopped`;
     const patienceMs = this.patienceMs(rank);
-    const isChecked = now - this.checkedMs >= CHECK * this.silenceMs;
-    if (isChecked && now - this.heardMs >= patienceMs) return `${who} does not answer`;
+    const isChecked =
+      this.state === 'checking' && now - this.stateSinceMs >= CHECK * this.silenceMs;
+    if (isChecked && now - this.silentSinceMs >= patienceMs) return `${who} does not answer`;
+    if (this.storelessMs === null) return '';
     return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
   }
 
@@ -193,7 +211,7 @@ export class Succession {
   }
 
   private get isSuspicious(): boolean {
-    return Math.min(this.checkedMs, this.storelessMs) < Infinity;
+    return this.state === 'checking' || this.state === 'stopped' || this.storelessMs !== null;
   }
 
   private patienceMs(rank: number): number {
@@ -203,15 +221,16 @@ export class Succession {
 
   /** Infinity if the check has been sent. */
   private checkDueMs(rank: number): number {
-    if (this.active === null || this.checkedMs < Infinity) return Infinity;
-    return Math.min(this.refusedMs, this.heardMs + this.patienceMs(rank) - CHECK * this.silenceMs);
+    if (!this.active || this.state === 'checking' || this.state === 'stopped') return Infinity;
+    const dueMs = this.silentSinceMs + this.patienceMs(rank) - CHECK * this.silenceMs;
+    return this.state === 'refused' ? Math.min(this.stateSinceMs, dueMs) : dueMs;
   }
 
-  private forgetSilence(now: number): void {
-    this.heardMs = now;
+  private enter(state: ProbeState, now: number): void {
+    this.state = state;
+    this.stateSinceMs = now;
+    if (state !== 'probing') return;
+    this.silentSinceMs = now;
     this.refutedMs = -Infinity;
-    this.refusedMs = Infinity;
-    this.checkedMs = Infinity;
-    this.isCheckRefused = false;
   }
 }
