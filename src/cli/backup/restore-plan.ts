@@ -1,7 +1,7 @@
 import { IncompatibleBuild } from '../../core/common/build.js';
 import type { Settings } from '../../client/api/admin.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { versionsIn, versionsUntil } from '../../core/view/version-floor.js';
+import { versionsIn, versionsUntil } from '../../core/common/version-floor.js';
 import { isExpired, MONITOR, Right, ROOT, tokenIdOf, type User } from '../../core/view/access.js';
 import {
   DEFAULT_NAMESPACE,

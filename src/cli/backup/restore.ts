@@ -10,7 +10,7 @@ import { STEPS } from '../../core/common/session-context.js';
 import { SnapshotStep } from '../../core/common/snapshot.js';
 import { deletionOf } from '../../core/records/range-lists.js';
 import { ETCD_NAMESPACE, liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
-import { isAhead } from '../../core/view/version-floor.js';
+import { isAhead } from '../../core/common/version-floor.js';
 import { NO_VIEW, type View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
 import { deletedFromWire, versionFromWire } from '../../wire/convert-ordered.js';

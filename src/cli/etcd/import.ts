@@ -7,7 +7,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import { FIRST_REVISION, type KeyVersion, type RestorePart } from '../../core/common/ordered.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
 import { namespaceNamed } from '../../core/view/namespace.js';
-import { isAhead } from '../../core/view/version-floor.js';
+import { isAhead } from '../../core/common/version-floor.js';
 import { batchesOf } from '../../wire/backup-blocks.js';
 import { fromBinary } from '../../wire/binary.js';
 import { startOver } from '../backup/start-over.js';

@@ -13,7 +13,7 @@ import {
 } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import type { HostWith } from '../protocol/server-context.js';
-import { AHEAD_MS, isAhead } from '../view/version-floor.js';
+import { AHEAD_MS, isAhead } from '../common/version-floor.js';
 import { withCheckpoint, withDeadline } from './leases/checkpoints.js';
 import type { OrderedLog } from './ordered-log.js';
 import {

@@ -24,7 +24,7 @@ import {
   reconfigure,
 } from '../protocol/messages.js';
 import { LOST_REQUESTS } from '../protocol/request-results.js';
-import { versionAfterLoss } from '../view/version-floor.js';
+import { versionAfterLoss } from '../common/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';

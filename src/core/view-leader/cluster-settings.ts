@@ -2,7 +2,7 @@ import type { NextView } from './next-view.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
 import type { BucketId, Version } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { AHEAD_MS, floorAfterLoss, floorAfterReport, isAhead } from '../view/version-floor.js';
+import { AHEAD_MS, floorAfterLoss, floorAfterReport, isAhead } from '../common/version-floor.js';
 import { bucketOf } from '../view/key-location.js';
 import { keyIn, liveNamespaces } from '../view/namespace.js';
 import type { View, ViewParameters } from '../view/view.js';

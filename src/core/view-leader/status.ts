@@ -1,6 +1,6 @@
 import { isCausalStore, strongStore } from '../protocol/causal-record.js';
-import { Account, type Observations } from './account/account.js';
-import { copiesWaitFor, NAMED, problemsOf } from './account/problems.js';
+import { Account, type Observations } from './account.js';
+import { copiesWaitFor, NAMED, problemsOf } from './problems.js';
 import { domainWarnings } from './domain-warnings.js';
 import { drainObstacle } from './server-removal.js';
 import type { FailureDomains } from '../view/failure-domains.js';

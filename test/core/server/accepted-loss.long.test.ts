@@ -4,7 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import { PROBE, type RestorePart } from '../../../src/core/common/ordered.js';
-import { floorAfterLoss, versionsUntil } from '../../../src/core/view/version-floor.js';
+import { floorAfterLoss, versionsUntil } from '../../../src/core/common/version-floor.js';
 import { DEDUP_AGE_MS, LOST_REQUESTS } from '../../../src/core/protocol/request-results.js';
 import { type Cluster, Node, text } from '../cluster.js';
 import { ALL, asked, ordered, put, transaction } from '../ordered/namespace.js';

@@ -14,7 +14,7 @@ import { EtcdImport } from '../../../src/cli/etcd/import.js';
 import type { EtcdSource } from '../../../src/cli/etcd/source.js';
 import { internals } from '../../../src/client/internal.js';
 import { keyIn, namespaceNamed } from '../../../src/core/view/namespace.js';
-import { versionsUntil } from '../../../src/core/view/version-floor.js';
+import { versionsUntil } from '../../../src/core/common/version-floor.js';
 import { type EmbeddedClient, open } from '../../../src/embedded/index.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { BlockWriter } from '../../../src/wire/backup-blocks.js';

@@ -1,5 +1,5 @@
-import type { Version } from '../common/ids.js';
-import { LIMITS } from '../common/limits.js';
+import type { Version } from './ids.js';
+import { LIMITS } from './limits.js';
 
 /** More versions than a log assigns in a millisecond. */
 const VERSIONS_PER_MS = 1000;

@@ -1,9 +1,9 @@
-import type { LogId, Ordinal } from '../../common/ids.js';
-import type { Heartbeat } from '../../protocol/messages.js';
-import { replicasWanted } from '../../view/key-location.js';
-import { awaitedLearners } from '../../view/slow-members.js';
-import { isDrained, isExpected, type LogRow, type Member, type View } from '../../view/view.js';
-import type { Removal } from '../server-removal.js';
+import type { LogId, Ordinal } from '../common/ids.js';
+import type { Heartbeat } from '../protocol/messages.js';
+import { replicasWanted } from '../view/key-location.js';
+import { awaitedLearners } from '../view/slow-members.js';
+import { isDrained, isExpected, type LogRow, type Member, type View } from '../view/view.js';
+import type { Removal } from './server-removal.js';
 
 /** What the view leader has observed, and what its own timers and commands would do. */
 export interface Observations {

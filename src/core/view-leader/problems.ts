@@ -1,11 +1,11 @@
 // Warnings about missing servers and copies. Each says what is wrong, what happens next, and what
 // to do now. A command is advised only if the view leader would accept it.
-import { commandText } from '../../common/advice.js';
-import type { Ordinal } from '../../common/ids.js';
-import { poolsOf } from '../../view/key-location.js';
-import { howToStart, joinCommand } from '../../view/launch.js';
-import { rowOf } from '../../view/log-layout.js';
-import { hasCausal } from '../../view/namespace.js';
+import { commandText } from '../common/advice.js';
+import type { Ordinal } from '../common/ids.js';
+import { poolsOf } from '../view/key-location.js';
+import { howToStart, joinCommand } from '../view/launch.js';
+import { rowOf } from '../view/log-layout.js';
+import { hasCausal } from '../view/namespace.js';
 import {
   bucketsIn,
   candidates,
@@ -16,7 +16,7 @@ import {
   MemberState,
   stageOf,
   type View,
-} from '../../view/view.js';
+} from '../view/view.js';
 import type { Account } from './account.js';
 
 /** Most servers that a warning names, or that get a warning of their own. */
