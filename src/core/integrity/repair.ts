@@ -15,6 +15,19 @@ import type { ReplicaState } from '../replication/replica-state.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import { isUp, type LogRow } from '../view/view.js';
 
+/*
+ * Example. Servers 1, 2 and 3 hold a bucket. The keys a, b and c are damaged on 1, and c on all.
+ *
+ *   onDamage     Reads on 1 meet the three keys, and are parked. The keys are `waiting`.
+ *   askForKeys   They become the `batch`. At commit point 40, server 1 requests them from 2.
+ *   onPage       The page of 2 has a and b as of entry 40, and names c as damaged.
+ *                Before the next `flush`, entry 41 commits, which writes b.
+ *   installKeys  Installs a, but not b, which is in `written`. Both reads are answered.
+ *   askForKeys   Requests c from 3, which has no intact copy either.
+ *   giveUp       c is `lost`, so its read fails with DAMAGED. It is requested again every 5 s.
+ *   tick         After a write has replaced c, and the store is durable, the alarm ends.
+ */
+
 /** Keys of one request. The donor reads them on its event loop. */
 const BATCH_KEYS = 64;
 /** Most keys that wait in one bucket, and most lost keys. Others are found again by their reads. */
@@ -259,6 +272,26 @@ export class Repair {
     if (!this.hasNews) return;
     this.hasNews = false;
     host.parking.retryAll();
+  }
+
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    const { alarmed, repaired } = this;
+    for (const { bucket } of [...this.works.values(), ...this.lost.values()]) {
+      assert(alarmed.has(bucket), 'damage is reported, so that no other copy is released');
+      assert(!repaired?.has(bucket), 'an alarm ends only when no damage is left');
+    }
+    for (const { batch, strays, cursors } of this.works.values()) {
+      assert(batch.size <= BATCH_KEYS, 'a batch of damaged keys fits into one request');
+      assert(strays.size === 0 || cursors !== null, 'a damaged key causes a comparison');
+    }
+    for (const [state, { work, donor, keys, written }] of this.fetches) {
+      // Null makes the request void.
+      assert((state.written ?? written) === written, 'a repair sees the writes since its request');
+      const isOfBatch = keys.every((key) => work.batch.has(key)) && !work.asked.has(donor);
+      const isWanted = keys.length > 0 ? isOfBatch : work.cursors !== null;
+      assert(isWanted, 'a repair requests its batch from a new donor, or compares');
+    }
   }
 
   /** Returns false if the bucket was just compared, so that no replica has the missing rows. */

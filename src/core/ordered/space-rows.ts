@@ -1,6 +1,13 @@
+import { assert } from '../common/assert.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Key, Sequence } from '../common/ids.js';
-import type { KeyVersion, LeaseId, Revision, Space } from '../common/ordered.js';
+import {
+  FIRST_REVISION,
+  type KeyVersion,
+  type LeaseId,
+  type Revision,
+  type Space,
+} from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
 import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
@@ -13,6 +20,7 @@ import {
   deletedRow,
   type Former,
   isHidden,
+  isUnused,
   type LeaseRow,
   leaseRow,
   newestRow,
@@ -29,6 +37,21 @@ import {
   unpackVersion,
   valueRow,
 } from './rows.js';
+
+/*
+ * Example. A namespace is at revision 7, with k = a. Two transactions follow.
+ *
+ *                                  newest           committed        pendingAt(k)
+ *   entry 41 is logged: put k b    revision 8, b    revision 7, a    41
+ *   entry 42 is logged: delete k   revision 9, -    revision 7, a    42
+ *   entry 41 commits               revision 9, -    revision 8, b    42
+ *   entry 42 commits               revision 9, -    revision 9, -    0
+ *
+ * Transactions use the newest rows, so the delete finds b without waiting for entry 41. Reads and
+ * watches use the committed ones, because a failover may discard the others. The first column
+ * comes from `logged` and `uncommitted`, until the commit point reaches their entry. The second
+ * comes from `committedStates` and the store.
+ */
 
 interface Uncommitted {
   readonly value: Uint8Array | null;
@@ -105,6 +128,23 @@ export class SpaceRows {
     this.uncommitted.clear();
     this.logged.clear();
     this.committedStates.clear();
+  }
+
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    for (const state of this.committedStates.values()) verifyState(state);
+    for (const [prefix, { state, sequence }] of this.logged) {
+      verifyState(state);
+      const committed = this.committedStates.get(prefix) ?? NO_STATE;
+      if (sequence <= this.commitPoint()) {
+        const isSame = COMPARED.every((field) => state[field] === committed[field]);
+        assert(isSame, 'a commit leads to the state that was logged');
+      } else {
+        // A restore begins an unused namespace again.
+        const isAhead = RISING.every((field) => state[field] >= committed[field]);
+        assert(isAhead || isUnused(committed), 'the logged state is not behind the committed one');
+      }
+    }
   }
 
   /** Entry that changes the row and is not committed; 0 if there is none. */
@@ -248,6 +288,16 @@ export class SpaceRows {
   private read(space: Space, name: string, isCommitted: boolean): Uint8Array | null {
     return isCommitted ? this.committed(space, name) : this.newest(space, name);
   }
+}
+
+const RISING = ['revision', 'compacted', 'trimmed', 'parts', 'trimmedParts'] as const;
+const COMPARED = [...RISING, 'kept', 'block', 'blockBytes', 'historyBytes', 'deleted'] as const;
+
+function verifyState(state: SpaceState): void {
+  const { revision, compacted, trimmed, block, parts, trimmedParts } = state;
+  assert(trimmed <= Math.max(compacted, FIRST_REVISION), 'only compacted history is removed');
+  assert(block <= revision, 'the newest block has a transaction');
+  assert(trimmedParts <= parts, 'only parts that exist are removed');
 }
 
 /** Returns the state after a write to the namespace. */

@@ -26,8 +26,8 @@ const NO_BYTES = new Uint8Array(0);
 const REFUSAL = { isRefused: true, end: '', records: [], matches: NO_BYTES, total: 0, damaged: [] };
 
 /**
- * Answers the requests of `backfill.ts` and `integrity/repair.ts`. Every in-sync replica can, in any
- * epoch, because committed records are the same on all of them. A donor keeps no state (M1).
+ * Answers the requests of `backfill.ts` and `integrity/repair.ts`. Every in-sync replica can, in
+ * any epoch, because committed records are the same on all of them. A donor keeps no state (M1).
  */
 export class Donor {
   private reads = 0;

@@ -355,6 +355,8 @@ export class StorageServer implements Environment {
     assert(this.peers.inbox.length === 0, 'a step delivers the messages to its own server');
     this.replicas.verify();
     this.causal.verify();
+    this.integrity.repair.verify();
+    for (const { serving } of this.replicas.primaries) serving.ordered.rows.verify();
   }
 
   /** True if this server would answer a read of the bucket now. For checkers. */
