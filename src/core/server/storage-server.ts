@@ -32,7 +32,7 @@ import { type ServedPrimary, Serving } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
 import { CacheBudget } from '../common/cache-budget.js';
 import { OperationRouter } from './operation-router.js';
-import type { Damage } from '../protocol/integrity.js';
+import type { OnCompleted } from '../protocol/integrity.js';
 import { Quotas } from './quotas.js';
 import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import { Replicas } from './replicas.js';
@@ -116,7 +116,7 @@ export class StorageServer implements Environment {
   private readonly early = new EarlyMessages(this);
   private readonly sleeps = new SleepDetector();
   readonly ticks: TickSchedule;
-  private readonly awaited = new Map<number, (completion: Completion, damage: Damage) => void>();
+  private readonly awaited = new Map<number, OnCompleted>();
   /** Tokens rise, so work with a higher one has begun later. */
   private lastToken = 0;
   /** Time when commit points were last sent. */
@@ -253,7 +253,7 @@ export class StorageServer implements Environment {
     this.leave();
   }
 
-  expect(done: (completion: Completion, damage: Damage) => void): number {
+  expect(done: OnCompleted): number {
     this.awaited.set(++this.lastToken, done);
     return this.lastToken;
   }
@@ -390,6 +390,10 @@ export class StorageServer implements Environment {
     return this.replicas.running;
   }
 
+  primaryOf(log: LogId): ServedPrimary | null | undefined {
+    return this.replicas.primaryOf(log);
+  }
+
   private enter(now: number, outbox: Outbox): void {
     this.now = now;
     this.outbox = outbox;
@@ -494,10 +498,6 @@ export class StorageServer implements Environment {
         this.peers.onView(from, message);
         break;
     }
-  }
-
-  primaryOf(log: LogId): ServedPrimary | null | undefined {
-    return this.replicas.primaryOf(log);
   }
 
   /** Unique across incarnations. A restart forgets earlier offers. */
