@@ -62,8 +62,8 @@ export function failureOf(error: unknown): Failure {
     error as Partial<SomeError>;
   if (code !== undefined && path !== undefined) return fileFailure(code, path);
   if (code === 'ENOSPC') {
-    const hint = 'free up disk space';
-    return { code: 'DISK_FULL', message, hint, exitCode: Exit.Refused, retryable: false };
+    const advice = 'free up disk space';
+    return { code: 'DISK_FULL', message, hint: advice, exitCode: Exit.Refused, retryable: false };
   }
   const ours = typeof code === 'string' && syscall === undefined && !code.startsWith('ERR_');
   return {

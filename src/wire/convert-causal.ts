@@ -10,7 +10,7 @@ import type {
   KeyStamp,
   Starts,
 } from '../core/protocol/causal-messages.js';
-import { type CausalRecord, soundClock } from '../core/protocol/causal-record.js';
+import { type CausalRecord, isLost, soundClock } from '../core/protocol/causal-record.js';
 import { type Context } from '../core/common/session-context.js';
 import type { Vector } from '../core/common/version-vector.js';
 import { asBuffer, fromBinary, toBinary } from './binary.js';
@@ -36,15 +36,15 @@ export function contextFromWire({ clock, epoch, seen, ended, proof }: kv.Context
 }
 
 function recordToWire({ value, ...record }: CausalRecord): wire.CausalRecord {
-  const { key, past, ...stamp } = record;
+  const { key, past, loss, ...stamp } = record;
   const said = value === null ? {} : { value: asBuffer(value) };
-  return { key: fromBinary(key), past: vectorToWire(past), ...stamp, ...said };
+  return { key: fromBinary(key), past: vectorToWire(past), loss, ...stamp, ...said };
 }
 
 function recordFromWire(record: wire.CausalRecord): CausalRecord {
-  const { value = null, clock, ...rest } = record;
+  const { value = null, clock, loss = { clock: 0, fingerprint: 0 }, ...rest } = record;
   const [key, past] = [toBinary(record.key), vectorFromWire(record.past)];
-  return { ...rest, key, value, clock: soundClock(clock), past };
+  return { ...rest, key, value, clock: soundClock(clock), past, ...(isLost(rest) && { loss }) };
 }
 
 export function pushToWire(message: CausalPush): wire.CausalPush {

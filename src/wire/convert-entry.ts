@@ -3,6 +3,7 @@ import { Entry, EntryKind, type TransactionBody } from '../core/protocol/entry.j
 import { EntryRun } from '../core/protocol/entry-run.js';
 import type { Sequence } from '../core/common/ids.js';
 import type { ReplicaMeta } from '../core/protocol/messages.js';
+import { withOptional } from '../core/protocol/request-results.js';
 import { asBuffer, decoded, fromBinary, required, toBinary, WireError } from './binary.js';
 import * as wire from './gen/kvs/v1/peer.js';
 
@@ -10,15 +11,9 @@ const KINDS = new Set<number>(Object.values(EntryKind));
 
 export function entryToWire(entry: Entry): wire.Entry {
   return {
+    ...entry,
     kind: entry.kind as number,
-    sequence: entry.sequence,
-    ballot: entry.ballot,
-    version: entry.version,
-    previous: entry.previous,
-    atMs: entry.atMs,
     client: fromBinary(entry.client),
-    clientSequence: entry.clientSequence,
-    resolvedBelow: entry.resolvedBelow,
     key: fromBinary(entry.key),
     value: asBuffer(entry.value),
     transaction: entry.transaction === null ? undefined : bodyToWire(entry.transaction),
@@ -67,6 +62,10 @@ export function entryFromWire(entry: wire.Entry): Entry {
   const draft = Entry.draft(kind, entry.sequence, entry.ballot);
   draft.version = entry.version;
   draft.previous = entry.previous;
+  draft.revision = entry.revision;
+  draft.deleted = entry.deleted;
+  draft.intent = entry.intent;
+  draft.digested = entry.digested;
   draft.atMs = entry.atMs;
   draft.client = toBinary(entry.client);
   draft.clientSequence = entry.clientSequence;
@@ -138,6 +137,8 @@ export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {
       results: results.map(([clientSequence, result]) => ({
         clientSequence,
         fingerprint: 0,
+        deleted: 0,
+        sum: 0,
         ...result,
       })),
     })),
@@ -160,8 +161,8 @@ export function metaFromWire(meta: wire.ReplicaMeta): ReplicaMeta {
       client: toBinary(client),
       floor,
       atMs,
-      results: results.map(({ clientSequence, fingerprint, ...result }) => {
-        return [clientSequence, fingerprint === 0 ? result : { ...result, fingerprint }] as const;
+      results: results.map(({ clientSequence, fingerprint, deleted, sum, ...result }) => {
+        return [clientSequence, withOptional(result, fingerprint, deleted, sum)] as const;
       }),
     })),
     intents: meta.intents.map(entryFromWire),

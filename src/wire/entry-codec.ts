@@ -55,6 +55,10 @@ function writeEntry(out: ProtobufWriter, entry: Entry): void {
   if (entry.transaction !== null) writeTransaction(out, TRANSACTION, entry.transaction);
   out.number(96, entry.previous);
   if (entry.replaced.length > 0) writeReplaced(out, entry);
+  out.number(112, entry.revision);
+  out.number(120, entry.deleted);
+  out.farNumber(16, entry.intent);
+  out.farNumber(17, entry.digested);
   out.end(start, guess);
 }
 
@@ -149,7 +153,7 @@ const CLIENT = 50;
  * its length, which takes 1 to 4 bytes.
  */
 const PLAIN = new Uint32Array(128);
-for (const tag of [32, 40, 56, 64, 96]) PLAIN[tag] = 8;
+for (const tag of [32, 40, 56, 64, 96, 112, 120]) PLAIN[tag] = 8;
 PLAIN[CLIENT] = 1 + RANGES.Entry.client.most;
 PLAIN[74] = 2 + RANGES.Entry.key.most;
 PLAIN[82] = 4 + RANGES.Entry.value.most;
@@ -161,16 +165,8 @@ function isWrite(kind: number): boolean {
 
 function readEntry(input: ProtobufReader): Entry {
   const { at: start, end } = input;
+  const entry = Entry.draft(EntryKind.Set, 0, 0);
   let kind = 0;
-  let sequence = 0;
-  let ballot = 0;
-  let version = 0;
-  let previous = 0;
-  let atMs = 0;
-  let client = '';
-  let clientSequence = 0;
-  let resolvedBelow = 0;
-  let key = '';
   let value: Uint8Array = EMPTY_VALUE;
   let transaction: TransactionBody | null = null;
   let isPlain = true;
@@ -180,28 +176,28 @@ function readEntry(input: ProtobufReader): Entry {
         kind = input.varint();
         break;
       case 16:
-        sequence = input.varint();
+        entry.sequence = input.varint();
         break;
       case 24:
-        ballot = input.varint();
+        entry.ballot = input.varint();
         break;
       case 32:
-        version = input.varint();
+        entry.version = input.varint();
         break;
       case 40:
-        atMs = input.varint();
+        entry.atMs = input.varint();
         break;
       case 50:
-        client = input.client();
+        entry.client = input.client();
         break;
       case 56:
-        clientSequence = input.varint();
+        entry.clientSequence = input.varint();
         break;
       case 64:
-        resolvedBelow = input.varint();
+        entry.resolvedBelow = input.varint();
         break;
       case 74:
-        key = input.binary();
+        entry.key = input.binary();
         break;
       case 82:
         value = input.bytes();
@@ -220,7 +216,16 @@ function readEntry(input: ProtobufReader): Entry {
         break;
       }
       case 96:
-        previous = input.varint();
+        entry.previous = input.varint();
+        break;
+      case 112:
+        entry.revision = input.varint();
+        break;
+      case 120:
+        entry.deleted = input.varint();
+        break;
+      case 128:
+        entry.intent = input.varint();
         break;
       default:
         isPlain = false;
@@ -230,14 +235,7 @@ function readEntry(input: ProtobufReader): Entry {
     input.at = end;
     return entryFromWire(decoded(wire.Entry, input.buffer.subarray(start, end)));
   }
-  const entry = Entry.draft(kind as EntryKind, sequence, ballot);
-  entry.version = version;
-  entry.previous = previous;
-  entry.atMs = atMs;
-  entry.client = client;
-  entry.clientSequence = clientSequence;
-  entry.resolvedBelow = resolvedBelow;
-  entry.key = key;
+  entry.kind = kind as EntryKind;
   entry.value = kind === EntryKind.Set || kind === EntryKind.Add ? value : null;
   entry.transaction = transaction;
   return entry;

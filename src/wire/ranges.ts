@@ -535,6 +535,10 @@ const PEERS = {
     value: ROW,
     previous: NUMBER,
     replaced: many(Math.max(LIMITS.setrWrites, LIMITS.clearedKeys)),
+    revision: NUMBER,
+    deleted: NUMBER,
+    intent: NUMBER,
+    digested: BUCKET,
   },
   EntryWrite: { key: ROW_NAME, value: ROW },
   TransactionBody: {
@@ -584,6 +588,9 @@ const PEERS = {
     participants: whole(0, LIMITS.setrWrites),
     bucket: BUCKET,
     fingerprint: SMALL,
+    revision: NUMBER,
+    deleted: NUMBER,
+    sum: SIGNED,
   },
   ReplicaMeta: {
     sequence: NUMBER,
@@ -656,6 +663,7 @@ const PEERS = {
     epoch: EPOCH,
     ended: CLOCK,
   },
+  Loss: { clock: CLOCK, fingerprint: SMALL },
   Starts: { sender: SMALL, receiver: SMALL },
   CausalPush: { bucket: BUCKET, since: NUMBER, upTo: NUMBER, records: RECORDS },
   CausalAck: {

@@ -2,6 +2,7 @@
 export const WRITE_RESULT = {
   version: 1,
   previous: 0,
+  revision: 0,
   found: false,
   committed: true,
   participants: 0,

@@ -66,7 +66,11 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
     fc.constant([]),
     some(fc.record({ key: binary, value: bytes, version: whole })),
   );
-  const content = [binary, value, carried, replaced] as const;
+  const details = fc.record(
+    { revision: whole, deleted: whole, intent: whole, digested: small },
+    { requiredKeys: [] },
+  );
+  const content = [binary, value, carried, replaced, details] as const;
   return fc
     .tuple(whole, whole, whole, whole, whole, client, whole, whole, ...content)
     .map(([sequence, ballot, version, previous, atMs, id, number, resolvedBelow, ...rest]) =>
@@ -84,6 +88,7 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
         value: rest[1],
         transaction: rest[2],
         replaced: rest[3],
+        ...rest[4],
       }),
     );
 });
@@ -92,13 +97,26 @@ const result = fc.record(
   {
     version: whole,
     previous: whole,
+    revision: whole,
+    deleted: fc.integer({ min: 1 }),
+    sum: fc.maxSafeInteger().filter((sum) => sum !== 0),
     found: fc.boolean(),
     committed: fc.boolean(),
     participants: few,
     bucket: small,
     fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
   },
-  { requiredKeys: ['version', 'previous', 'found', 'committed', 'participants', 'bucket'] },
+  {
+    requiredKeys: [
+      'version',
+      'previous',
+      'revision',
+      'found',
+      'committed',
+      'participants',
+      'bucket',
+    ],
+  },
 );
 
 const meta = fc.record({
@@ -246,18 +264,25 @@ export const delta: fc.Arbitrary<ViewDelta> = fc.record({
 const vector = some(fc.tuple(server, whole)).map(
   (list): ReadonlyMap<number, number> => new Map(list),
 );
-const causalRecord = fc.record({
-  key: binary,
-  value: fc.option(bytes),
-  clock,
-  origin: server,
-  writer: server,
-  number: whole,
-  past: vector,
-  epoch,
-  expires: clock,
-  ended: epoch,
-});
+const causalRecord = fc
+  .record({
+    key: binary,
+    value: fc.option(bytes),
+    clock,
+    origin: server,
+    writer: server,
+    number: whole,
+    past: vector,
+    epoch,
+    expires: clock,
+    ended: epoch,
+    loss: fc.option(fc.record({ clock, fingerprint: fc.nat() }), { freq: 2 }),
+  })
+  .map(({ loss, ...one }) =>
+    loss === null
+      ? { ...one, number: one.number || 1 }
+      : { ...one, number: 0, expires: 0, ended: 0, loss },
+  );
 const stamp = fc.record({ key: binary, clock, origin: server, writer: server, number: whole });
 const gone = stamp.map((each) => ({ ...each, origin: 0 }));
 const proof = fc.record({ server, epoch, tag: whole });

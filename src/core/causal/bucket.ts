@@ -156,7 +156,7 @@ export class CausalBucket {
   /** Returns the lost record for a key whose record is damaged. */
   lost(key: Key, store: StateStore): CausalRecord {
     const fingerprint = store.fingerprint(causalStore(this.id), key);
-    return lostRecord(key, this.self, { known: this.stored(), clock: this.clock, fingerprint });
+    return lostRecord(key, this.self, this.stored(), { clock: this.clock, fingerprint });
   }
 
   /** True if the key has a record, durable or not. */
@@ -388,7 +388,7 @@ export function latest(clock: number, change: CausalChange): number {
 
 /** Returns the clock of a record, or the latest one that a lost record may stand for. */
 function latestOf(record: CausalRecord): number {
-  return isLost(record) ? record.expires : record.clock;
+  return record.loss?.clock ?? record.clock;
 }
 
 /** Limits of one message. The last record may exceed them. */

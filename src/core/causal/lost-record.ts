@@ -4,30 +4,20 @@ import {
   type CausalRecord,
   fromStored,
   isLost,
+  type Loss,
   replaces,
   toStored,
 } from '../protocol/causal-record.js';
 
-/** What is known about a damaged record. */
-interface Loss {
-  /** Version vector of its holder. No write to the key in this vector was later. */
-  readonly known: Vector;
-  /** Its clock was not later than this one. */
-  readonly clock: number;
-  /** See `StateStore.fingerprint`. */
-  readonly fingerprint: number;
-}
-
 /**
- * Returns the record that stands for a damaged one (D5, D7). Its fields `past`, `expires` and
- * `ended` have the `Loss`. An intact write takes its place only with a proof that it is not
- * earlier: the fingerprint, a later clock, or a holder for which `hasSeenLoss` is true. Until then
- * the latest intact write is hidden in its value, because that write may be the later one.
+ * Returns the record that stands for a damaged one (D5, D7). `past` is the version vector of its
+ * holder: no write to the key in this vector was later. An intact write takes its place only with a
+ * proof that it is not earlier: the fingerprint, a later clock, or a holder for which `hasSeenLoss`
+ * is true. Until then the latest intact write is hidden in its value, as it may be the later one.
  */
-export function lostRecord(key: Key, writer: Ordinal, loss: Loss): CausalRecord {
+export function lostRecord(key: Key, writer: Ordinal, past: Vector, loss: Loss): CausalRecord {
   const order = { clock: 0, origin: 0, writer, number: 0 };
-  const { known: past, clock: expires, fingerprint: ended } = loss;
-  return { key, value: null, ...order, past, epoch: 0, expires, ended };
+  return { key, value: null, ...order, past, epoch: 0, expires: 0, ended: 0, loss };
 }
 
 /** Returns the record itself, or the write that a lost record hides. */
@@ -62,15 +52,17 @@ export function mergedWithLoss(
   const intact = [intactOf(held), isLost(record) ? null : record].filter((one) => one !== null);
   if (intact.length === 0) return lost;
   const latest = intact.reduce((left, right) => (replaces(right, left) ? right : left));
-  const isFound = lost.ended !== 0 && intact.some((one) => fingerprintOf(one) === lost.ended);
-  if (isFound || latest.clock > lost.expires) return latest;
+  const { clock, fingerprint } = lost.loss!;
+  const isFound = fingerprint !== 0 && intact.some((one) => fingerprintOf(one) === fingerprint);
+  if (isFound || latest.clock > clock) return latest;
   return { ...lost, value: toStored(latest).value };
 }
 
 /** A fingerprint stays only if its record is the later one of the two that are damaged. */
 function bothLosses(left: CausalRecord, right: CausalRecord): CausalRecord {
-  const isLeft = left.ended === right.ended || covers(left.past, right.past);
-  const ended = isLeft ? left.ended : covers(right.past, left.past) ? right.ended : 0;
-  const expires = Math.max(left.expires, right.expires);
-  return { ...left, past: joined(left.past, right.past), expires, ended };
+  const [one, other] = [left.loss!, right.loss!];
+  const isLeft = one.fingerprint === other.fingerprint || covers(left.past, right.past);
+  const later = isLeft ? one : covers(right.past, left.past) ? other : null;
+  const loss = { clock: Math.max(one.clock, other.clock), fingerprint: later?.fingerprint ?? 0 };
+  return { ...left, past: joined(left.past, right.past), loss };
 }

@@ -26,7 +26,7 @@ export function writtenBy(
     result.version = version;
     result.detail = detail;
     result.participants = participants.length;
-    result.count = entry.previous;
+    result.count = entry.deleted;
     if (operation.kind === OperationKind.Clear) {
       result.log = log.id;
       result.more = entry.key !== '';
@@ -57,16 +57,13 @@ export function recalled(
   bucket: BucketId,
   host: Environment,
 ): Draft<Result> {
-  const { committed, found, version, previous, participants } = known;
-  if (write === OperationKind.Add) {
-    const sum = toDecimal(found ? -previous : previous);
-    return Result.read(host, bucket, sum, version);
-  }
+  const { committed, found, version, previous, participants, deleted = 0, sum = 0 } = known;
+  if (write === OperationKind.Add) return Result.read(host, bucket, toDecimal(sum), version);
   const result = Result.from(host, bucket, committed ? Code.Ok : Code.Conflict);
   result.found = found;
   result.version = version;
-  if (write === OperationKind.SetR || write === OperationKind.Clear) result.count = previous;
-  else result.previous = previous;
+  result.count = deleted;
+  result.previous = previous;
   // The table does not have where the step ended, so the next one begins at the same key.
   result.more = write === OperationKind.Clear;
   result.participants = participants;

@@ -114,7 +114,8 @@ export class Clears {
     const outcome = { writes, commit: true, detail: '' };
     const body = { coordinatorBucket: bucket, participants: [bucket], ...outcome };
     const version = this.primary.state.version + 1;
-    const entry = this.serving.log(EntryKind.Commit, version, count, operation, last, null, body);
+    const details = { deleted: count };
+    const entry = this.serving.log(EntryKind.Commit, version, details, operation, last, null, body);
     this.serving.answerAtCommit(request, operation, entry);
     if (keys.length === 0) return;
     const { identity: user } = operation;

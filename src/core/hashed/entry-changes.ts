@@ -14,10 +14,8 @@ interface LoggedVersion extends KeyVersion {
 }
 
 /** Returns the sequence of the intent that has the writes which the entry commits; 0: none. */
-export function intentFor({ kind, transaction, previous }: Entry): Sequence {
-  if (kind !== EntryKind.Resolve || transaction?.commit !== true) return 0;
-  const sequence: number = previous;
-  return sequence;
+export function intentFor({ transaction, intent }: Entry): Sequence {
+  return transaction?.commit === true ? intent : 0;
 }
 
 /** Returns the records that a committed entry wrote or deleted. `intent`: see `intentFor`. */

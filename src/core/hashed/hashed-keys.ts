@@ -15,7 +15,7 @@ import {
   sizeOf,
   LOCK_LOST,
 } from '../common/operation.js';
-import { type Entry, EntryKind } from '../protocol/entry.js';
+import { type Entry, type EntryDetails, EntryKind } from '../protocol/entry.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { bare, unstamped, isStamped } from '../records/stored-value.js';
 import type { Primary } from '../replication/primary.js';
@@ -165,7 +165,7 @@ export class HashedKeys {
     const kind = deletes ? EntryKind.Delete : EntryKind.Set;
     const { key, ttlMs } = operation;
     const value = deletes ? null : this.expiry.stamped(key, operation.value ?? EMPTY, ttlMs);
-    this.logWrite(request, operation, kind, value, previous);
+    this.logWrite(request, operation, kind, value, deletes ? { previous } : null);
   }
 
   /** Replaces `IfMissing` by the condition that it amounts to for the present record. */
@@ -208,7 +208,7 @@ export class HashedKeys {
     if (record === undefined) this.logWrite(request, operation, EntryKind.Delete, null);
     else {
       const value = this.expiry.livingFor(key, bare(record), ttlMs);
-      this.logWrite(request, operation, EntryKind.Set, value, record.version);
+      this.logWrite(request, operation, EntryKind.Set, value, { previous: record.version });
     }
   }
 
@@ -246,8 +246,8 @@ export class HashedKeys {
     const home = state.bucketOf(first);
     const plain = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
     const body = commit ? plain : { ...plain, detail: abort.detail, refusal: abort.code };
-    const count = commit ? this.records.deletedBy(asked) : 0;
-    const entry = serving.log(EntryKind.Commit, version, count, operation, first, null, body);
+    const details = commit ? { deleted: this.records.deletedBy(asked) } : null;
+    const entry = serving.log(EntryKind.Commit, version, details, operation, first, null, body);
     serving.answerAtCommit(request, operation, entry);
   }
 
@@ -267,7 +267,7 @@ export class HashedKeys {
     operation: Operation,
     kind: EntryKind,
     value: Uint8Array | null,
-    previous: Version = 0,
+    details: EntryDetails | null = null,
   ): void {
     const { primary } = this;
     const { participant } = this.serving;
@@ -275,7 +275,7 @@ export class HashedKeys {
     assert(primary.writable, 'a write is logged only with enough replicas, in an open log');
     assert(participant.locks.holder(operation.key) === undefined, 'a locked key is not written');
     const version = primary.state.version + 1;
-    const entry = this.serving.log(kind, version, previous, operation, operation.key, value, null);
+    const entry = this.serving.log(kind, version, details, operation, operation.key, value, null);
     this.serving.answerAtCommit(request, operation, entry);
   }
 

@@ -120,7 +120,7 @@ export class HashedRecords {
 
   private endNow({ key, version: previous }: StoredRecord): void {
     const version = this.primary.state.version + 1;
-    this.serving.log(EntryKind.Delete, version, previous, NO_REQUEST, key, null, null);
+    this.serving.log(EntryKind.Delete, version, { previous }, NO_REQUEST, key, null, null);
   }
 
   /**

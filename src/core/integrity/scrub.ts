@@ -137,11 +137,10 @@ export class Scrub {
     this.intervals = this.intervalsAfter(group);
     const { ballot, serving } = primary;
     const { version } = primary.state;
-    // The field for the replaced version has a bucket of the group.
-    const named: number = bucket;
-    const { sequence } = serving.log(EntryKind.Digest, version, named, NO_REQUEST, '', null, null);
+    const details = { digested: bucket };
+    const entry = serving.log(EntryKind.Digest, version, details, NO_REQUEST, '', null, null);
     for (const one of group)
-      this.rounds.set(one, { sequence, ballot, own: null, others: new Map() });
+      this.rounds.set(one, { sequence: entry.sequence, ballot, own: null, others: new Map() });
   }
 
   /** Returns the buckets of a log that are checked together with this one. */
@@ -173,10 +172,9 @@ export class Scrub {
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
-  onEntry(state: DigestedLog, { sequence, previous }: Entry): void {
+  onEntry(state: DigestedLog, { sequence, digested: bucket }: Entry): void {
     const { host } = this;
     if (sequence <= state.blurredUpTo || state.isPartial || this.running >= MOST_RUNNING) return;
-    const bucket: number = previous;
     const group = this.groupOf(bucket, state);
     this.digest(group, (digests) => {
       for (const [at, digest] of digests.entries()) this.onDigested(group[at]!, sequence, digest);

@@ -121,7 +121,7 @@ export class OrderedAccess implements OrderedLog {
     const [first] = rows;
     const isSingle = rows.length === 1 && isTransaction(first!);
     const entry = isSingle
-      ? this.serving.log(EntryKind.Set, version, revision, asked, first!.key, first!.value, null)
+      ? this.serving.log(EntryKind.Set, version, { revision }, asked, first!.key, first!.value, null)
       : this.commit(version, revision, asked, key, rows);
     if (operation !== null && operation.client !== '') this.serving.pending.add(entry);
     return entry;
@@ -137,7 +137,7 @@ export class OrderedAccess implements OrderedLog {
     const home = this.primary.state.bucketOf(key);
     const commit = writes.length > 0;
     const body = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
-    return this.serving.log(EntryKind.Commit, version, revision, asked, key, null, body);
+    return this.serving.log(EntryKind.Commit, version, { revision }, asked, key, null, body);
   }
 
   awaits(sequence: Sequence, request: number, operation: Operation, next: Waiting['result']): void {

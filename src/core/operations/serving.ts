@@ -12,7 +12,7 @@ import { isForOrdered, OrderedSpaces, spaceOf } from '../ordered/ordered-spaces.
 import {
   checkSize,
   Entry,
-  EntryKind,
+  type EntryDetails, EntryKind,
   NO_REQUEST,
   type TransactionBody,
 } from '../protocol/entry.js';
@@ -102,7 +102,7 @@ export class Serving {
   log(
     kind: EntryKind,
     version: Version,
-    previous: Version,
+    details: EntryDetails | null,
     request: { client: ClientId; clientSequence: number; resolvedBelow: number },
     key: Key,
     value: Uint8Array | null,
@@ -112,7 +112,7 @@ export class Serving {
     const { client, clientSequence, resolvedBelow } = request;
     const entry = Entry.draft(kind, state.last + 1, ballot);
     entry.version = version;
-    entry.previous = previous;
+    if (details !== null) Object.assign(entry, details);
     entry.atMs = this.primary.clockMs;
     entry.client = client;
     entry.clientSequence = clientSequence;
@@ -132,7 +132,7 @@ export class Serving {
 
   /** Logs an entry that changes no record. */
   note(kind: EntryKind, version: Version = this.primary.state.version, request = NO_REQUEST): void {
-    this.log(kind, version, 0, request, '', null, null);
+    this.log(kind, version, null, request, '', null, null);
   }
 
   answerAtCommit(request: number, operation: Operation, entry: Entry): void {

@@ -118,7 +118,7 @@ export class KeyOperations {
   recalled(
     operation: Operation,
     space: Space,
-    { previous: revision, committed: hasChanged }: DedupResult,
+    { revision, committed: hasChanged }: DedupResult,
   ): Result {
     // What the write replaced is unknown if the history does not go back that far.
     const key = keyWithin(space.prefix, operation.key);

@@ -351,7 +351,7 @@ export class OrderedSpaces implements SpaceWriter {
       this.transactions.answerAgain(request, operation, space, ordered, known);
       return;
     }
-    const { previous: revision, committed } = known;
+    const { revision, committed } = known;
     const refusal = committed ? null : this.refusalOf(space, ordered, revision);
     const leases = ordered.type === 'grant' ? [{ lease: ordered.lease, ttlMs: ordered.ttlMs }] : [];
     const result = refusal ?? this.resultOf(space, answerAt(revision, { leases }));

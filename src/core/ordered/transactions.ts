@@ -153,7 +153,7 @@ export class OrderedTransactions {
     operation: Operation,
     space: Space,
     transaction: TransactRequest,
-    { previous: revision, committed: hasChanged }: DedupResult,
+    { revision, committed: hasChanged }: DedupResult,
   ): void {
     if (!this.log.passes(Gate.Lease, request, operation)) return;
     const { host, log, reads } = this;

@@ -38,6 +38,16 @@ export interface CausalRecord extends Stamp {
   readonly expires: number;
   /** `Context.ended` of its session. */
   readonly ended: number;
+  /** Set if the record stands for a damaged one: see `lostRecord`. */
+  readonly loss?: Loss;
+}
+
+/** What is known about a damaged record. */
+export interface Loss {
+  /** Its clock was not later than this one. */
+  readonly clock: number;
+  /** See `StateStore.fingerprint`. */
+  readonly fingerprint: number;
 }
 
 type LiveRecord = CausalRecord & { readonly value: Uint8Array };
@@ -119,10 +129,11 @@ const SEEN_BYTES = 12;
 /**
  * Encodes a record for the state store. Layout of the value: deleted (1 byte), clock (8),
  * writer (4), number (8), expires (8), epoch (8), servers in `past` (2), origin (4), ended (8), for
- * each server its ordinal (4) and number (8), then the value.
+ * each server its ordinal (4) and number (8), then the value. A lost record has the clock and the
+ * fingerprint of its `Loss` instead of expires and ended.
  */
 export function toStored(record: CausalRecord): StoredRecord {
-  const { key, value, clock, writer, number, past, epoch, expires, origin, ended } = record;
+  const { key, value, clock, writer, number, past, epoch, expires, origin, ended, loss } = record;
   const start = HEADER_BYTES + past.size * SEEN_BYTES;
   const bytes = new Uint8Array(start + (value?.length ?? 0));
   const view = new DataView(bytes.buffer);
@@ -130,11 +141,11 @@ export function toStored(record: CausalRecord): StoredRecord {
   view.setFloat64(1, clock);
   view.setUint32(9, writer);
   view.setFloat64(13, number);
-  view.setFloat64(21, expires);
+  view.setFloat64(21, loss?.clock ?? expires);
   view.setFloat64(29, epoch);
   view.setUint16(37, past.size);
   view.setUint32(39, origin);
-  view.setFloat64(43, ended);
+  view.setFloat64(43, loss?.fingerprint ?? ended);
   let at = HEADER_BYTES;
   for (const [server, seen] of past) {
     view.setUint32(at, server);
@@ -157,7 +168,7 @@ export function fromStored({ key, value: bytes }: StoredRecord): CausalRecord {
   for (let at = HEADER_BYTES; at < start; at += SEEN_BYTES) {
     past.set(view.getUint32(at), view.getFloat64(at + 4));
   }
-  return {
+  const record = {
     key,
     value: view.getUint8(0) !== 0 ? null : bytes.subarray(start),
     clock: soundClock(view.getFloat64(1)),
@@ -169,6 +180,9 @@ export function fromStored({ key, value: bytes }: StoredRecord): CausalRecord {
     past,
     ended: view.getFloat64(43),
   };
+  if (!isLost(record)) return record;
+  const loss = { clock: view.getFloat64(21), fingerprint: view.getFloat64(43) };
+  return { ...record, expires: 0, ended: 0, loss };
 }
 
 /** Approximate size of a record on the wire. */

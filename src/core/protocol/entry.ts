@@ -2,6 +2,7 @@ import type { Code } from '../common/codes.js';
 import type { Ballot, BucketId, ClientId, Key, Sequence, Version } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { NO_RECORDS, sizeOf, type StoredRecord, type Draft } from '../common/operation.js';
+import type { Revision } from '../common/ordered.js';
 
 /** The numbers are those of `EntryKind` on the wire and on the disk. */
 export const EntryKind = {
@@ -73,11 +74,17 @@ export class Entry {
   readonly version: Version;
   /**
    * For a delete, and the set of an expire, the version that it replaces; 0 for an absent key.
-   * For other sets, it is found when the entry is applied: see `ReplicaState.previousOf`. For a
-   * resolve, the sequence of the intent, which has the writes. For an intent or commit of hashed
-   * keys, the number of existing keys that it deletes.
+   * For other sets, it is found when the entry is applied: see `ReplicaState.previousOf`.
    */
   readonly previous: Version;
+  /** Revision of the ordered namespace, with which a retry finds its answer. */
+  readonly revision: Revision;
+  /** Number of existing hashed keys that an intent or commit deletes. */
+  readonly deleted: number;
+  /** For a resolve, the sequence of the intent, which has the writes. */
+  readonly intent: Sequence;
+  /** For a digest, a bucket of the group that is checked. */
+  readonly digested: BucketId;
   /** Clock of the log (`LogClock`), by which leases and retries age. */
   readonly atMs: number;
   readonly client: ClientId;
@@ -95,6 +102,10 @@ export class Entry {
     this.ballot = ballot;
     this.version = 0;
     this.previous = 0;
+    this.revision = 0;
+    this.deleted = 0;
+    this.intent = 0;
+    this.digested = 0;
     this.atMs = 0;
     this.client = '';
     this.clientSequence = 0;
@@ -116,9 +127,14 @@ export class Entry {
   }
 }
 
+/** Fields that only some kinds of entries have. */
+export type EntryDetails = Partial<
+  Pick<Entry, 'previous' | 'revision' | 'deleted' | 'intent' | 'digested'>
+>;
+
 /** True for the entry of a delete or expire of a hashed key that existed. */
-export function hasFound({ kind, previous }: Entry): boolean {
-  return previous > 0 && (kind === EntryKind.Delete || kind === EntryKind.Set);
+export function hasFound({ previous }: Entry): boolean {
+  return previous > 0;
 }
 
 /** Approximate size of an entry in a message: the bytes of its values and keys. */
@@ -157,7 +173,7 @@ export function withoutWrites(entry: Entry): Entry {
   const { transaction } = entry;
   const draft = Entry.draft(entry.kind, entry.sequence, entry.ballot);
   draft.version = entry.version;
-  draft.previous = entry.previous;
+  draft.deleted = entry.deleted;
   draft.atMs = entry.atMs;
   draft.client = entry.client;
   draft.clientSequence = entry.clientSequence;

@@ -158,9 +158,11 @@ export interface LearnState {
 
 export interface DedupResult {
   readonly version: Version;
-  /** Version that was replaced. For an add: the sum without its sign. See also `Entry`. */
+  /** Version that was replaced. */
   readonly previous: Version;
-  /** True when a delete or expire found its key, or the sum of an add is negative. */
+  /** See `Entry`. */
+  readonly revision: number;
+  /** True when a delete or expire found its key. */
   readonly found: boolean;
   /** False for an aborted transaction. */
   readonly committed: boolean;
@@ -169,6 +171,10 @@ export interface DedupResult {
   readonly bucket: BucketId;
   /** Set for a two-phase commit: see `fingerprintOf`. */
   readonly fingerprint?: number;
+  /** See `Entry`. */
+  readonly deleted?: number;
+  /** The answer to an add. */
+  readonly sum?: number;
 }
 
 /** One client's row of the deduplication table, as it is stored and sent. */

@@ -1,5 +1,6 @@
 import type { BucketId, ClientId } from '../common/ids.js';
 import type { DedupResult, DedupRow } from './messages.js';
+import type { Draft } from '../common/operation.js';
 import { OrderedByNumber } from '../common/ordered-by-number.js';
 import { ownerOf, Shares } from '../common/shares.js';
 
@@ -52,6 +53,19 @@ export const SOON_AFTER_LOSS =
  * loss gives it a row, so the time of the loss reaches every copy and successor of the log.
  */
 export const LOST_REQUESTS = { client: 'results are lost', clientSequence: 1, resolvedBelow: 1 };
+
+/** Adds the optional fields that are not 0, so that most results take no memory for them. */
+export function withOptional(
+  result: Draft<DedupResult>,
+  fingerprint: number,
+  deleted: number,
+  sum: number,
+): DedupResult {
+  if (fingerprint !== 0) result.fingerprint = fingerprint;
+  if (deleted !== 0) result.deleted = deleted;
+  if (sum !== 0) result.sum = sum;
+  return result;
+}
 
 interface ClientRow {
   floor: number;
@@ -275,7 +289,9 @@ export function inheritedRows(
   return Array.from(clients.values(), (row) => {
     const results = row.results.filter(([number]) => number >= row.floor);
     // Of the results of one transaction, the first stays. Only the coordinator's has the count.
-    results.sort(([one, own], [other, its]) => one - other || its.previous - own.previous);
+    results.sort(
+      ([one, own], [other, its]) => one - other || (its.deleted ?? 0) - (own.deleted ?? 0),
+    );
     return { ...row, results };
   });
 }

@@ -1,5 +1,5 @@
 import { violated } from '../common/assert.js';
-import { RequestResults } from '../protocol/request-results.js';
+import { RequestResults, withOptional } from '../protocol/request-results.js';
 import {
   type Entry,
   EntryKind,
@@ -323,7 +323,7 @@ export class ReplicaState {
         const { key, value, version } = entry;
         if (isTransaction(entry)) {
           this.applyTransaction(entry, version, bucket, store);
-          this.replaced = entry.previous;
+          this.replaced = 0;
         } else {
           const before = this.put(store, bucket, { key, value: value ?? EMPTY, version });
           this.replaced = before < version && this.cursor === null ? before : 0;
@@ -380,9 +380,16 @@ export class ReplicaState {
     const record = { key, value: value ?? EMPTY, version };
     const sum = fromDecimal(bare(record)) ?? 0;
     this.put(store, bucket, record);
-    const kept = { version, previous: Math.abs(sum), found: sum < 0 };
-    const result = { ...kept, committed: true, participants: 0, bucket };
-    this.dedup.record(client, clientSequence, resolvedBelow, atMs, result);
+    const result = {
+      version,
+      previous: 0,
+      revision: 0,
+      found: false,
+      committed: true,
+      participants: 0,
+      bucket,
+    };
+    this.dedup.record(client, clientSequence, resolvedBelow, atMs, withOptional(result, 0, 0, sum));
   }
 
   /**
@@ -390,7 +397,6 @@ export class ReplicaState {
    * had been applied before, because the replaced version is then lost.
    */
   previousOf({ kind, previous }: Entry): Version {
-    if (kind === EntryKind.Resolve) return 0;
     return kind === EntryKind.Set ? this.replaced : previous;
   }
 
@@ -466,10 +472,11 @@ export class ReplicaState {
     participants: number,
     fingerprint = 0,
   ): void {
-    const { client, clientSequence, resolvedBelow, atMs, version } = entry;
+    const { client, clientSequence, resolvedBelow, atMs, version, revision } = entry;
     const previous = this.previousOf(entry);
-    const plain = { version, previous, found: hasFound(entry), committed, participants, bucket };
-    const result = fingerprint === 0 ? plain : { ...plain, fingerprint };
+    const found = hasFound(entry);
+    const plain = { version, previous, revision, found, committed, participants, bucket };
+    const result = withOptional(plain, fingerprint, entry.deleted, 0);
     this.dedup.record(client, clientSequence, resolvedBelow, atMs, result);
   }
 

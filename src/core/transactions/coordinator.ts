@@ -331,7 +331,7 @@ export class Coordinator {
     this.finished = [];
     const writes = finished.map((key) => ({ key, value: null }));
     const body = { coordinatorBucket: 0, participants: [], writes, commit: false, detail: '' };
-    this.serving.log(EntryKind.Forget, primary.state.version, 0, NO_REQUEST, '', null, body);
+    this.serving.log(EntryKind.Forget, primary.state.version, null, NO_REQUEST, '', null, body);
   }
 
   onCommitted(entry: Entry): void {
@@ -537,7 +537,7 @@ export class Coordinator {
     this.serving.log(
       kind,
       version,
-      commit ? transaction.deleted : 0,
+      commit ? { deleted: transaction.deleted } : null,
       id,
       transaction.key,
       null,

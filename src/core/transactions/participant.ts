@@ -221,9 +221,17 @@ export class Participant {
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
-    const begun: number = intent.sequence;
     const body = resolution(decided!.coordinatorBucket, decided!.commit);
-    this.serving.log(EntryKind.Resolve, decided!.version, begun, intent, '', null, body);
+    const details = { intent: intent.sequence };
+    this.serving.log(
+      EntryKind.Resolve,
+      decided!.version,
+      details,
+      intent,
+      '',
+      null,
+      body,
+    );
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */
@@ -408,7 +416,7 @@ export class Participant {
       detail: '',
       fingerprint: message.fingerprint,
     };
-    return this.serving.log(EntryKind.Intent, version, deleted, message, '', null, body);
+    return this.serving.log(EntryKind.Intent, version, { deleted }, message, '', null, body);
   }
 
   private voteYes(intent: Entry, batch: string): void {
@@ -419,7 +427,7 @@ export class Participant {
     const bucket = this.placeIn(intent);
     const yes = {
       version: intent.version,
-      deleted: intent.previous,
+      deleted: intent.deleted,
       writes: writesOf(intent).length,
       batch,
       fingerprint: intent.transaction?.fingerprint ?? 0,

@@ -1,7 +1,13 @@
 import type { Current } from '../common/condition.js';
 import type { ClientId, Key, Version } from '../common/ids.js';
 import type { ConditionalWrite, Operation } from '../common/operation.js';
-import type { Entry, EntryKind, EntryWrite, TransactionBody } from '../protocol/entry.js';
+import type {
+  Entry,
+  EntryDetails,
+  EntryKind,
+  EntryWrite,
+  TransactionBody,
+} from '../protocol/entry.js';
 import type { LogOperations } from '../replication/log-operations.js';
 
 /** The participant of a log, as its coordinator uses it. */
@@ -32,7 +38,7 @@ export interface ServedLog extends LogOperations {
   log(
     kind: EntryKind,
     version: Version,
-    previous: Version,
+    details: EntryDetails | null,
     request: { client: ClientId; clientSequence: number; resolvedBelow: number },
     key: Key,
     value: Uint8Array | null,

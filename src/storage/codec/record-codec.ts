@@ -4,6 +4,7 @@ import type { BucketId, LogId, Sequence } from '../../core/common/ids.js';
 import { EntryRun } from '../../core/protocol/entry-run.js';
 import type { ReplicaMeta, DedupResult, DedupRow } from '../../core/protocol/messages.js';
 import type { LogRecord, Unread } from '../../core/protocol/outbox.js';
+import { withOptional } from '../../core/protocol/request-results.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import { decodeReplicaMeta, encodeReplicaMeta } from '../../wire/convert-entry.js';
@@ -311,11 +312,15 @@ function writeDedupRow(out: ByteWriter, row: DedupRow): void {
     out.number(clientSequence);
     out.number(result.version);
     out.number(result.previous);
+    out.number(result.revision);
     out.boolean(result.found);
     out.boolean(result.committed);
     out.u32(result.participants);
     out.u32(result.bucket);
-    out.u32(result.fingerprint ?? 0);
+    const { fingerprint = 0, deleted = 0, sum = 0 } = result;
+    const hasOptional = fingerprint !== 0 || deleted !== 0 || sum !== 0;
+    out.boolean(hasOptional);
+    if (hasOptional) for (const number of [fingerprint, deleted, sum]) out.number(number);
   });
 }
 
@@ -330,8 +335,9 @@ function readDedupRow(input: ByteReader): DedupRow {
 
 function readResult(input: ByteReader): readonly [number, DedupResult] {
   const [clientSequence, version, previous] = [input.number(), input.number(), input.number()];
-  const [found, committed] = [input.boolean(), input.boolean()];
-  const [participants, bucket, fingerprint] = [input.u32(), input.u32(), input.u32()];
-  const result = { version, previous, found, committed, participants, bucket };
-  return [clientSequence, fingerprint === 0 ? result : { ...result, fingerprint }];
+  const [revision, found, committed] = [input.number(), input.boolean(), input.boolean()];
+  const [participants, bucket] = [input.u32(), input.u32()];
+  const result = { version, previous, revision, found, committed, participants, bucket };
+  if (!input.boolean()) return [clientSequence, result];
+  return [clientSequence, withOptional(result, input.number(), input.number(), input.number())];
 }

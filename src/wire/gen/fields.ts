@@ -1295,6 +1295,10 @@ export const FIELDS = {
     transaction: [11, 'TransactionBody'],
     previous: [12, 'uint64'],
     replaced: [13, 'Record', 'repeated'],
+    revision: [14, 'uint64'],
+    deleted: [15, 'uint64'],
+    intent: [16, 'uint64'],
+    digested: [17, 'uint32'],
   },
   EntryWrite: {
     key: [1, 'bytes'],
@@ -1395,6 +1399,9 @@ export const FIELDS = {
     found: [6, 'bool'],
     bucket: [7, 'uint32'],
     fingerprint: [8, 'uint32'],
+    revision: [9, 'uint64'],
+    deleted: [10, 'uint64'],
+    sum: [11, 'sint64'],
   },
   Origin: {
     log: [1, 'uint32'],
@@ -1544,6 +1551,11 @@ export const FIELDS = {
     epoch: [8, 'uint64'],
     origin: [60, 'uint32'],
     ended: [61, 'uint64'],
+    loss: [62, 'Loss'],
+  },
+  Loss: {
+    clock: [1, 'uint64'],
+    fingerprint: [2, 'uint32'],
   },
   Starts: {
     sender: [1, 'uint32'],

@@ -69,31 +69,51 @@ const result = fc.record(
   {
     version: count,
     previous: count,
+    revision: count,
+    deleted: fc.integer({ min: 1 }),
+    sum: fc.maxSafeInteger().filter((sum) => sum !== 0),
     found: fc.boolean(),
     committed: fc.boolean(),
     participants: fc.nat(256),
     bucket: fc.nat(2 ** 16 - 1),
     fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
   },
-  { requiredKeys: ['version', 'previous', 'found', 'committed', 'participants', 'bucket'] },
+  {
+    requiredKeys: [
+      'version',
+      'previous',
+      'revision',
+      'found',
+      'committed',
+      'participants',
+      'bucket',
+    ],
+  },
 );
 
 const vector = fc
   .uniqueArray(fc.tuple(small, count), { selector: ([server]) => server, maxLength: 3 })
   .map((list): ReadonlyMap<number, number> => new Map(list));
 const clock = fc.integer({ min: 0, max: 2 ** 52 - 1 });
-const causalRecord = fc.record({
-  key: binary,
-  value,
-  clock,
-  origin: small,
-  writer: small,
-  number: count,
-  past: vector,
-  epoch: count,
-  expires: count,
-  ended: count,
-});
+const causalRecord = fc
+  .record({
+    key: binary,
+    value,
+    clock,
+    origin: small,
+    writer: small,
+    number: count,
+    past: vector,
+    epoch: count,
+    expires: count,
+    ended: count,
+    loss: fc.option(fc.record({ clock, fingerprint: fc.nat() }), { freq: 2 }),
+  })
+  .map(({ loss, ...one }) =>
+    loss === null
+      ? { ...one, number: one.number || 1 }
+      : { ...one, number: 0, expires: 0, ended: 0, loss },
+  );
 const marks = fc.array(fc.tuple(fc.nat(), fc.integer({ min: 1 })), { maxLength: 3 });
 const causalChange = fc.record({
   records: fc.array(causalRecord, { maxLength: 3 }),

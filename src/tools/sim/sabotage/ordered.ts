@@ -264,8 +264,8 @@ export const ORDERED: readonly Sabotage[] = [
     install: () =>
       wrap(OrderedTransactions.prototype, 'answerAgain', (original, self, args) => {
         const [request, operation, space, transaction, known] = args;
-        const previous: Revision = self['spaces'].rows.stateOf(space, true).revision;
-        const again = { ...known, previous, committed: false };
+        const revision: Revision = self['spaces'].rows.stateOf(space, true).revision;
+        const again = { ...known, revision, committed: false };
         return original(request, operation, space, transaction, again);
       }),
   },

@@ -144,6 +144,14 @@ export interface Entry {
   previous: number;
   /** The records that the writes replace, in namespaces with `previous`. Only watches read them. */
   replaced: Record[];
+  /** Revision of the ordered namespace, with which a retry finds its answer. */
+  revision: number;
+  /** Number of existing hashed keys that an intent or a commit deletes. */
+  deleted: number;
+  /** For a resolve, the sequence of its intent. */
+  intent: number;
+  /** For a digest, a bucket of the group that is checked. */
+  digested: number;
 }
 
 export interface EntryWrite {
@@ -291,6 +299,11 @@ export interface DedupResult {
   bucket: number;
   /** Set for a two-phase commit: see `VoteRequest`. */
   fingerprint: number;
+  /** See `Entry`. */
+  revision: number;
+  deleted: number;
+  /** The answer to an add. */
+  sum: number;
 }
 
 /** The part of an ended log that has the earlier history of some buckets. */
@@ -524,6 +537,16 @@ export interface CausalRecord {
   origin: number;
   /** Context.ended of the writing session. */
   ended: number;
+  /** Set if the record stands for a damaged one. Its number is 0 then. */
+  loss: Loss | undefined;
+}
+
+/** What is known about a damaged causal record. */
+export interface Loss {
+  /** Its clock was not later than this one. */
+  clock: number;
+  /** Checksum of the record as it was written; 0 if unknown. */
+  fingerprint: number;
 }
 
 /** Random numbers that identify the processes at both ends of a message, as last seen by the sender. */
@@ -1683,6 +1706,10 @@ function createBaseEntry(): Entry {
     transaction: undefined,
     previous: 0,
     replaced: [],
+    revision: 0,
+    deleted: 0,
+    intent: 0,
+    digested: 0,
   };
 }
 
@@ -1726,6 +1753,18 @@ export const Entry: MessageFns<Entry> = {
     }
     for (const v of message.replaced) {
       Record.encode(v!, writer.uint32(106).fork()).join();
+    }
+    if (message.revision !== 0) {
+      writer.uint32(112).uint64(message.revision);
+    }
+    if (message.deleted !== 0) {
+      writer.uint32(120).uint64(message.deleted);
+    }
+    if (message.intent !== 0) {
+      writer.uint32(128).uint64(message.intent);
+    }
+    if (message.digested !== 0) {
+      writer.uint32(136).uint32(message.digested);
     }
     return writer;
   },
@@ -1847,6 +1886,38 @@ export const Entry: MessageFns<Entry> = {
             message.replaced.push(Record.decode(reader, reader.uint32()));
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.revision = longToNumber(reader.uint64());
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.deleted = longToNumber(reader.uint64());
+            continue;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.intent = longToNumber(reader.uint64());
+            continue;
+          }
+          case 17: {
+            if (tag !== 136) {
+              break;
+            }
+
+            message.digested = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1879,6 +1950,10 @@ export const Entry: MessageFns<Entry> = {
       : undefined;
     message.previous = object.previous ?? 0;
     message.replaced = object.replaced?.map((e) => Record.fromPartial(e)) || [];
+    message.revision = object.revision ?? 0;
+    message.deleted = object.deleted ?? 0;
+    message.intent = object.intent ?? 0;
+    message.digested = object.digested ?? 0;
     return message;
   },
 };
@@ -3253,6 +3328,9 @@ function createBaseDedupResult(): DedupResult {
     found: false,
     bucket: 0,
     fingerprint: 0,
+    revision: 0,
+    deleted: 0,
+    sum: 0,
   };
 }
 
@@ -3281,6 +3359,15 @@ export const DedupResult: MessageFns<DedupResult> = {
     }
     if (message.fingerprint !== 0) {
       writer.uint32(64).uint32(message.fingerprint);
+    }
+    if (message.revision !== 0) {
+      writer.uint32(72).uint64(message.revision);
+    }
+    if (message.deleted !== 0) {
+      writer.uint32(80).uint64(message.deleted);
+    }
+    if (message.sum !== 0) {
+      writer.uint32(88).sint64(message.sum);
     }
     return writer;
   },
@@ -3362,6 +3449,30 @@ export const DedupResult: MessageFns<DedupResult> = {
             message.fingerprint = reader.uint32();
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.revision = longToNumber(reader.uint64());
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.deleted = longToNumber(reader.uint64());
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.sum = longToNumber(reader.sint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3387,6 +3498,9 @@ export const DedupResult: MessageFns<DedupResult> = {
     message.found = object.found ?? false;
     message.bucket = object.bucket ?? 0;
     message.fingerprint = object.fingerprint ?? 0;
+    message.revision = object.revision ?? 0;
+    message.deleted = object.deleted ?? 0;
+    message.sum = object.sum ?? 0;
     return message;
   },
 };
@@ -5535,6 +5649,7 @@ function createBaseCausalRecord(): CausalRecord {
     epoch: 0,
     origin: 0,
     ended: 0,
+    loss: undefined,
   };
 }
 
@@ -5569,6 +5684,9 @@ export const CausalRecord: MessageFns<CausalRecord> = {
     }
     if (message.ended !== 0) {
       writer.uint32(488).uint64(message.ended);
+    }
+    if (message.loss !== undefined) {
+      Loss.encode(message.loss, writer.uint32(498).fork()).join();
     }
     return writer;
   },
@@ -5666,6 +5784,14 @@ export const CausalRecord: MessageFns<CausalRecord> = {
             message.ended = longToNumber(reader.uint64());
             continue;
           }
+          case 62: {
+            if (tag !== 498) {
+              break;
+            }
+
+            message.loss = Loss.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5693,6 +5819,74 @@ export const CausalRecord: MessageFns<CausalRecord> = {
     message.epoch = object.epoch ?? 0;
     message.origin = object.origin ?? 0;
     message.ended = object.ended ?? 0;
+    message.loss = (object.loss !== undefined && object.loss !== null) ? Loss.fromPartial(object.loss) : undefined;
+    return message;
+  },
+};
+
+function createBaseLoss(): Loss {
+  return { clock: 0, fingerprint: 0 };
+}
+
+export const Loss: MessageFns<Loss> = {
+  encode(message: Loss, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.clock !== 0) {
+      writer.uint32(8).uint64(message.clock);
+    }
+    if (message.fingerprint !== 0) {
+      writer.uint32(16).uint32(message.fingerprint);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Loss {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLoss();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.clock = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.fingerprint = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Loss>): Loss {
+    return Loss.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Loss>): Loss {
+    const message = createBaseLoss();
+    message.clock = object.clock ?? 0;
+    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
