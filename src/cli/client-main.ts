@@ -231,13 +231,13 @@ function parseTimeout(text: string): number {
 async function untilInterrupted(command: Promise<unknown>, session: Session): Promise<void> {
   const { interrupted: signal } = session.surroundings;
   let timer: NodeJS.Timeout | undefined;
-  const farewell = new Promise<void>((resolve) => {
+  const shutdown = new Promise<void>((resolve) => {
     signal.addEventListener('abort', () => {
-      if (!session.endsItself) timer = setTimeout(resolve, session.farewellMs);
+      if (!session.endsItself) timer = setTimeout(resolve, session.shutdownMs);
     });
   });
   try {
-    await Promise.race([command, farewell]);
+    await Promise.race([command, shutdown]);
   } finally {
     clearTimeout(timer);
   }

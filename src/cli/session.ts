@@ -84,7 +84,7 @@ export class Session {
   /** True if Ctrl-C neither ends the command nor changes its exit code. */
   endsItself = false;
   /** After Ctrl-C a command has this time to clean up, and to report what it has done. */
-  farewellMs = 500;
+  shutdownMs = 500;
   private stdinTaken = false;
   /** The embedded store of `--data-dir`. */
   private store: Attachment | null = null;

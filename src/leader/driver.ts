@@ -41,7 +41,7 @@ export interface TenureHost {
   readonly election: Election;
   /** The error of the last call to the store that failed. */
   readonly failure: KvsError | null;
-  /** True if the store has no room for more namespaces or users. */
+  /** True if the store has no space for more namespaces or users. */
   readonly isStoreFull: boolean;
   tick(): void;
   flushSoon(): void;
@@ -68,7 +68,7 @@ export class LeaderDriver {
   constructor(
     readonly machine: ViewLeader,
     private readonly host: TenureHost,
-    /** True if the disk has room for more than the changes that failures require. */
+    /** True if the disk has space for more than the changes that failures require. */
     private readonly hasSpace: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
   ) {

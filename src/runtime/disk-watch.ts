@@ -1,7 +1,7 @@
 import { statfsSync } from 'node:fs';
 import { statfs } from 'node:fs/promises';
 
-/** Room is scarce below this multiple of the limit. */
+/** Space is scarce below this multiple of the limit. */
 const SCARCE = 2;
 /** The level improves only at this multiple of the threshold at which it got worse (hysteresis). */
 const AGAIN = 1.25;

@@ -28,7 +28,7 @@ import type { Logger } from '../runtime/logger.js';
 import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
-import { ProcessorLoad } from './processor-load.js';
+import { CpuLoad } from './cpu-load.js';
 
 /** Interval at which a server that stops checks whether it is still needed. */
 const LEAVE_MS = 20;
@@ -135,7 +135,7 @@ export class Driver implements Outbox {
   private checkpointedMs = monotonicMs();
   private beatMs = monotonicMs();
   private stopped = false;
-  private readonly load = new ProcessorLoad();
+  private readonly load = new CpuLoad();
 
   constructor(
     identity: ProcessIdentity,

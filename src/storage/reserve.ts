@@ -44,7 +44,7 @@ export async function shrinkReserve(path: string, bytes: number): Promise<void> 
  * - When less than half of `minFreeBytes` is free, two are freed for deletes. Then less than
  *   `minFreeBytes` is free, so other writes stay refused.
  * - Only a start frees the third, because the program that fills the disk may take the first two.
- *   It also has room to compact the tables, up to `START_BYTES` or 1.25 times `minFreeBytes`.
+ *   It also has space to compact the tables, up to `START_BYTES` or 1.25 times `minFreeBytes`.
  */
 export class Reserve {
   private readonly file: string;

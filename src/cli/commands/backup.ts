@@ -194,7 +194,7 @@ async function save(session: Session, client: KvsClient, sink: BackupSink): Prom
   const abort = (): void => void sink.abort();
   interrupted.addEventListener('abort', abort);
   process.once('SIGTERM', interrupt);
-  session.farewellMs = ABORT_MS;
+  session.shutdownMs = ABORT_MS;
   try {
     const saving = await import('../backup/backup.js');
     const callbacks = callbacksOf(session, progress, () => amountOf(backup));

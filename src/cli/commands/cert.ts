@@ -60,7 +60,7 @@ function addClusterCommand(cert: Command, session: Session): void {
       const { createCluster } = await import('../files/certs-directory.js');
       const hosts = machines.map((machine) => machine.split(','));
       const created = await createCluster(hosts, certsDir, issueOptions(options));
-      for (const file of created) await tellCreated(session, file);
+      for (const file of created) await printCreated(session, file);
       if (created.length === 0) session.output.note('all certificates exist; --force renews them');
     });
 }
@@ -97,7 +97,7 @@ function addIssueCommands(cert: Command, session: Session): void {
     .action(async (hosts: string[], _: unknown, command: Command) => {
       const { certsDir, ...options } = optionsOf(command);
       const { createNode } = await import('../files/certs-directory.js');
-      await tellCreated(session, await createNode(hosts, certsDir, issueOptions(options)));
+      await printCreated(session, await createNode(hosts, certsDir, issueOptions(options)));
     });
   issuing(cert.command('create-client'))
     .description('create the certificate of a client; the client `root` is an administrator')
@@ -106,7 +106,7 @@ function addIssueCommands(cert: Command, session: Session): void {
     .action(async (name: string, _: unknown, command: Command) => {
       const { certsDir, ...options } = optionsOf(command);
       const { createClient } = await import('../files/certs-directory.js');
-      await tellCreated(session, await createClient(name, certsDir, issueOptions(options)));
+      await printCreated(session, await createClient(name, certsDir, issueOptions(options)));
     });
 }
 
@@ -151,7 +151,7 @@ function issueOptions({ ca, expires, force }: Omit<Options, 'certsDir'>): IssueO
 
 async function createCa(session: Session, { certsDir, ...options }: Options): Promise<void> {
   const certs = await import('../files/certs-directory.js');
-  await tellCreated(session, await certs.createCa(certsDir, issueOptions(options)));
+  await printCreated(session, await certs.createCa(certsDir, issueOptions(options)));
   const authorities = (await certs.listCertificates(certsDir)).filter(({ kind }) => kind === 'ca');
   if (authorities.length === 1) return;
   session.output.note(
@@ -169,7 +169,7 @@ async function retireCas(session: Session, dir: string): Promise<void> {
   );
 }
 
-async function tellCreated(session: Session, { file, expires }: CertificateFile): Promise<void> {
+async function printCreated(session: Session, { file, expires }: CertificateFile): Promise<void> {
   const at = expires.toISOString();
   await session.output.result({ file, expires: at }, `wrote ${file}, expires ${dayOf(expires)}`);
 }

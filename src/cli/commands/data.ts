@@ -243,7 +243,7 @@ async function del(
     const failures: Failure[] = [];
     for (const [index, outcome] of outcomes.entries()) {
       const key = keys[index] ?? '';
-      if (outcome.status === 'fulfilled') await tellDeleted(session, key, outcome.value);
+      if (outcome.status === 'fulfilled') await printDeleted(session, key, outcome.value);
       else {
         const failure = failureOf(outcome.reason);
         const message =
@@ -256,7 +256,7 @@ async function del(
   });
 }
 
-async function tellDeleted(
+async function printDeleted(
   session: Session,
   key: Bytes,
   deleted: DetailedWrite & { readonly deleted: boolean },

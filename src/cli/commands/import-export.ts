@@ -67,7 +67,7 @@ async function importFile(session: Session, file: string, options: ImportOptions
       const progress = new Progress(stderr, 'import:');
       const load = new Load(client, session.namespace, prefix, progress);
       await load.run(rows, interrupted);
-      await tellImport(session, load);
+      await printImport(session, load);
     });
   } finally {
     source.destroy();
@@ -84,7 +84,7 @@ async function openFile(file: string): Promise<ReadStream> {
   return handle.createReadStream();
 }
 
-async function tellImport(session: Session, load: Load): Promise<void> {
+async function printImport(session: Session, load: Load): Promise<void> {
   const { output } = session;
   const { records, replaced, skipped, bytes, failed, problems, seconds } = load;
   for (const problem of problems) output.note(problem);

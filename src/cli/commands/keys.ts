@@ -120,7 +120,7 @@ export async function scan(
     for await (const { key, value, version, ttlMs } of found) {
       if (surroundings.interrupted.aborted) break;
       if (next !== null) {
-        await tellCursor(session, next);
+        await printCursor(session, next);
         break;
       }
       const told = keysOnly ? {} : bytesField('value', value);
@@ -139,7 +139,7 @@ export async function scan(
   });
 }
 
-async function tellCursor({ output }: Session, cursor: string): Promise<void> {
+async function printCursor({ output }: Session, cursor: string): Promise<void> {
   if (output.json) await output.result({ cursor }, '');
   else output.note(`there are more: continue with scan --cursor ${cursor}`);
 }

@@ -135,7 +135,7 @@ function addLeaseCommands(program: Command, session: Session): void {
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease grant 30s')
     .action((ttlMs: number, { id }: { id?: LeaseId }) =>
-      session.withOrdered(async (space) => tellLease(session, await space.lease(ttlMs, { id }))),
+      session.withOrdered(async (space) => printLease(session, await space.lease(ttlMs, { id }))),
     );
   lease
     .command('list')
@@ -304,7 +304,7 @@ function leaseFields({ id, ttlMs }: Lease | LeaseInfo): Record<string, unknown> 
   return { id: String(id), ttl: ttlMs / 1000, ttl_ms: ttlMs };
 }
 
-async function tellLease(session: Session, lease: Lease): Promise<void> {
+async function printLease(session: Session, lease: Lease): Promise<void> {
   // In `shell` the connection outlives the command, and would continue renewing the lease.
   lease.abandon();
   await session.output.result(leaseFields(lease), String(lease.id));

@@ -28,13 +28,13 @@ const REGISTRATION = { pauses: 10, ms: 200 } as const;
 
 interface Observed extends HealthFindings {
   /** True if the servers were not observed: `up` and `down` are those of the last known view. */
-  readonly isHearsay: boolean;
+  readonly isFromOldView: boolean;
 }
 
 /** Runs `kvs-client status`. */
 export async function showStatus(session: Session): Promise<void> {
   const findings = await look(session);
-  const { answer, trial, leaderProblem, up, down, isHearsay } = findings;
+  const { answer, trial, leaderProblem, up, down, isFromOldView } = findings;
   const isServing = servesAll(findings);
   if (!isServing) session.exitCode = Exit.Unavailable;
   const change = answer.viewChange;
@@ -49,8 +49,8 @@ export async function showStatus(session: Session): Promise<void> {
       epoch: answer.epoch,
       reason: answer.reason,
       servers: up + down,
-      servers_up: isHearsay ? null : up,
-      servers_down: isHearsay ? null : down,
+      servers_up: isFromOldView ? null : up,
+      servers_down: isFromOldView ? null : down,
       buckets: answer.bucketCount,
       replicas: answer.replicaCount,
       pool_replicas: answer.poolReplicas,
@@ -76,7 +76,7 @@ export async function showStatus(session: Session): Promise<void> {
 /** Queries the view leader, or uses the servers' view instead, then tries the servers. */
 async function look(session: Session): Promise<Observed> {
   const { surroundings, target } = session;
-  let isHearsay = false;
+  let isFromOldView = false;
   let answer: GetStatusResponse;
   let leaderProblem = '';
   let trial: Trial | null = null;
@@ -90,7 +90,7 @@ async function look(session: Session): Promise<Observed> {
       throw failureOf(second).code === 'WRONG_CLUSTER' ? second : error;
     }
     const silent = await silentIn(session, trial.view);
-    isHearsay = silent === null;
+    isFromOldView = silent === null;
     answer = statusFrom(trial.view, silent ?? new Set());
   }
   if (trial === null && serversOf(answer).up > 0) {
@@ -104,7 +104,7 @@ async function look(session: Session): Promise<Observed> {
       answer = await surroundings.status(target).catch(() => answer);
     }
   }
-  return { answer, trial, leaderProblem, ...serversOf(answer), isHearsay };
+  return { answer, trial, leaderProblem, ...serversOf(answer), isFromOldView };
 }
 
 /** Returns the status. Waits briefly for servers that a new view leader still expects. */
@@ -150,7 +150,7 @@ function withColors({ colors }: Output, findings: Observed, text: string): strin
 }
 
 function screen(session: Session, findings: Observed, warnings: readonly string[]): string {
-  const { answer, trial, up, down, isHearsay } = findings;
+  const { answer, trial, up, down, isFromOldView } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const unavailable = withoutReads(findings);
   const { underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
@@ -164,7 +164,7 @@ function screen(session: Session, findings: Observed, warnings: readonly string[
     ['cluster', answer.clusterId],
     ['health', health.text],
     ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
-    ['servers', isHearsay ? `not known; ${up + down} in the view` : servers],
+    ['servers', isFromOldView ? `not known; ${up + down} in the view` : servers],
     ...leaderLines(answer),
     ...(answer.upgrade === undefined ? [] : [['version', upgradeLine(answer.upgrade)]]),
     ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],

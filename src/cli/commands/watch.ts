@@ -110,7 +110,7 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
         await output.result({ ...event }, `(progress) ${event.token}`);
         continue;
       }
-      await tellEvent(session, event);
+      await printEvent(session, event);
       if (exec !== undefined) await runFor(session, exec, event);
       left -= 1;
       if (left === 0 || surroundings.interrupted.aborted) return;
@@ -200,7 +200,7 @@ async function* eventsOf(
   }
 }
 
-async function tellEvent(session: Session, event: WatchEvent): Promise<void> {
+async function printEvent(session: Session, event: WatchEvent): Promise<void> {
   const { kind, key, value, previous, version, token } = event;
   const content = {
     ...bytesField('key', key),

@@ -45,7 +45,7 @@ export function KeyEditor({ cluster, space, name, onChanged }: EditorProps) {
   const { data: details, refusal, reload } = useCall('key', place, 2000);
   const [draft, setDraft] = useState<Draft | null>(null);
   /** The state that a shown dialog would delete. */
-  const [doomed, setDoomed] = useState<KeyDetails | null>(null);
+  const [toDelete, setToDelete] = useState<KeyDetails | null>(null);
   const [done, setDone] = useState('');
   const action = useAction();
   const title = <code class="data">{name}</code>;
@@ -108,7 +108,7 @@ export function KeyEditor({ cluster, space, name, onChanged }: EditorProps) {
             {done}
           </span>
           {entry !== null && (
-            <button type="button" class="danger" onClick={() => setDoomed(details)}>
+            <button type="button" class="danger" onClick={() => setToDelete(details)}>
               Delete…
             </button>
           )}
@@ -120,8 +120,8 @@ export function KeyEditor({ cluster, space, name, onChanged }: EditorProps) {
       {space.kind === 'ordered' && entry !== null && (
         <History key={entry.version} namespace={space.name} name={name} version={entry.version} />
       )}
-      {doomed !== null && (
-        <Dialog title="Delete this key?" onClose={() => setDoomed(null)}>
+      {toDelete !== null && (
+        <Dialog title="Delete this key?" onClose={() => setToDelete(null)}>
           <p>{title}</p>
           <footer>
             <CloseButton>Cancel</CloseButton>
@@ -130,7 +130,7 @@ export function KeyEditor({ cluster, space, name, onChanged }: EditorProps) {
               class="primary danger"
               onClick={(event) => {
                 closeDialog(event.currentTarget);
-                void change(doomed, null);
+                void change(toDelete, null);
               }}
             >
               Delete

@@ -126,7 +126,7 @@ export class AntiEntropy {
     for (const ack of acks) outbox.sendAfter(to, ack);
   }
 
-  tellAll(bucket: CausalBucket, except?: ReadonlySet<Ordinal>): void {
+  sendToAll(bucket: CausalBucket, except?: ReadonlySet<Ordinal>): void {
     const row = this.host.view.rows[bucket.id];
     if (row === undefined) return;
     for (const server of holdersOf(row)) {

@@ -60,15 +60,15 @@ export class CausalRepair {
       host.integrity.readAgain(storeId);
       host.store.put(storeId, toStored(bucket.lost(key, host.store)));
     } else if (held !== undefined && !wasLost) host.store.put(storeId, held);
-    const isInVain = wasLost && keys.get(key) === true;
+    const hasFailed = wasLost && keys.get(key) === true;
     // Reads of a lost key must neither stop comparisons nor hide the vector, which learners need.
     if (!wasLost || !keys.has(key)) this.begin(id, message);
     else if (!this.damaged.has(id)) this.damaged.set(id, new Set());
-    keys.set(key, isInVain);
+    keys.set(key, hasFailed);
     if (!wasLost) return 'replaced';
     const asked = this.damaged.get(id)!;
     const mayCome = this.others(id).some((one) => isUp(host.view, one) && !asked.has(one));
-    return mayCome && !isInVain ? 'repairing' : 'lost';
+    return mayCome && !hasFailed ? 'repairing' : 'lost';
   }
 
   private begin(id: BucketId, message: string): void {

@@ -254,7 +254,7 @@ export class CausalServer {
   }
 
   /**
-   * True if this server serves the causal store of the bucket: as a replica, and also while the view
+   * True if this server serves the causal store of the bucket: as a replica, and while the view
    * leader has it out of the in-sync set because other servers do not receive its beacons.
    */
   private serves(id: BucketId, row: LogRow): boolean {
@@ -678,7 +678,7 @@ export class CausalServer {
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void {
     this.repair.onSynced(bucket, from, isWhole);
     this.confirmation.onCompared(bucket.id, from, isBlank);
-    this.antiEntropy.tellAll(bucket);
+    this.antiEntropy.sendToAll(bucket);
     // A server that leaves the bucket waits for our vector, to see that nothing is missing.
     const row = this.host.view.rows[bucket.id];
     if (row !== undefined && !holdersOf(row).has(from)) this.antiEntropy.tell(bucket, from);
@@ -716,7 +716,7 @@ export class CausalServer {
     if (left.length === 0 && stayed.size === holders.size) return;
     this.sync.stop(bucket.id);
     this.gossip.adopt(bucket.id, stayed);
-    if (!bucket.empty) this.antiEntropy.tellAll(bucket, left.length > 0 ? undefined : stayed);
+    if (!bucket.empty) this.antiEntropy.sendToAll(bucket, left.length > 0 ? undefined : stayed);
   }
 
   /** See `CausalBucket.whole`. */

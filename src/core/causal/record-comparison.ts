@@ -57,7 +57,7 @@ interface Round {
   readonly epoch: Epoch;
   /** Version vector of the store when the first records were read. */
   readonly known: Vector;
-  /** False if the bucket was hurt at that time. The other server then gets no vector. */
+  /** False if the bucket was damaged at that time. The other server then gets no vector. */
   readonly showsKnown: boolean;
   /** First answer of the other server, with its version vector at that time. */
   theirs: CausalStamps | null;
@@ -134,7 +134,7 @@ export class RecordComparison {
   /** The digest that is being answered, at most one for each server and bucket. */
   private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
-  /** Stamps are in the heads of values. Only hurt buckets are read whole, to find more damage. */
+  /** Stamps are in the heads of values. Only damaged buckets are read whole, to find more. */
   private readonly heads: SharedWalks;
   private readonly wholes: SharedWalks;
   private lastRound: number;

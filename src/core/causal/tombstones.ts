@@ -118,7 +118,7 @@ export class Tombstones {
       // The sweep reports a lost record, so that other holders are asked for it.
       if (isLost(record)) this.due.set(bucket.id, -Infinity);
       else if (record.value === null)
-        this.bury(bucket.id, record, (need ??= new Map(bucket.known)));
+        this.remember(bucket.id, record, (need ??= new Map(bucket.known)));
       this.note(bucket.id, record);
     }
   }
@@ -175,7 +175,7 @@ export class Tombstones {
     if (at < (this.due.get(id) ?? Infinity)) this.due.set(id, at);
   }
 
-  private bury(id: BucketId, record: CausalRecord, need: Vector): void {
+  private remember(id: BucketId, record: CausalRecord, need: Vector): void {
     const pending = this.pending.get(id) ?? new TombstoneMap();
     this.pending.set(id, pending);
     const { key } = record;
@@ -209,7 +209,7 @@ export class Tombstones {
         else if (record.value !== null && !this.hasExpired(record)) this.note(bucket.id, record);
         else if (!bucket.holds(record, host.store)) continue;
         else if (record.value !== null && this.isShort) records.push(tombstoneOf(record));
-        else this.bury(bucket.id, record, need);
+        else this.remember(bucket.id, record, need);
       }
       if (gone.length + records.length > 0) callbacks.change(bucket, { records, gone });
       return true;
@@ -257,7 +257,7 @@ export class Tombstones {
     const known = early.length === 0 ? stored : new Map(bucket.known);
     for (const record of early) {
       pending.delete(record.key);
-      this.bury(bucket.id, record, known);
+      this.remember(bucket.id, record, known);
     }
     for (let at = 0; at < gone.length; at += GONE_AT_ONCE) {
       this.callbacks.change(bucket, { gone: gone.slice(at, at + GONE_AT_ONCE) });

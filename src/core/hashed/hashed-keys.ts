@@ -2,7 +2,7 @@ import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import { met, UNKNOWN } from '../common/condition.js';
 import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
-import type { BucketId, Version } from '../common/ids.js';
+import type { BucketId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { OperationKind, Gate } from '../common/operation-kinds.js';
 import {

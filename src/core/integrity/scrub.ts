@@ -102,7 +102,7 @@ export class Scrub {
     this.rounds.delete(bucket);
   }
 
-  /** Verifies the checksums of all records in the logs of the `hurt` buckets, on this server. */
+  /** Verifies the checksums of all records in the logs of the `damaged` buckets, on this server. */
   private search(): void {
     const rows = new Set(Array.from(this.damaged).flatMap((one) => this.host.view.rows[one] ?? []));
     const buckets = Array.from(rows).flatMap((row) => row.buckets);

@@ -121,7 +121,15 @@ export class OrderedAccess implements OrderedLog {
     const [first] = rows;
     const isSingle = rows.length === 1 && isTransaction(first!);
     const entry = isSingle
-      ? this.serving.log(EntryKind.Set, version, { revision }, asked, first!.key, first!.value, null)
+      ? this.serving.log(
+          EntryKind.Set,
+          version,
+          { revision },
+          asked,
+          first!.key,
+          first!.value,
+          null,
+        )
       : this.commit(version, revision, asked, key, rows);
     if (operation !== null && operation.client !== '') this.serving.pending.add(entry);
     return entry;

@@ -12,7 +12,8 @@ import { isForOrdered, OrderedSpaces, spaceOf } from '../ordered/ordered-spaces.
 import {
   checkSize,
   Entry,
-  type EntryDetails, EntryKind,
+  type EntryDetails,
+  EntryKind,
   NO_REQUEST,
   type TransactionBody,
 } from '../protocol/entry.js';
@@ -154,7 +155,7 @@ export class Serving {
     this.coordinator.onCommitted(entry);
     for (let one = this.waits.take(sequence); one !== null; one = one.next) {
       const { request, operation, result } = one;
-      if (result === 'written') this.tellWritten(request, operation, entry);
+      if (result === 'written') this.answerWritten(request, operation, entry);
       else if (result === 'again') this.host.requests.slices.route(request, operation);
       // The entry that the condition was checked against is committed, but may not be the newest
       // one. Without the lease another primary may have continued from here (D1).
@@ -181,7 +182,7 @@ export class Serving {
    * Answers a write whose entry is on every replica of the set. If these are fewer than a write
    * needs, the client gets no success before more replicas have it (D2).
    */
-  private tellWritten(request: number, operation: Operation, entry: Entry): void {
+  private answerWritten(request: number, operation: Operation, entry: Entry): void {
     const { host, primary } = this;
     const { state } = primary;
     assert(entry.sequence <= state.commitPoint, 'a write is acknowledged only when committed');

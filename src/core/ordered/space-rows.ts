@@ -338,7 +338,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   return { ...stored, revision, historyBytes, blockBytes, deleted };
 }
 
-/** Returns the sweep in a row, unless it has ended. */
+/** Returns the range tombstone in a row, unless its sweep has ended. */
 function openRangeTombstone(row: Uint8Array | null): RangeTombstone | null {
   const rangeTombstone = row && unpackRangeTombstone(row);
   return rangeTombstone !== null && rangeTombstone.ranges.length > 0 ? rangeTombstone : null;

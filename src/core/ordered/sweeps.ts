@@ -57,7 +57,7 @@ interface SweepCallbacks {
 }
 
 /**
- * Moves the keys that a range tombstone hides into the history: see `RangeTombstone`. One page or one entry
+ * Moves the keys that a `RangeTombstone` hides into the history. One page or one entry
  * of a namespace is under way at a time, so other requests get their turns. A new primary begins at
  * the first range again, where it finds only the rows that are left.
  *

@@ -51,7 +51,7 @@ export class BeaconSender {
       for (const ordinal of primary.followers.keys()) this.receivers.add(ordinal);
     }
     for (const ordinal of this.receivers) peers.add(ordinal);
-    // Every replica accepts causal writes, so it must know whether the other replicas have room.
+    // Every replica accepts causal writes, so it must know whether the other replicas have space.
     if (hasCausal(view)) for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);
     peers.add(this.neighbourOf(self));
     peers.delete(self);

@@ -31,7 +31,7 @@ export class FollowerProgress {
   /** End of the log when the learner last began to get every new entry. */
   liveFrom: Sequence = 0;
   /** Commit point sent last, or -1 if none was sent under this ballot. */
-  toldCommit: Sequence = -1;
+  sentCommit: Sequence = -1;
   /** Last entry that the follower reported as applied. */
   applied: Sequence = 0;
   sentMs = -Infinity;
@@ -102,7 +102,7 @@ export class FollowerProgress {
     this.applied = 0;
     this.begin(commitPoint + 1);
     this.reading = false;
-    this.toldCommit = -1;
+    this.sentCommit = -1;
     this.resendMs = resendMs;
   }
 

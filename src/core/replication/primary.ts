@@ -216,7 +216,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   end(): void {
     this.persistAppended();
     // Only with the commit point can a learner trust its End entry, and continue in the new logs.
-    for (const one of this.live) if (one.learner && this.state.hasEnded) this.tellCommit(one);
+    for (const one of this.live) if (one.learner && this.state.hasEnded) this.sendCommit(one);
     this.isOver = true;
     this.begun = false;
     this.dropFollowers();
@@ -409,12 +409,12 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.beginWhenReady();
   }
 
-  /** `tellCommit`: the commit point, which usually travels with entries, may be sent alone. */
-  tick(tellCommit: boolean): void {
+  /** `sendCommit`: the commit point, which usually travels with entries, may be sent alone. */
+  tick(sendCommit: boolean): void {
     const { now } = this.host;
     for (const follower of this.followers.values()) {
       this.resend(follower, now);
-      if (tellCommit) this.tellCommit(follower);
+      if (sendCommit) this.sendCommit(follower);
     }
     this.catchUp.tick();
     this.beginWhenReady();
@@ -439,10 +439,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (last > commitPoint || !this.holdsLease) return 'none';
     if (this.isEnding && !this.state.ended) return 'none';
     let rest: 'queued' | 'quiet' = 'quiet';
-    for (const { learner, mode, permit, match, applied, toldCommit } of this.followers.values()) {
+    for (const { learner, mode, permit, match, applied, sentCommit } of this.followers.values()) {
       if (learner || mode === 'probe') rest = 'queued';
       if (mode === 'probe' && !permit) continue;
-      if (mode !== 'replicate' || toldCommit < 0 || match < last || applied < last) return 'none';
+      if (mode !== 'replicate' || sentCommit < 0 || match < last || applied < last) return 'none';
     }
     return rest;
   }
@@ -462,13 +462,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       this.catchUp.advance(follower);
       return;
     }
-    if (follower.toldCommit < 0) this.sendEntries(follower, null, true);
+    if (follower.sentCommit < 0) this.sendEntries(follower, null, true);
   }
 
-  private tellCommit(follower: FollowerProgress): void {
+  private sendCommit(follower: FollowerProgress): void {
     const { state, host } = this;
     if (follower.mode !== 'replicate' || follower.applied >= state.commitPoint) return;
-    const told = follower.toldCommit === state.commitPoint;
+    const told = follower.sentCommit === state.commitPoint;
     if (told && host.now - follower.sentMs < host.settings.resendMs) return;
     this.sendEntries(follower, null, false);
   }
@@ -485,7 +485,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     );
     if (run !== null) follower.sent(run.last, runBytes(run));
     follower.previousBallot = run?.ballot ?? previousBallot;
-    follower.toldCommit = commitPoint;
+    follower.sentCommit = commitPoint;
     follower.sentMs = host.now;
   }
 
@@ -499,7 +499,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (follower.mode !== 'replicate') return;
     if (follower.match < this.state.last && now - follower.sentMs >= follower.resendMs) {
       follower.sendFrom(Math.max(follower.match, this.state.commitPoint) + 1);
-      follower.toldCommit = -1;
+      follower.sentCommit = -1;
       follower.resendMs = Math.min(follower.resendMs * 2, RESEND_CAP_MS);
       follower.sentMs = now;
     }

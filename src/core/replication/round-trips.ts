@@ -60,7 +60,7 @@ export class RoundTrips {
   /** Records a delay for the tail. */
   delayed(delayMs: number, now: number): void {
     this.longestMs = Math.max(this.longestMs, delayMs);
-    if (delayMs < this.fadedPeakMs(now)) return;
+    if (delayMs < this.decayedPeakMs(now)) return;
     this.peakMs = Math.min(delayMs, MOST_PEAK_MS);
     this.peakAtMs = now;
   }
@@ -76,7 +76,7 @@ export class RoundTrips {
 
   /** The present delay. A long one fades, because servers recover from a common stall in turns. */
   recentMs(now: number): number {
-    return Math.max(now - (this.open[0]?.sentMs ?? now), this.lastMs, this.fadedPeakMs(now));
+    return Math.max(now - (this.open[0]?.sentMs ?? now), this.lastMs, this.decayedPeakMs(now));
   }
 
   /** Like `tailMs`, but one long delay raises it at once, until the end of the next window. */
@@ -95,7 +95,7 @@ export class RoundTrips {
     this.isWorking = false;
   }
 
-  private fadedPeakMs(now: number): number {
+  private decayedPeakMs(now: number): number {
     return this.peakMs - (now - this.peakAtMs) / 2;
   }
 }

@@ -46,7 +46,7 @@ export class HeartbeatSender {
   /** Size of each bucket as last reported to the view leader. */
   private readonly told = new Map<BucketId, BucketCount>();
   /** Size of each namespace in each log as last reported, and the epoch then. */
-  private readonly toldSizes = new Map<string, LogSize>();
+  private readonly reportedSizes = new Map<string, LogSize>();
   private sizesEpoch = 0;
   private leaving = false;
   /** True while a heartbeat waits for the disk. */
@@ -197,7 +197,7 @@ export class HeartbeatSender {
     if (now - this.censusMs >= CENSUS_MS) {
       this.censusMs = now;
       this.told.clear();
-      if (this.sizesEpoch > 0) this.toldSizes.clear();
+      if (this.sizesEpoch > 0) this.reportedSizes.clear();
     }
     const news: BucketCount[] = [];
     for (const bucket of Array.from(primaries).flatMap((primary) => primary.state.buckets)) {
@@ -221,9 +221,9 @@ export class HeartbeatSender {
         if (replicas[0] !== self) continue;
         const size = { log, namespace: one.number, ...sizeIn({ store, view }, one, buckets) };
         const name = `${log} ${one.number}`;
-        const told = this.toldSizes.get(name);
+        const told = this.reportedSizes.get(name);
         if (told?.records === size.records && told.bytes === size.bytes) continue;
-        this.toldSizes.set(name, size);
+        this.reportedSizes.set(name, size);
         if (news.push(size) < MOST_SIZES) continue;
         // The next heartbeat continues.
         this.sizesEpoch = 0;

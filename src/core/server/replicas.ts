@@ -210,8 +210,8 @@ export class Replicas {
     return Array.from(this.primaries).some((primary) => primary.isWaiting);
   }
 
-  /** Call at intervals. `tellCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
-  tick(tellCommit: boolean, turn: boolean): void {
+  /** Call at intervals. `sendCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
+  tick(sendCommit: boolean, turn: boolean): void {
     this.applyCommitted();
     if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
       this.planDueMs = null;
@@ -231,7 +231,7 @@ export class Replicas {
     const due = Array.from(this.awake);
     if (turn) for (const primary of this.queued) if (!this.awake.has(primary)) due.push(primary);
     for (const primary of due) {
-      primary.tick(tellCommit);
+      primary.tick(sendCommit);
       const { rest } = primary;
       if (rest === 'none') this.wake(primary);
       else {

@@ -49,7 +49,7 @@ import { TransferThrottle } from '../replication/transfer-throttle.js';
 import { hasLeft, isAwaited, NO_VIEW, type View } from '../view/view.js';
 
 /** Commit points wait up to this time for entries to travel with. Then all are sent together. */
-const TELL_COMMIT_MS = 200;
+const SEND_COMMIT_MS = 200;
 
 /** One start of a server. */
 export interface ProcessIdentity {
@@ -292,13 +292,13 @@ export class StorageServer implements Environment {
     const { earlyMs, joiningMs } = this.ticks;
     this.peers.beacons.tick(this.replicas.primaries, earlyMs);
     const pulseMs = this.pace.tick(joiningMs);
-    const tellCommit = now - this.toldMs >= TELL_COMMIT_MS;
-    if (tellCommit) this.toldMs = now;
-    if (tellCommit) this.replicas.sweep();
-    this.replicas.tick(tellCommit, tellCommit || this.throttle.free);
+    const sendCommit = now - this.toldMs >= SEND_COMMIT_MS;
+    if (sendCommit) this.toldMs = now;
+    if (sendCommit) this.replicas.sweep();
+    this.replicas.tick(sendCommit, sendCommit || this.throttle.free);
     this.backfill.tick();
-    if (tellCommit) this.replicas.limitResults();
-    if (tellCommit) this.stalls.check(this.replicas);
+    if (sendCommit) this.replicas.limitResults();
+    if (sendCommit) this.stalls.check(this.replicas);
     this.requests.tick(now);
     this.multiReads.tick();
     this.integrity.guarded(() => this.causal.tick());

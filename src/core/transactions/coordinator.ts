@@ -552,11 +552,11 @@ export class Coordinator {
   private tell(transaction: Transaction): void {
     transaction.toldMs = this.host.now;
     for (const bucket of transaction.participants) {
-      if (!transaction.confirmed.has(bucket)) this.tellOne(transaction, bucket);
+      if (!transaction.confirmed.has(bucket)) this.sendDecisionTo(transaction, bucket);
     }
   }
 
-  private tellOne(transaction: Transaction, bucket: BucketId): void {
+  private sendDecisionTo(transaction: Transaction, bucket: BucketId): void {
     assert(transaction.phase === 'decided', 'a participant receives only a committed decision');
     const { id, home, commit, version } = transaction;
     this.host.peers.sendToPrimary(bucket, {

@@ -223,15 +223,7 @@ export class Participant {
     );
     const body = resolution(decided!.coordinatorBucket, decided!.commit);
     const details = { intent: intent.sequence };
-    this.serving.log(
-      EntryKind.Resolve,
-      decided!.version,
-      details,
-      intent,
-      '',
-      null,
-      body,
-    );
+    this.serving.log(EntryKind.Resolve, decided!.version, details, intent, '', null, body);
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */

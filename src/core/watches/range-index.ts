@@ -112,15 +112,15 @@ function without<T extends Ranged>(tree: Node<T>, node: Node<T>): Node<T> | null
 }
 
 /** Returns the height of the right subtree minus that of the left one. */
-function tiltOf<T>({ left, right }: Node<T>): number {
+function balanceFactorOf<T>({ left, right }: Node<T>): number {
   return (right?.height ?? 0) - (left?.height ?? 0);
 }
 
 function balanced<T extends Ranged>(tree: Node<T>): Node<T> {
-  const tilt = tiltOf(tree);
-  if (Math.abs(tilt) < 2) return updated(tree);
-  const [high, low] = tilt > 0 ? (['right', 'left'] as const) : (['left', 'right'] as const);
-  if (tiltOf(tree[high]!) * tilt < 0) tree[high] = rotated(tree[high]!, low, high);
+  const factor = balanceFactorOf(tree);
+  if (Math.abs(factor) < 2) return updated(tree);
+  const [high, low] = factor > 0 ? (['right', 'left'] as const) : (['left', 'right'] as const);
+  if (balanceFactorOf(tree[high]!) * factor < 0) tree[high] = rotated(tree[high]!, low, high);
   return rotated(tree, high, low);
 }
 

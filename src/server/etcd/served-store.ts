@@ -11,7 +11,7 @@ import { candidates, isUp, type LogRow } from '../../core/view/view.js';
 import { clock } from '../../runtime/clock.js';
 import type { Inbound } from '../inbound.js';
 
-/** Interval of probes while the primary is in doubt, and the time for which an answer counts. */
+/** Interval of probes while the primary is suspected, and the time for which an answer counts. */
 export const PROBE_MS = 250;
 /** Probes without an answer after which there is "no leader". A failover takes half as long. */
 const PROBES = 11;

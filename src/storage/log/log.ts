@@ -54,7 +54,7 @@ const QUICK_MS = 1;
 /** For each ms of excess, groups go to the thread pool for this many ms. */
 const POOL_FACTOR = 20;
 /** Excess that is forgiven after a quick period, because fast disks are late at times, too, ms. */
-const FORGIVEN_MS = 20;
+const TOLERATED_MS = 20;
 
 /**
  * The log of a server. Records are written in groups. One write and one flush are under way at a
@@ -343,7 +343,7 @@ export class Log {
     if (group.length > LONE_BYTES || beganMs < this.poolUntilMs) return false;
     if (file.writeNow?.(group, 0, group.length, offset) !== group.length) return false;
     const excessMs = Math.max(0, performance.now() - beganMs - QUICK_MS);
-    const fromMs = Math.max(this.poolUntilMs, beganMs - FORGIVEN_MS * POOL_FACTOR);
+    const fromMs = Math.max(this.poolUntilMs, beganMs - TOLERATED_MS * POOL_FACTOR);
     this.poolUntilMs = fromMs + excessMs * POOL_FACTOR;
     return true;
   }

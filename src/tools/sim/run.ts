@@ -519,11 +519,11 @@ class Run {
     await world.clock.pass(REST_MS);
   }
 
-  /** Checks that a server without room accepts no more data, and that deletes still work. */
+  /** Checks that a server without space accepts no more data, and that deletes still work. */
   private async withFullDisk(): Promise<void> {
     const { world, play, violations, settings } = this;
     const random = this.random.fork('full disk');
-    // A server with stalls leaves the in-sync set, and cannot be copied back without room.
+    // A server with stalls leaves the in-sync set, and cannot be copied back without space.
     if (settings.disk.stall > 0) return;
     if (!random.chance(0.2) || !this.allUp()) return;
     const host = random.pick(world.hosts);

@@ -70,7 +70,7 @@ export class ClientConnection extends Http2Connection {
     super(socket, new Memory(UNSENT_BYTES));
     this.isDirect = isDirect;
     // The server reads no more until its answers are read, so each end would wait for the other.
-    this.cloggedBytes = Infinity;
+    this.backPressureBytes = Infinity;
     this.reader.maxFrameBytes = LARGEST_FRAME_BYTES;
     runFakeTicks();
     socket.unref();

@@ -29,7 +29,7 @@ const BATCH_BYTES = 128 * 1024;
 /** DATA waits while this number of bytes was given to the socket and not sent. */
 const SENDING_BYTES = 1024 * 1024;
 /** Nothing is read while more than this is unsent, so a peer must read answers to be served. */
-const CLOGGED_BYTES = 4 * SENDING_BYTES;
+const BACK_PRESSURE_BYTES = 4 * SENDING_BYTES;
 /** The peer's window of the connection is opened again after this number of bytes. */
 const CREDIT_BYTES = 256 * 1024;
 /** Time that a peer has to read why its connection ends. */
@@ -86,9 +86,9 @@ export abstract class Http2Connection implements FrameSink {
   /** The streams that ended last: twice their number, plus one if the peer had ended them. */
   private readonly ended = new Uint32Array(ENDED);
   private endedAt = 0;
-  private isClogged = false;
+  private isBackPressured = false;
   /** Nothing is read while more than this is unsent. */
-  protected cloggedBytes = CLOGGED_BYTES;
+  protected backPressureBytes = BACK_PRESSURE_BYTES;
   /** True if the peer has opened the window of the connection. */
   private hasWindow = false;
   /** Data that was not read in this turn of the event loop, and when reading began. */
@@ -297,30 +297,30 @@ export abstract class Http2Connection implements FrameSink {
       memory.add(-bytes.length);
       written?.(error);
     });
-    this.checkClogged();
+    this.checkBackPressure();
     return isFree;
   }
 
-  private checkClogged(): void {
+  private checkBackPressure(): void {
     if (this.socket.writableLength > SENDING_BYTES && !this.memory.hasCapacity(0))
       this.fail(UNREAD);
     const mostBytes = this.memory.isOfStranger
       ? this.socket.writableHighWaterMark
-      : this.cloggedBytes;
-    if (this.isClogged || this.socket.writableLength <= mostBytes) return;
-    this.isClogged = true;
+      : this.backPressureBytes;
+    if (this.isBackPressured || this.socket.writableLength <= mostBytes) return;
+    this.isBackPressured = true;
     this.socket.pause();
   }
 
   private onDrain(): void {
-    this.isClogged = false;
+    this.isBackPressured = false;
     this.setHeld(this.isHeld);
     this.flushBlocked();
   }
 
   setHeld(isHeld: boolean): void {
     this.isHeld = isHeld && this.isDirect;
-    if (this.isHeld || this.isClogged || this.rest !== null) this.socket.pause();
+    if (this.isHeld || this.isBackPressured || this.rest !== null) this.socket.pause();
     else this.socket.resume();
   }
 

@@ -18,7 +18,7 @@ export const fillDisk: Injector = (world, random) => {
 };
 
 /**
- * Writes and deletes every plain key while the disk of `full` has no room and the rest of the
+ * Writes and deletes every plain key while the disk of `full` has no space and the rest of the
  * cluster is healthy. Writes must be refused if that server is a replica, deletes must not.
  */
 export function* writeToFullDisk(

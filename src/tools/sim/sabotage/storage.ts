@@ -43,7 +43,7 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'full-disk-unsaid',
-    breaks: 'D2: a server whose disk has no room does not say so to its primaries',
+    breaks: 'D2: a server whose disk has no space does not say so to its primaries',
     install: () =>
       wrap(BeaconSender.prototype, 'answerTo', (original, _, [beacon]) => {
         return { ...original(beacon), isFull: false };

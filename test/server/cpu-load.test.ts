@@ -1,13 +1,13 @@
 import { expect, test } from '@jest/globals';
 
-import { ProcessorLoad } from '../../src/server/processor-load.js';
+import { CpuLoad } from '../../src/server/cpu-load.js';
 
 /** A process whose event loop is active, and which uses a processor, for parts of the time. */
 class Process {
   now = 0;
   cpuMs = 0;
   activeMs = 0;
-  readonly load = new ProcessorLoad(
+  readonly load = new CpuLoad(
     () => this.cpuMs,
     () => this.activeMs,
   );

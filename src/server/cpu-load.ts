@@ -12,7 +12,7 @@ const LOW_MS = 300_000;
 const INTERVAL_MS = 1000;
 
 /** Tells if the process has had no processor time left for a while. */
-export class ProcessorLoad {
+export class CpuLoad {
   isBusy = false;
   /** True if the process used much CPU time in the last interval. */
   isWorking = false;
