@@ -6,7 +6,7 @@ import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../core/common/operation.js';
 import { isOfLog, isRead } from '../core/common/operation-kinds.js';
-import { causalHalves } from '../core/protocol/causal-record.js';
+import { causalStores } from '../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   type DigestOptions,
@@ -23,12 +23,12 @@ import { isOrdered, Mode, namespaceOf } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
-import type { RoomLevel } from '../runtime/disk-watch.js';
+import type { DiskSpaceLevel } from '../runtime/disk-watch.js';
 import type { Logger } from '../runtime/logger.js';
 import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
-import { ProcessorLoad } from './processor-load.js';
+import { CpuLoad } from './cpu-load.js';
 
 /** Interval at which a server that stops checks whether it is still needed. */
 const LEAVE_MS = 20;
@@ -135,7 +135,7 @@ export class Driver implements Outbox {
   private checkpointedMs = monotonicMs();
   private beatMs = monotonicMs();
   private stopped = false;
-  private readonly load = new ProcessorLoad();
+  private readonly load = new CpuLoad();
 
   constructor(
     identity: ProcessIdentity,
@@ -165,14 +165,14 @@ export class Driver implements Outbox {
     this.run(() => this.machine.prepareToStop());
     const end = monotonicMs() + deadlineMs;
     const { machine } = this;
-    while ((machine.needed || machine.isGossiping) && monotonicMs() < end && !this.stopped) {
+    while ((machine.needed || machine.causal.isNeeded) && monotonicMs() < end && !this.stopped) {
       await new Promise((resolve) => setTimeout(resolve, LEAVE_MS));
     }
   }
 
-  onRoom(room: RoomLevel): void {
-    const isShort = room !== 'enough';
-    this.run(() => this.machine.room.note(this.machine.self, room === 'none', isShort));
+  onDiskSpace(level: DiskSpaceLevel): void {
+    const isShort = level !== 'enough';
+    this.run(() => this.machine.diskSpace.note(this.machine.self, level === 'none', isShort));
     if (isShort === this.storage.isShort) return;
     this.storage.isShort = isShort;
     // A checkpoint frees space.
@@ -239,7 +239,7 @@ export class Driver implements Outbox {
     const isCausal = view.namespaces.get(namespaceOf(operation.key))?.mode === Mode.Causal;
     const buckets = (isCausal ? view : running).rows[operation.bucket]?.buckets;
     if (buckets === undefined) return null;
-    return this.storage.store.sortForScan(isCausal ? causalHalves(buckets) : buckets);
+    return this.storage.store.sortForScan(isCausal ? causalStores(buckets) : buckets);
   }
 
   private enqueue(made: Arrived): void {
@@ -524,8 +524,8 @@ export class Driver implements Outbox {
       this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);
       const { housekeeping } = this.storage.store;
-      housekeeping.isMoving = this.machine.scrub.isMoving;
-      housekeeping.uses = this.machine.scrub.uses;
+      housekeeping.isMoving = this.machine.integrity.scrub.isMoving;
+      housekeeping.uses = this.machine.integrity.scrub.uses;
     });
     const everyMs = this.storage.isShort ? CHECKPOINT_WHEN_SHORT_MS : CHECKPOINT_EVERY_MS;
     const due = monotonicMs() - this.checkpointedMs > everyMs;
@@ -543,7 +543,11 @@ export class Driver implements Outbox {
     this.atCheckpoint = true;
     try {
       const { machine } = this;
-      await this.storage.checkpoint(machine.takeDirty(), machine.view, machine.copyCheck.unread);
+      await this.storage.checkpoint(
+        machine.takeDirty(),
+        machine.view,
+        machine.integrity.copyCheck.unread,
+      );
       this.checkpointedMs = monotonicMs();
     } catch (error) {
       this.fatal(error instanceof Error ? error : new Error(String(error)));

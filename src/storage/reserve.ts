@@ -44,7 +44,7 @@ export async function shrinkReserve(path: string, bytes: number): Promise<void> 
  * - When less than half of `minFreeBytes` is free, two are freed for deletes. Then less than
  *   `minFreeBytes` is free, so other writes stay refused.
  * - Only a start frees the third, because the program that fills the disk may take the first two.
- *   It also has room to compact the tables, up to `START_BYTES` or 1.25 times `minFreeBytes`.
+ *   It also has space to compact the tables, up to `START_BYTES` or 1.25 times `minFreeBytes`.
  */
 export class Reserve {
   private readonly file: string;
@@ -104,9 +104,9 @@ export class Reserve {
     const least = Math.min(last, Math.max(size, Math.floor((spareBytes + size) / 2)));
     const most = spareBytes < minFreeBytes / 2 ? least : 2 * share + last;
     // The reserve never makes a disk count as full.
-    const room =
+    const mostGrowth =
       spareBytes < minFreeBytes ? Infinity : Math.floor(spareBytes - 1.25 * minFreeBytes);
-    const wanted = Math.min(freeBytes > 2 * minFreeBytes ? most : least, size + room);
+    const wanted = Math.min(freeBytes > 2 * minFreeBytes ? most : least, size + mostGrowth);
     await (size > most ? truncate(file, most) : this.grow(size, wanted));
   }
 

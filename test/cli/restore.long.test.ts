@@ -354,12 +354,12 @@ test.each([
   ['often', 'key often'],
   [Row.state, 'the history'],
   [blockRow(42), 'the history'],
-  [Row.sweep, 'the last large delete of namespace ordered; the backup may have its keys'],
+  [Row.rangeTombstone, 'the last large delete of namespace ordered; the backup may have its keys'],
 ])('a backup names the lost row %j, and has the intact keys (D7)', async (row, named) => {
   const from = source();
   const keys = keysOf(from.run(1, asked(read()))).filter((key) => key !== row);
   for (const { store } of from.nodes.values()) store.put(0, damageMark(PREFIX + row));
-  from.node(1).machine.noteDamage(new DamagedBucket(0, 'damaged', PREFIX + row));
+  from.node(1).machine.integrity.note(new DamagedBucket(0, 'damaged', PREFIX + row));
   from.pass(100);
   const notes: string[] = [];
   await save(from, undefined, notes);

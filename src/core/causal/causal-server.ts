@@ -1,3 +1,17 @@
+// Example: servers 1 and 2 hold a bucket. Both have the version vector {1: 40}, so they know the
+// writes of server 1 up to its number 40.
+//
+// 1. A session sets a key on server 1 (`takes`). The write gets number 41, and `change` logs it.
+// 2. `onDurable` puts it into the store, and answers with the context {1: 41}.
+// 3. The session reads the key on server 2. The read waits, because {1: 40} lacks the write.
+// 4. At its `flush`, server 1 pushes its writes after 40. On server 2, `onPush` stores them and
+//    raises the vector to {1: 41}, which answers the read. Server 2 acknowledges with that vector.
+//    If server 1 no longer remembers which keys it wrote, the two compare their records instead.
+// 5. A view gives the place of server 1 to server 3. `rearrange` notes server 1 as a former holder,
+//    because it may have writes that no holder has. Its last push ends that. When all holders know
+//    what it knows, and have released its copy, `leave` drops the bucket there.
+
+import { assert } from '../common/assert.js';
 import { AntiEntropy } from './anti-entropy.js';
 import { CausalBucket, latest, metaOf } from './bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
@@ -19,15 +33,15 @@ import type {
   CausalMessage,
   CausalPush,
 } from '../protocol/causal-messages.js';
-import { causalHalf, isLost } from '../protocol/causal-record.js';
-import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
+import { causalStore, isLost } from '../protocol/causal-record.js';
+import { DamagedBucket } from '../protocol/outbox.js';
 import { CausalRepair } from './causal-repair.js';
 import { CausalOperations } from './operations.js';
 import type { CausalReads } from './reads.js';
 import { hasCausal } from '../view/namespace.js';
 import { RecordComparison } from './record-comparison.js';
 import type { CausalWrites } from './writes.js';
-import type { PlaceId, ServerContext } from '../protocol/server-context.js';
+import type { HostWith, PlaceId } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
@@ -89,7 +103,7 @@ export class CausalServer {
   private readonly marked = new Set<Ordinal>();
   private readonly clock: CausalClock;
   private readonly reads: CausalReads;
-  private readonly graves: Tombstones;
+  private readonly tombstones: Tombstones;
   private readonly learners: LearnerAdmission;
   private readonly antiEntropy: AntiEntropy;
   private readonly starts: PeerStarts;
@@ -111,7 +125,7 @@ export class CausalServer {
   private readonly dropped = new Set<BucketId>();
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'peers' | 'integrity' | 'parking' | 'quotas'>,
     recovered: RecoveredCausal,
     /** Random, and new with each start. Only servers may learn it. */
     private readonly secret: HashKey,
@@ -164,7 +178,7 @@ export class CausalServer {
     this.learners = new LearnerAdmission(host, this.gossip, this.probes);
     this.sync = new RecordComparison(host, this.starts, this.probes, this.intake, {
       bucketCount: () => this.buckets.size,
-      tombstoneFor: (bucket, key) => this.graves.standingFor(bucket, key),
+      tombstoneFor: (bucket, key) => this.tombstones.standingFor(bucket, key),
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (...synced) => this.onSynced(...synced),
       onPartial: (bucket, from, isWhole) => {
@@ -173,7 +187,9 @@ export class CausalServer {
       },
     });
     // A lost record may have hidden a tombstone.
-    this.repair = new CausalRepair(host, this.buckets, this.sync, (id) => this.graves.search(id));
+    this.repair = new CausalRepair(host, this.buckets, this.sync, (id) =>
+      this.tombstones.search(id),
+    );
     this.antiEntropy = new AntiEntropy(
       host,
       this.buckets,
@@ -184,20 +200,20 @@ export class CausalServer {
       this.intake,
       () => this.givenUp,
     );
-    this.graves = new Tombstones(host, this.clock, this.buckets, {
+    this.tombstones = new Tombstones(host, this.clock, this.buckets, {
       change: (bucket, change) => this.change(bucket, change),
       allKnow: (bucket, vector) => this.gossip.allKnow(bucket, vector),
       allToldIn: (bucket, epoch) => this.gossip.allToldIn(bucket, epoch),
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
       isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       onLost: (bucket, key) => {
-        this.onDamage(new DamagedBucket(causalHalf(bucket), 'a record is still lost', key));
+        this.repair.onDamage(new DamagedBucket(causalStore(bucket), 'a record is still lost', key));
       },
     });
     for (const bucket of this.buckets.values()) {
       bucket.begin();
       this.proofs.onVector(joined(bucket.known, bucket.marked));
-      this.graves.search(bucket.id);
+      this.tombstones.search(bucket.id);
       this.gossip.touch(bucket.id);
       this.antiEntropy.suspect(bucket.id);
     }
@@ -238,7 +254,7 @@ export class CausalServer {
   }
 
   /**
-   * True if this server serves the causal half of the bucket: as a replica, and also while the view
+   * True if this server serves the causal store of the bucket: as a replica, and while the view
    * leader has it out of the in-sync set because other servers do not receive its beacons.
    */
   private serves(id: BucketId, row: LogRow): boolean {
@@ -375,9 +391,9 @@ export class CausalServer {
     this.probes.flush();
   }
 
-  /** Call when the log records durably that the bucket's causal half is dropped. */
+  /** Call when the log records durably that the bucket's causal store is dropped. */
   onDropped(bucket: BucketId): void {
-    this.host.store.clear(causalHalf(bucket));
+    this.host.store.clear(causalStore(bucket));
     this.dropping.delete(bucket);
     const row = this.host.view.rows[bucket];
     // The bucket may have come back to this server meanwhile.
@@ -406,7 +422,7 @@ export class CausalServer {
     this.shareMarks();
     this.repair.tick();
     this.antiEntropy.tick();
-    this.graves.tick();
+    this.tombstones.tick();
   }
 
   adopt(before: View): void {
@@ -415,7 +431,7 @@ export class CausalServer {
     this.reads.onAdopting();
     this.reads.marks.keepIn(this.buckets, before);
     if (view.namespaces !== before.namespaces) {
-      for (const id of this.buckets.keys()) this.graves.search(id);
+      for (const id of this.buckets.keys()) this.tombstones.search(id);
     }
     const [wasCausal, isCausal] = [hasCausal(before), hasCausal(view)];
     // Once for all buckets, because each horizon advances the clock.
@@ -469,7 +485,7 @@ export class CausalServer {
     this.gossip.onGivenUp();
     for (const bucket of this.buckets.values()) {
       this.antiEntropy.suspect(bucket.id);
-      this.graves.reconsider(bucket.id);
+      this.tombstones.reconsider(bucket.id);
     }
   }
 
@@ -520,13 +536,39 @@ export class CausalServer {
     // Write numbers must continue even if no bucket is left to store them.
     const nothing = { known: [], marked: [], former: [], unsafe: [], horizon: 0, whole: false };
     const none = { ...nothing, number, clock };
-    for (const id of this.dropped) metas.set(causalHalf(id), metaOf(none));
+    for (const id of this.dropped) metas.set(causalStore(id), metaOf(none));
     this.dropped.clear();
     this.reads.marks.keepIn(this.buckets, this.host.view);
     for (const bucket of this.buckets.values()) {
       if (!bucket.dirty) continue;
       bucket.dirty = false;
-      metas.set(causalHalf(bucket.id), metaOf(bucket.meta(number, clock)));
+      metas.set(causalStore(bucket.id), metaOf(bucket.meta(number, clock)));
+    }
+  }
+
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    const { view, self } = this.host;
+    for (const row of hasCausal(view) ? view.logs.values() : []) {
+      const hasAll = !holdersOf(row).has(self) || row.buckets.every((id) => this.buckets.has(id));
+      assert(hasAll, 'a holder has the state of each of its causal buckets');
+    }
+    for (const id of this.dropping) {
+      assert(this.buckets.has(id), 'a causal bucket is forgotten only after its records');
+    }
+    for (const bucket of this.buckets.values()) {
+      for (const { number } of bucket.taken) {
+        assert(number > this.writes.durable, 'a durable causal write is in the store');
+        assert(number <= this.writes.number, 'the next causal write gets an unused number');
+      }
+      const row = view.rows[bucket.id];
+      if (row === undefined) continue;
+      const holders = holdersOf(row);
+      assert(!bucket.whole || holders.has(self), 'a bucket that has left is not whole');
+      for (const server of bucket.former) {
+        assert(server !== self && !holders.has(server), 'a former holder is a peer that has left');
+        assert(!isGivenUp(view, server), 'no bucket waits for a server that was given up');
+      }
     }
   }
 
@@ -543,8 +585,8 @@ export class CausalServer {
   private takeDamage({ damage }: CausalBucket): void {
     if (damage.length === 0) return;
     for (const error of damage.splice(0)) {
-      this.host.readAgain(error.bucket);
-      this.onDamage(error);
+      this.host.integrity.readAgain(error.bucket);
+      this.repair.onDamage(error);
     }
   }
 
@@ -556,7 +598,7 @@ export class CausalServer {
     this.proofs.onChange(whole);
     const { ownLast } = bucket;
     for (const record of whole.records) {
-      if (isLost(record)) host.readAgain(causalHalf(bucket.id));
+      if (isLost(record)) host.integrity.readAgain(causalStore(bucket.id));
     }
     this.intake.onChange(bucket, whole);
     bucket.apply(whole, host.store, fresh);
@@ -565,7 +607,7 @@ export class CausalServer {
     if (whole.dropped) return;
     if (whole.records.length > 0) this.antiEntropy.onWritten(bucket.id);
     else this.antiEntropy.suspect(bucket.id);
-    this.graves.onRecords(bucket, whole.records);
+    this.tombstones.onRecords(bucket, whole.records);
     this.reads.onKnown(bucket.id);
     if (fresh) return;
     // Own writes came back, which other holders may lack.
@@ -604,7 +646,7 @@ export class CausalServer {
       // We left the bucket and have nothing for it, unless we lack the newest view.
       const knows = epoch <= this.host.view.epoch;
       if (bucket === undefined && knows && former.includes(self)) {
-        this.host.send(from, {
+        this.host.peers.send(from, {
           type: 'causalPush',
           bucket: id,
           since: 0,
@@ -633,15 +675,10 @@ export class CausalServer {
     if (fresh.length > 0) this.change(bucket, { former: [...bucket.former, ...fresh] });
   }
 
-  /** Call when a record of a causal half is damaged. */
-  onDamage(error: DamagedBucket): Outlook {
-    return this.repair.onDamage(error);
-  }
-
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean, isBlank: boolean): void {
     this.repair.onSynced(bucket, from, isWhole);
     this.confirmation.onCompared(bucket.id, from, isBlank);
-    this.antiEntropy.tellAll(bucket);
+    this.antiEntropy.sendToAll(bucket);
     // A server that leaves the bucket waits for our vector, to see that nothing is missing.
     const row = this.host.view.rows[bucket.id];
     if (row !== undefined && !holdersOf(row).has(from)) this.antiEntropy.tell(bucket, from);
@@ -672,14 +709,14 @@ export class CausalServer {
       this.change(bucket, { former, whole, horizon });
     }
     this.learners.adopt(bucket.id, row, stayed);
-    this.graves.reconsider(bucket.id);
+    this.tombstones.reconsider(bucket.id);
     // A writer that has failed may have reached only some holders.
     this.antiEntropy.suspect(bucket.id);
     // Most views change only the roles of the holders.
     if (left.length === 0 && stayed.size === holders.size) return;
     this.sync.stop(bucket.id);
     this.gossip.adopt(bucket.id, stayed);
-    if (!bucket.empty) this.antiEntropy.tellAll(bucket, left.length > 0 ? undefined : stayed);
+    if (!bucket.empty) this.antiEntropy.sendToAll(bucket, left.length > 0 ? undefined : stayed);
   }
 
   /** See `CausalBucket.whole`. */
@@ -709,10 +746,10 @@ export class CausalServer {
         continue;
       }
       const isAwaited = this.gossip.awaited(bucket).length > 0;
-      if (isAwaited || !this.host.isReleased(causalHalf(bucket.id))) continue;
+      if (isAwaited || !this.host.integrity.isReleased(causalStore(bucket.id))) continue;
       this.drop(bucket);
       this.gossip.forget(bucket.id);
-      this.graves.forget(bucket.id);
+      this.tombstones.forget(bucket.id);
       this.antiEntropy.forget(bucket.id);
     }
   }
@@ -722,7 +759,7 @@ export class CausalServer {
     if (this.buckets.get(id)?.dirty) this.dropped.add(id);
     this.buckets.delete(id);
     this.gossip.forget(id);
-    this.graves.forget(id);
+    this.tombstones.forget(id);
     this.antiEntropy.forget(id);
   }
 

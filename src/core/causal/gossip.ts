@@ -1,7 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.js';
 import { hasCausal } from '../view/namespace.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
@@ -60,7 +60,7 @@ interface Link {
   bytes: number;
 }
 
-/** The causal half of the server, as gossip uses it. */
+/** The causal store of the server, as gossip uses it. */
 interface Callbacks {
   /** Own writes up to this number are durable. */
   durable(): number;
@@ -74,7 +74,7 @@ interface Callbacks {
   markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
 }
 
-type Viewer = Pick<ServerContext, 'view' | 'self'>;
+type Viewer = Pick<Environment, 'view' | 'self'>;
 
 function owes({ owed, acked }: Peer): boolean {
   return owed > Math.max(0, acked);
@@ -122,10 +122,7 @@ export class CausalGossip {
   private readonly marked = new Map<Ordinal, { epoch: number; upTo: number; atMs: number }>();
 
   constructor(
-    private readonly host: Pick<
-      ServerContext,
-      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox' | 'room'
-    >,
+    private readonly host: HostWith<'peers'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly probes: Probes,
     private readonly callbacks: Callbacks,
@@ -393,14 +390,14 @@ export class CausalGossip {
     const isRepeated = peer.pauseMs > host.settings.resendMs && since < durable;
     const most = { records: PUSH_RECORDS, bytes: PUSH_BYTES };
     const own =
-      isRepeated && host.room.isFull(to) ? null : bucket.ownSince(since, most, host.store);
+      isRepeated && host.diskSpace.isFull(to) ? null : bucket.ownSince(since, most, host.store);
     // The next write is not durable yet.
     if (own?.upTo === since && !leaving) return false;
     if (peer.sent === peer.acked) peer.unackedMs = host.now;
     peer.sent = own?.upTo ?? durable;
     link.messages += 1;
     if (own === null) {
-      host.send(to, { type: 'causalBehind', bucket: bucket.id });
+      host.peers.send(to, { type: 'causalBehind', bucket: bucket.id });
       return false;
     }
     link.records += own.records.length;
@@ -408,7 +405,7 @@ export class CausalGossip {
     const ends = leaving && own.upTo >= bucket.ownLast && covers(peer.known, bucket.known);
     const [isConfirmed, starts] = [this.callbacks.isConfirmed(bucket), this.callbacks.startsTo(to)];
     const { upTo, records } = own;
-    host.send(to, {
+    host.peers.send(to, {
       type: 'causalPush',
       bucket: bucket.id,
       since,
@@ -427,7 +424,7 @@ export class CausalGossip {
    */
   private showRest(bucket: CausalBucket, to: Ordinal, { known }: Peer): void {
     if (!this.isLeaving(bucket.id) || covers(known, bucket.known)) return;
-    this.host.send(to, { type: 'causalBehind', bucket: bucket.id });
+    this.host.peers.send(to, { type: 'causalBehind', bucket: bucket.id });
   }
 
   /** Call when the server waits for a mark. */
@@ -447,7 +444,7 @@ export class CausalGossip {
       if (told.upTo === upTo || (this.links.get(server)?.fresh.size ?? 0) > 0) return;
     }
     this.marked.set(server, { epoch, upTo, atMs: host.now });
-    host.send(server, this.callbacks.markFor(server, upTo, this.underWay(server, upTo)));
+    host.peers.send(server, this.callbacks.markFor(server, upTo, this.underWay(server, upTo)));
   }
 
   /**

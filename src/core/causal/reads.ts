@@ -1,3 +1,4 @@
+import { Damage } from '../protocol/integrity.js';
 import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
 import { hasHandedOver, holdersOf } from './gossip.js';
@@ -7,9 +8,15 @@ import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
 import { bucketOf } from '../view/key-location.js';
 import { type Completion, DamagedBucket, damageMark } from '../protocol/outbox.js';
-import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
+import {
+  causalStore,
+  causalStores,
+  fromStored,
+  isLive,
+  isLost,
+} from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/operation.js';
 import { isOfLog, OperationKind } from '../common/operation-kinds.js';
@@ -32,11 +39,11 @@ interface Waiting {
   readonly untilMs: number;
 }
 
-/** The causal half of the server, as reads use it. */
+/** The causal store of the server, as reads use it. */
 interface Callbacks {
   bucket(id: BucketId): CausalBucket;
   known(id: BucketId): Vector;
-  /** True if this server serves the causal half of the bucket. */
+  /** True if this server serves the causal store of the bucket. */
   serves(id: BucketId, row: LogRow): boolean;
   /** Number up to which this server has its own writes to the bucket, if `want` is needed. */
   ownUpTo(bucket: CausalBucket, want: number): number;
@@ -72,7 +79,7 @@ export class CausalReads {
   private isAdopting = false;
 
   constructor(
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     private readonly clock: CausalClock,
     private readonly callbacks: Callbacks,
   ) {
@@ -142,7 +149,7 @@ export class CausalReads {
       this.callbacks.answer(request, bucket.id, NOTHING, context);
       return;
     }
-    if (isLost(record)) throw new DamagedBucket(causalHalf(bucket.id), LOST, key);
+    if (isLost(record)) throw new DamagedBucket(causalStore(bucket.id), LOST, key);
     const time = this.clock.timeFor(context);
     const found = isLive(record, time);
     const { value, clock: version, expires } = record;
@@ -162,19 +169,17 @@ export class CausalReads {
     const { host } = this;
     const { bucket: id } = operation;
     const { buckets, log } = row;
-    const onRead = (completion: Completion): void => {
+    const onRead = (completion: Completion, met: Damage): void => {
       if (completion.type !== 'scanned') return;
       // Lost records have taken the place of the damaged ones, so the next page can mark them.
       if (completion.damage !== undefined && host.now < step.untilMs) {
         this.scan(request, operation, row, step, context);
         return;
       }
-      if (completion.damage !== undefined || !this.areLost(completion.records)) {
-        host.onDamaged(request, operation, id);
-        return;
-      }
+      const damage = completion.damage ? met : this.repairableIn(completion.records);
+      if (damage !== null) return host.integrity.onDamaged(damage, request, operation, id);
       if (!this.servesAll(buckets)) {
-        host.route(request, operation);
+        host.requests.route(request, operation);
         return;
       }
       const records: AnsweredRecord[] = [];
@@ -200,7 +205,7 @@ export class CausalReads {
       if (more && records.length === 0 && last !== undefined) {
         if (host.now < step.untilMs) {
           this.scan(request, operation, row, nextStep(step, last.key), next);
-        } else host.refuse(request, id, Code.Unavailable, LATE_SCAN);
+        } else host.requests.refuse(request, id, Code.Unavailable, LATE_SCAN);
         return;
       }
       const found = { ...NOTHING, found: true, log, records, more };
@@ -208,19 +213,19 @@ export class CausalReads {
     };
     host.outbox.scan(host.expect(onRead), {
       ...step,
-      buckets: causalHalves(buckets),
+      buckets: causalStores(buckets),
       passesDamage: true,
     });
   }
 
-  /** True if no other holder has the lost records of a page. All of them are asked for at once. */
-  private areLost(records: readonly StoredRecord[]): boolean {
+  /** Asks for all lost records of a page. Returns the first that another holder may have. */
+  private repairableIn(records: readonly StoredRecord[]): Damage | null {
     const { host } = this;
     const damage = records
       .filter((record) => record.version === 0 && isLost(fromStored(record)))
-      .map(({ key }) => new DamagedBucket(causalHalf(bucketOf(key, host.view)), LOST, key));
-    for (const error of damage) host.noteDamage(error);
-    return host.areLost(damage);
+      .map(({ key }) => new DamagedBucket(causalStore(bucketOf(key, host.view)), LOST, key));
+    for (const error of damage) host.integrity.note(error);
+    return host.integrity.firstRepairable(damage);
   }
 
   private count(request: number, operation: Operation, row: LogRow, context: Context): void {
@@ -228,9 +233,9 @@ export class CausalReads {
     const { bucket } = operation;
     const isCounted = (stored: StoredRecord): boolean =>
       isLive(fromStored(stored), this.clock.timeFor(context));
-    countStep(host, causalHalves(row.buckets), operation, { isCounted }, (step) => {
-      if (step === null) host.onDamaged(request, operation, bucket);
-      else if (!this.servesAll(row.buckets)) host.route(request, operation);
+    countStep(host, causalStores(row.buckets), operation, { isCounted }, (step) => {
+      if (step instanceof Damage) host.integrity.onDamaged(step, request, operation, bucket);
+      else if (!this.servesAll(row.buckets)) host.requests.route(request, operation);
       else {
         const found = { ...NOTHING, ...step, found: true, log: row.log };
         this.callbacks.answer(request, bucket, found, context);
@@ -318,7 +323,7 @@ export class CausalReads {
           ? 'this server was too slow'
           : `server ${host.self} lacks what the session has seen: writes ${missing.have + 1} to ` +
             `${missing.want} of server ${missing.server}${this.hope(missing.server)}`;
-      host.refuse(request, id, Code.Unavailable, why);
+      host.requests.refuse(request, id, Code.Unavailable, why);
     }
   }
 

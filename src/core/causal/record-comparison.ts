@@ -27,7 +27,7 @@ import { hasSeenLoss, intactOf } from './lost-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
 import type { Probes } from './probes.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
 import { covers, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
@@ -57,7 +57,7 @@ interface Round {
   readonly epoch: Epoch;
   /** Version vector of the store when the first records were read. */
   readonly known: Vector;
-  /** False if the bucket was hurt at that time. The other server then gets no vector. */
+  /** False if the bucket was damaged at that time. The other server then gets no vector. */
   readonly showsKnown: boolean;
   /** First answer of the other server, with its version vector at that time. */
   theirs: CausalStamps | null;
@@ -100,7 +100,7 @@ interface Work {
   goneTo: number;
 }
 
-/** The causal half of the server, as the comparison uses it. */
+/** The causal store of the server, as the comparison uses it. */
 interface Callbacks {
   /** Number of buckets on this server. */
   bucketCount(): number;
@@ -134,14 +134,14 @@ export class RecordComparison {
   /** The digest that is being answered, at most one for each server and bucket. */
   private readonly reading = new Map<string, CausalDigest>();
   private startsLeft = STARTS_PER_TICK;
-  /** Stamps are in the heads of values. Only hurt buckets are read whole, to find more damage. */
+  /** Stamps are in the heads of values. Only damaged buckets are read whole, to find more. */
   private readonly heads: SharedWalks;
   private readonly wholes: SharedWalks;
   private lastRound: number;
 
   constructor(
     private readonly host: Pick<
-      ServerContext,
+      Environment,
       'now' | 'self' | 'view' | 'store' | 'outbox' | 'settings' | 'expect'
     >,
     private readonly starts: PeerStarts,
@@ -200,7 +200,7 @@ export class RecordComparison {
       with: from,
       round: this.lastRound,
       known: bucket.stored(),
-      showsKnown: !bucket.isHurt,
+      showsKnown: !bucket.isDamaged,
       theirs: null,
       horizon: 0,
       isPartial: false,
@@ -249,7 +249,7 @@ export class RecordComparison {
   onDigest(from: Ordinal, message: CausalDigest, bucket: CausalBucket): void {
     const { after, end, round } = message;
     const { horizon } = bucket;
-    const known = bucket.isHurt ? NOTHING_SEEN : bucket.stored();
+    const known = bucket.isDamaged ? NOTHING_SEEN : bucket.stored();
     const former = Array.from(bucket.former);
     const { host } = this;
     this.answeredMs.set(bucket.id, host.now);
@@ -260,7 +260,7 @@ export class RecordComparison {
       return;
     }
     this.reading.set(name, message);
-    const walks = bucket.isHurt ? this.wholes : this.heads;
+    const walks = bucket.isDamaged ? this.wholes : this.heads;
     readRange(walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
       if (this.reading.get(name) !== message) return;
       this.reading.delete(name);
@@ -424,7 +424,7 @@ export class RecordComparison {
   /** False for a lost record of another server, if this one has applied all that it stands for. */
   private isNews(record: CausalRecord, bucket: CausalBucket): boolean {
     if (!isLost(record) || !hasSeenLoss(bucket.known, record)) return true;
-    return bucket.isHurt && bucket.get(record.key, this.host.store) === null;
+    return bucket.isDamaged && bucket.get(record.key, this.host.store) === null;
   }
 
   /** Returns the records to merge, and the losses that they end. `known`: the sender's vector. */

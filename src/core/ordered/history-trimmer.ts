@@ -5,7 +5,7 @@ import { answerAt, type Revision, type Space } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { changesWith, Effect, summaryOf } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { namespaceOf } from '../view/namespace.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import {
@@ -70,7 +70,7 @@ export class HistoryTrimmer {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'quotas'>,
   ) {
     this.knowsHoldsMs = log.commitPoint > 0 ? Infinity : 0;
   }
@@ -146,8 +146,8 @@ export class HistoryTrimmer {
     return this.isSweepTooLarge(space, state) && state.parts > state.trimmedParts;
   }
 
-  private isSweepTooLarge({ prefix }: Space, { sweep }: SpaceState): boolean {
-    return sweep !== null && (this.whenFull.get(prefix)?.partBytes ?? 0) > SPARE_BYTES;
+  private isSweepTooLarge({ prefix }: Space, { rangeTombstone }: SpaceState): boolean {
+    return rangeTombstone !== null && (this.whenFull.get(prefix)?.partBytes ?? 0) > SPARE_BYTES;
   }
 
   private isTooLarge(space: KeptSpace, state = this.spaces.rows.stateOf(space, false)): boolean {
@@ -155,7 +155,7 @@ export class HistoryTrimmer {
     if (state.historyBytes > Math.min(space.historyBytes, whenFull + SPARE_BYTES)) return true;
     if (!this.isSweepTooLarge(space, state)) return false;
     // Parts leave the history in order, each with the transaction that deleted its keys.
-    return state.trimmed < state.sweep!.revision;
+    return state.trimmed < state.rangeTombstone!.revision;
   }
 
   /** Removes the oldest blocks that are not kept. Returns true if there may be more. */

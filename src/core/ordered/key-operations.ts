@@ -2,7 +2,7 @@ import { Code } from '../common/codes.js';
 import { met } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
 import { ConditionKind, type Operation, Result } from '../common/operation.js';
-import { OperationKind } from '../common/operation-kinds.js';
+import { OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   answerAt,
   type KeyVersion,
@@ -13,7 +13,7 @@ import {
   type Space,
 } from '../common/ordered.js';
 import type { DedupResult } from '../protocol/messages.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { Leases } from './leases/leases.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -32,18 +32,17 @@ export class KeyOperations {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'parking'>,
     private readonly former: FormerVersions,
     private readonly leases: Pick<Leases, 'timeLeft' | 'awaitsExpired'>,
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
-    if (this.log.parksIfUnleased(request, operation)) return;
     const key = keyWithin(space.prefix, operation.key);
     if (this.leases.awaitsExpired(request, operation, space, key)) return;
     const version = this.spaces.rows.peek(space, key, true);
     if (version === undefined) {
-      this.host.answer(request, Result.from(this.host, space.bucket));
+      this.host.requests.answer(request, Result.from(this.host, space.bucket));
       return;
     }
     const { lease } = version;
@@ -54,21 +53,20 @@ export class KeyOperations {
     const result = Result.read(this.host, space.bucket, value, version.modified);
     result.ttlMs = ttlMs;
     result.lineage = version;
-    this.host.answer(request, result);
+    this.host.requests.answer(request, result);
   }
 
   /** Carries out a set or a delete. */
   write(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;
-    if (!log.admitWrite(request, operation)) return;
     const key = keyWithin(space.prefix, operation.key);
     if (spaces.readSets.isReserved(space, request, () => [only(key)])) {
       host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, space.prefix);
       return;
     }
     if (this.leases.awaitsExpired(request, operation, space, key)) return;
-    const { revision, sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null) spaces.sweep(space, [key]);
+    const { revision, rangeTombstone } = spaces.rows.stateOf(space, false);
+    if (rangeTombstone !== null) spaces.sweep(space, [key]);
     const condition = this.conditionOf(operation, space, key);
     const name = newestRow(key);
     const former = spaces.rows.formerOf(space, name);
@@ -123,7 +121,7 @@ export class KeyOperations {
   recalled(
     operation: Operation,
     space: Space,
-    { previous: revision, committed: hasChanged }: DedupResult,
+    { revision, committed: hasChanged }: DedupResult,
   ): Result {
     // What the write replaced is unknown if the history does not go back that far.
     const key = keyWithin(space.prefix, operation.key);
@@ -142,7 +140,7 @@ export class KeyOperations {
     const result = this.resultOf(space, Code.ConditionNotMet, false, version, 0, why);
     const pending = spaces.rows.pendingAt(space, newestRow(keyWithin(space.prefix, operation.key)));
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (!log.parksIfUnleased(request, operation)) host.answer(request, result);
+    else if (log.passes(Gate.Lease, request, operation)) host.requests.answer(request, result);
   }
 
   private resultOf(

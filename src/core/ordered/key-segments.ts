@@ -3,6 +3,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { StoredRecord } from '../common/operation.js';
 import { isInRange, type KeyRange, type Revision, type Space } from '../common/ordered.js';
+import { Damage } from '../protocol/integrity.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import type { Completion } from '../protocol/outbox.js';
 import { Effect, headOf, isTransaction, transactionsIn } from '../records/history-block.js';
@@ -10,7 +11,7 @@ import { covers, NO_RANGES } from '../records/range-lists.js';
 import { justAfter } from '../records/scan-pages.js';
 import { bare, STAMP_BYTES } from '../records/stored-value.js';
 import type { DerivedState, ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import {
   BEFORE_KEYS,
   isHidden,
@@ -55,7 +56,7 @@ interface Load {
   isVoid: boolean;
 }
 
-type Host = Pick<ReplicationContext, 'caches' | 'expect' | 'noteDamage' | 'outbox' | 'store'>;
+type Host = LogHostWith<'integrity' | 'caches'>;
 
 /**
  * Divides the keys of an ordered namespace into segments with known counts. Every replica keeps
@@ -170,9 +171,10 @@ export class KeySegments implements Cache, DerivedState {
         this.readNext();
       }
     };
-    const state = this.unlessDamaged(() => this.stored().stateOf(space, true));
+    const state = host.integrity.guarded(() => this.stored().stateOf(space, true));
     const next = this.all[this.indexOf(start)]?.start;
-    if (state === null || (next !== undefined && next <= start)) return end(state !== null);
+    if (state instanceof Damage) return end(false);
+    if (next !== undefined && next <= start) return end(true);
     const load = { state, changed: new Set<Key>(), changedAt: state.deleted, isVoid: false };
     this.reading = load;
     const onRead = (page: Completion): void => {
@@ -181,7 +183,7 @@ export class KeySegments implements Cache, DerivedState {
       else {
         const last = page.more ? `${this.keyOf(page.records.at(-1)!)}\0` : (next ?? '');
         const add = (): void => this.addPage({ start, end: last }, page.records, load);
-        end(this.unlessDamaged(add) !== null);
+        end(!(host.integrity.guarded(add) instanceof Damage));
       }
     };
     host.outbox.scan(host.expect(onRead), {
@@ -196,7 +198,7 @@ export class KeySegments implements Cache, DerivedState {
 
   /** Throws DamagedBucket. */
   private addPage(range: KeyRange, records: readonly StoredRecord[], load: Load): void {
-    const { sweep } = load.state;
+    const { rangeTombstone } = load.state;
     const parts: KeySegment[] = [];
     for (let at = 0; at === 0 || at < records.length; at += SEGMENT_KEYS) {
       const next = records[at + SEGMENT_KEYS];
@@ -206,7 +208,7 @@ export class KeySegments implements Cache, DerivedState {
     }
     const note = (part: KeySegment, key: Key, record: StoredRecord): void => {
       const version = unpackVersion(key, record.value, STAMP_BYTES);
-      if (isHidden(sweep, version)) return;
+      if (isHidden(rangeTombstone, version)) return;
       part.count += 1;
       part.changedAt = Math.max(part.changedAt, version.created);
     };
@@ -293,15 +295,6 @@ export class KeySegments implements Cache, DerivedState {
 
   private keyOf({ key }: StoredRecord): Key {
     return keyOfNewest(key.slice(this.space.prefix.length));
-  }
-
-  private unlessDamaged<T>(work: () => T): T | null {
-    try {
-      return work();
-    } catch (error) {
-      this.host.noteDamage(error);
-      return null;
-    }
   }
 }
 

@@ -2,7 +2,7 @@ import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key, Sequence } from '../common/ids.js';
 import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
-import { isOfBucket, isRead, OperationKind } from '../common/operation-kinds.js';
+import { isOfBucket, isRead, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   answerAt,
   type Change,
@@ -20,7 +20,7 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { countedBytes } from '../protocol/slices.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
@@ -43,16 +43,17 @@ import {
   type Former,
   newestRow,
   packState,
-  packSweep,
+  packRangeTombstone,
   Row,
   skippedTo,
-  type Sweep,
+  type RangeTombstone,
 } from './rows.js';
 import { Sweeps } from './sweeps.js';
 import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';
 import { UncommittedAnswers } from './uncommitted-answers.js';
 import { covers, deletes, type RangeList } from '../records/range-lists.js';
+import { PROCEED, refuse, type Verdict } from '../protocol/verdict.js';
 
 /** A logged transaction until it is committed. */
 interface Logged {
@@ -89,7 +90,9 @@ export class OrderedSpaces implements SpaceWriter {
 
   constructor(
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'requests' | 'integrity' | 'parking' | 'quotas' | 'leaseTimers' | 'caches'
+    >,
     bareOf: BareOf,
   ) {
     this.rows = new SpaceRows(
@@ -97,7 +100,7 @@ export class OrderedSpaces implements SpaceWriter {
       bareOf,
       () => log.commitPoint,
       (prefix) => this.firstRevisionOf(prefix),
-      (key) => host.isLost(key),
+      (key) => host.integrity.isLost(key),
     );
     this.former = new FormerVersions(
       this.rows,
@@ -132,14 +135,18 @@ export class OrderedSpaces implements SpaceWriter {
     });
   }
 
-  submit(request: number, operation: Operation, bucket: number): void {
-    const space = spaceOf(operation, bucket);
-    const { kind, ordered } = operation;
+  /** The gate `restore` of `Admission`. */
+  enter({ ordered }: Operation, space: Space): Verdict {
     if (this.restores.isUnderWay(space) && !passesRestore(ordered)) {
-      this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
-      return;
+      return refuse(Code.Unavailable, BEING_RESTORED);
     }
     this.skipLostRevisions(space);
+    return PROCEED;
+  }
+
+  /** Carries out an admitted operation. */
+  submit(request: number, operation: Operation, space: Space): void {
+    const { kind, ordered } = operation;
     if (ordered !== null) this.carryOut(request, operation, space, ordered);
     else if (isRead(kind)) this.keys.get(request, operation, space);
     else this.keys.write(request, operation, space);
@@ -156,7 +163,7 @@ export class OrderedSpaces implements SpaceWriter {
     // The end of a restore skips them.
     if (!this.log.mayAct || this.restores.isUnderWay(space)) return;
     // While the state is damaged, no revision is assigned either.
-    this.host.guarded(() => {
+    this.host.integrity.guarded(() => {
       const state = this.rows.stateOf(space, false);
       if (state.revision >= first) return;
       const written = [{ key: Row.state, value: packState(skippedTo(state, first)) }];
@@ -179,27 +186,25 @@ export class OrderedSpaces implements SpaceWriter {
         this.transactions.submit(request, operation, space, ordered);
         break;
       case 'changes':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.feed.watch(request, operation, space, ordered);
         break;
       case 'grant':
-        if (!this.log.admitWrite(request, operation)) return;
         this.leases.grant(request, operation, space, ordered.lease, ordered.ttlMs);
         break;
       case 'renew':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.leases.renew(request, operation, space, ordered.leases);
         break;
       case 'revoke':
-        if (!this.log.admitWrite(request, operation)) return;
         this.leases.revoke(request, operation, space, ordered.lease);
         break;
       case 'leases':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.leases.list(request, operation, space, ordered.after);
         break;
       case 'timeToLive':
-        if (this.log.parksIfUnleased(request, operation)) return;
+        if (!this.log.passes(Gate.Lease, request, operation)) return;
         this.leases.timeToLive(request, operation, space, ordered);
         break;
       case 'compact':
@@ -209,7 +214,7 @@ export class OrderedSpaces implements SpaceWriter {
         this.restores.submit(request, operation, space, ordered);
         break;
       case 'follow':
-        this.host.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
+        this.host.requests.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
         break;
     }
   }
@@ -243,7 +248,7 @@ export class OrderedSpaces implements SpaceWriter {
       this.newest.onCommitted(prefix, change);
       this.feed.onCommitted(prefix, change);
     }
-    this.host.guarded(() => this.leases.onCommitted(prefix));
+    this.host.integrity.guarded(() => this.leases.onCommitted(prefix));
     this.sweeps.onCommitted(prefix, change?.deleted !== undefined);
   }
 
@@ -296,11 +301,11 @@ export class OrderedSpaces implements SpaceWriter {
     if (!this.log.mayAct) return;
     // Damage stops only one kind of work in one namespace.
     for (const space of this.log.spaces) {
-      this.host.guarded(() => {
+      this.host.integrity.guarded(() => {
         if (this.restores.isUnderWay(space)) return;
         this.skipLostRevisions(space);
-        this.host.guarded(() => this.leases.tick(space));
-        this.host.guarded(() => this.leftovers.tick(space));
+        this.host.integrity.guarded(() => this.leases.tick(space));
+        this.host.integrity.guarded(() => this.leftovers.tick(space));
         this.history.tick(space);
       });
     }
@@ -342,10 +347,10 @@ export class OrderedSpaces implements SpaceWriter {
     const { ordered } = operation;
     if (ordered === null) {
       try {
-        this.host.answer(request, this.keys.recalled(operation, space, known));
+        this.host.requests.answer(request, this.keys.recalled(operation, space, known));
       } catch (error) {
-        this.host.noteDamage(error);
-        this.host.onDamaged(request, operation, this.log.id, true);
+        const { integrity } = this.host;
+        integrity.onDamaged(integrity.note(error), request, operation, this.log.id, true);
       }
       return;
     }
@@ -353,10 +358,11 @@ export class OrderedSpaces implements SpaceWriter {
       this.transactions.answerAgain(request, operation, space, ordered, known);
       return;
     }
-    const { previous: revision, committed } = known;
+    const { revision, committed } = known;
     const refusal = committed ? null : this.refusalOf(space, ordered, revision);
     const leases = ordered.type === 'grant' ? [{ lease: ordered.lease, ttlMs: ordered.ttlMs }] : [];
-    this.host.answer(request, refusal ?? this.resultOf(space, answerAt(revision, { leases })));
+    const result = refusal ?? this.resultOf(space, answerAt(revision, { leases }));
+    this.host.requests.answer(request, result);
   }
 
   /**
@@ -427,7 +433,7 @@ export class OrderedSpaces implements SpaceWriter {
     former?: Former | null,
   ): Entry {
     const { prefix } = space;
-    if (former === undefined && this.rows.stateOf(space, false).sweep !== null) {
+    if (former === undefined && this.rows.stateOf(space, false).rangeTombstone !== null) {
       // The history of each key has its deletion before its next version.
       this.sweep(
         space,
@@ -448,17 +454,20 @@ export class OrderedSpaces implements SpaceWriter {
     operation: Operation | null,
     space: Space,
     versions: readonly KeyVersion[],
-    large: Partial<Sweep> & Pick<Sweep, 'ranges' | 'counts'>,
+    large: Partial<RangeTombstone> & Pick<RangeTombstone, 'ranges' | 'counts'>,
     answer: Partial<OrderedAnswer> = {},
     more: readonly EntryWrite[] = [],
   ): Entry {
     const { prefix, user = '' } = space;
     const { ranges } = large;
     const before = this.before(space);
-    assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
+    assert(before.state.rangeTombstone === null, 'a namespace has one range tombstone at a time');
     const revision = before.state.revision + 1;
     const written = rowsOf(versions, before, this.host.wallMs, ranges);
-    const tombstone = { key: Row.sweep, value: packSweep({ user, ...large, revision }) };
+    const tombstone = {
+      key: Row.rangeTombstone,
+      value: packRangeTombstone({ user, ...large, revision }),
+    };
     for (const { key, value } of [tombstone, ...more]) {
       written.push({ key: prefix + key, value });
     }
@@ -469,24 +478,31 @@ export class OrderedSpaces implements SpaceWriter {
 
   sweep(space: Space, named: readonly Key[]): Entry | null {
     const { rows, host } = this;
-    const { sweep, revision } = rows.stateOf(space, false);
-    if (sweep === null) return null;
+    const { rangeTombstone, revision } = rows.stateOf(space, false);
+    if (rangeTombstone === null) return null;
     const keys = Array.from(new Set(named)).filter((key) => {
-      const former = covers(sweep.ranges, key) ? rows.formerOf(space, newestRow(key)) : null;
-      if (former === null || former.created === 0 || former.revision >= sweep.revision)
+      const former = covers(rangeTombstone.ranges, key)
+        ? rows.formerOf(space, newestRow(key))
+        : null;
+      if (former === null || former.created === 0 || former.revision >= rangeTombstone.revision)
         return false;
-      return deletes(sweep.ranges, key, former.lease);
+      return deletes(rangeTombstone.ranges, key, former.lease);
     });
     if (keys.length === 0) return null;
     const written = partRowsOf(keys, this.before(space), this.host.wallMs);
     const entry = this.logStored(null, space, written, answerAt(revision), null);
     this.history.onPart(space, written[0]!.value!.length);
-    const { lease = 0 } = sweep.ranges[0]!;
+    const { lease = 0 } = rangeTombstone.ranges[0]!;
     host.outbox.deleted({
-      cause: lease === 0 ? 'DeleteRange' : sweep.isExpiry === true ? 'ExpireLease' : 'RevokeLease',
-      user: sweep.user,
+      cause:
+        lease === 0
+          ? 'DeleteRange'
+          : rangeTombstone.isExpiry === true
+            ? 'ExpireLease'
+            : 'RevokeLease',
+      user: rangeTombstone.user,
       keys: keys.map((key) => space.prefix + key),
-      revision: sweep.revision,
+      revision: rangeTombstone.revision,
       lease,
       isSwept: true,
     });
@@ -496,7 +512,8 @@ export class OrderedSpaces implements SpaceWriter {
   awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
     const why = 'the keys of a large delete are still being removed';
     this.sweeps.hurry(prefix);
-    if (this.sweeps.isStuck(prefix)) this.host.onDamaged(request, operation, this.log.id);
+    const damage = this.sweeps.stuckAt(prefix);
+    if (damage !== null) this.host.integrity.onDamaged(damage, request, operation, this.log.id);
     else this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
   }
 
@@ -547,7 +564,6 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   private compact(request: number, operation: Operation, space: Space, before: Revision): void {
-    if (!this.log.admitWrite(request, operation)) return;
     const state = this.rows.stateOf(space, false);
     if (before > state.revision || before <= state.compacted) {
       this.logRefusal(request, operation, space);
@@ -558,7 +574,7 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   answer(request: number, space: Space, answer: OrderedAnswer, hasMore = false): void {
-    this.host.answer(request, this.resultOf(space, answer, hasMore));
+    this.host.requests.answer(request, this.resultOf(space, answer, hasMore));
   }
 
   private resultOf({ bucket }: Space, answer: OrderedAnswer, hasMore = false): Result {
@@ -580,6 +596,6 @@ function passesRestore(ordered: OrderedRequest | null): boolean {
   return ordered?.type === 'restore' || (ordered?.type === 'read' && ordered.options.countOnly);
 }
 
-function spaceOf({ key, identity }: Operation, bucket: number): Space {
+export function spaceOf({ key, identity }: Operation, bucket: number): Space {
   return { bucket, prefix: placedPart(key), user: identity };
 }

@@ -13,14 +13,15 @@ import { Code } from '../common/codes.js';
 import { RunsResult } from '../common/kept-run.js';
 import type { Operation } from '../common/operation.js';
 import { LATE_SCAN, restOf } from '../records/scan-pages.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { HistoryTrimmer } from './history-trimmer.js';
 import type { OrderedLog } from './ordered-log.js';
-import { mostOf, Page, Room } from './page.js';
+import { mostOf, Page, PageBudget } from './page.js';
 import type { Outcome, Readings, Sources } from './readings.js';
 import { readableFrom, type ReadReach, seenBy, type SpaceState } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
+import { Gate } from '../common/operation-kinds.js';
 
 type Read = Extract<OrderedRequest, { type: 'read' }>;
 
@@ -34,7 +35,7 @@ export class RangeReads {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     readonly readings: Readings,
     private readonly sources: Sources & {
       readonly history: Pick<HistoryTrimmer, 'hold' | 'heldIn'>;
@@ -50,7 +51,7 @@ export class RangeReads {
     if (!this.admitsRevision(request, operation, space, revision)) return;
     if (options.holdsHistory === true) this.hold(space, Math.max(revision, state.trimmed));
     const key = onlyKeyOf(range);
-    const isHidden = state.sweep !== null && key === null && options.after === undefined;
+    const isHidden = state.rangeTombstone !== null && key === null && options.after === undefined;
     if (isHidden && this.sources.counts.isEmpty(space, revision, range)) {
       const result = { versions: [], count: 0 };
       this.answer(request, space, { asked, revision, result, hasMore: false });
@@ -110,9 +111,9 @@ export class RangeReads {
     { revision, loads }: { readonly revision: Revision; readonly loads: number },
   ): void {
     const { range, options } = asked;
-    const begin = (base: Base) => select(new KeyState(base), range, options, new Room());
+    const begin = (base: Base) => select(new KeyState(base), range, options, new PageBudget());
     const onRead = (found: StepResult | null): void => {
-      if (found === null) this.host.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
+      if (found === null) this.host.requests.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
       else {
         const { hasMore = false, ...result } = found;
         this.answer(request, space, { asked, revision, result, hasMore });
@@ -161,7 +162,7 @@ export class RangeReads {
     this.readings.inPages(run, begin, (outcome) => {
       if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
       else if (this.log.mayAnswer(request)) onRead(outcome.value);
-      else this.host.route(request, operation);
+      else this.host.requests.route(request, operation);
     });
   }
 
@@ -191,19 +192,21 @@ export class RangeReads {
   /** Refuses a request whose reading has not ended, or routes it again. */
   onFailed(request: number, operation: Operation, space: Space, outcome: Outcome<unknown>): void {
     const { host, log } = this;
-    if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id);
-    else if (outcome.type === 'late') host.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
+    if (outcome.type === 'damaged')
+      host.integrity.onDamaged(outcome.damage, request, operation, log.id);
+    else if (outcome.type === 'late')
+      host.requests.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
     else if (
       outcome.type !== 'unreadable' ||
       this.admitsRevision(request, operation, space, outcome.revision)
     ) {
-      host.route(request, operation);
+      host.requests.route(request, operation);
     }
   }
 
   /** Returns false if the request waits, or was refused because of its revision. */
   admitsRevision(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
-    if (this.log.parksIfUnleased(request, operation)) return false;
+    if (!this.log.passes(Gate.Lease, request, operation)) return false;
     const state = this.spaces.rows.stateOf(space, true);
     // Only a hold from before the compaction reaches behind it.
     const { isForNames = false, holdsHistory: holds } = reachOf(operation);
@@ -211,7 +214,7 @@ export class RangeReads {
     const oldest = readableFrom(seenBy(state, { isForNames, holdsHistory }), wanted);
     if (wanted <= state.revision && wanted === oldest) return true;
     const { code, detail, version } = refusalAt(wanted, state);
-    this.host.refuse(request, this.log.id, code, detail, version);
+    this.host.requests.refuse(request, this.log.id, code, detail, version);
     return false;
   }
 }

@@ -1,6 +1,13 @@
+import { assert } from '../common/assert.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Key, Sequence } from '../common/ids.js';
-import type { KeyVersion, LeaseId, Revision, Space } from '../common/ordered.js';
+import {
+  FIRST_REVISION,
+  type KeyVersion,
+  type LeaseId,
+  type Revision,
+  type Space,
+} from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
 import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
@@ -13,6 +20,7 @@ import {
   deletedRow,
   type Former,
   isHidden,
+  isUnused,
   type LeaseRow,
   leaseRow,
   newestRow,
@@ -21,14 +29,29 @@ import {
   skippedTo,
   type SpaceState,
   storedKey,
-  type Sweep,
+  type RangeTombstone,
   unpackFormer,
   unpackLease,
   unpackState,
-  unpackSweep,
+  unpackRangeTombstone,
   unpackVersion,
   valueRow,
 } from './rows.js';
+
+/*
+ * Example. A namespace is at revision 7, with k = a. Two transactions follow.
+ *
+ *                                  newest           committed        pendingAt(k)
+ *   entry 41 is logged: put k b    revision 8, b    revision 7, a    41
+ *   entry 42 is logged: delete k   revision 9, -    revision 7, a    42
+ *   entry 41 commits               revision 9, -    revision 8, b    42
+ *   entry 42 commits               revision 9, -    revision 9, -    0
+ *
+ * Transactions use the newest rows, so the delete finds b without waiting for entry 41. Reads and
+ * watches use the committed ones, because a failover may discard the others. The first column
+ * comes from `logged` and `uncommitted`, until the commit point reaches their entry. The second
+ * comes from `committedStates` and the store.
+ */
 
 interface Uncommitted {
   readonly value: Uint8Array | null;
@@ -57,7 +80,7 @@ export class SpaceRows {
     private readonly commitPoint: () => Sequence,
     /** Returns `Namespace.firstRevision`, or 0. */
     private readonly firstRevision: (prefix: Key) => Revision = () => 0,
-    /** See `ServerContext.isLost`. */
+    /** See `Integrity.isLost`. */
     private readonly isLostRecord: (key: Key) => boolean = () => false,
   ) {}
 
@@ -105,6 +128,23 @@ export class SpaceRows {
     this.uncommitted.clear();
     this.logged.clear();
     this.committedStates.clear();
+  }
+
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    for (const state of this.committedStates.values()) verifyState(state);
+    for (const [prefix, { state, sequence }] of this.logged) {
+      verifyState(state);
+      const committed = this.committedStates.get(prefix) ?? NO_STATE;
+      if (sequence <= this.commitPoint()) {
+        const isSame = COMPARED.every((field) => state[field] === committed[field]);
+        assert(isSame, 'a commit leads to the state that was logged');
+      } else {
+        // A restore begins an unused namespace again.
+        const isAhead = RISING.every((field) => state[field] >= committed[field]);
+        assert(isAhead || isUnused(committed), 'the logged state is not behind the committed one');
+      }
+    }
   }
 
   /** Entry that changes the row and is not committed; 0 if there is none. */
@@ -155,7 +195,7 @@ export class SpaceRows {
     if (known !== undefined) return known;
     const state = {
       ...this.storedState(space),
-      sweep: openSweep(this.committed(space, Row.sweep)),
+      rangeTombstone: openRangeTombstone(this.committed(space, Row.rangeTombstone)),
     };
     this.committedStates.set(prefix, state);
     return state;
@@ -189,14 +229,14 @@ export class SpaceRows {
     isCommitted: boolean,
   ): KeyVersion | undefined {
     if (version === undefined) return undefined;
-    return isHidden(this.stateOf(space, isCommitted).sweep, version) ? undefined : version;
+    return isHidden(this.stateOf(space, isCommitted).rangeTombstone, version) ? undefined : version;
   }
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     // First, because it may read the store, which ends the validity of a value.
-    const { sweep } = this.stateOf(space, isCommitted);
-    if (sweep !== null) return this.versionOf(space, key, isCommitted);
+    const { rangeTombstone } = this.stateOf(space, isCommitted);
+    if (rangeTombstone !== null) return this.versionOf(space, key, isCommitted);
     if (isCommitted) {
       // The way of every get, with as few objects as possible.
       const record = this.store().peek(space.bucket, storedKey(space.prefix, newestRow(key)));
@@ -250,6 +290,16 @@ export class SpaceRows {
   }
 }
 
+const RISING = ['revision', 'compacted', 'trimmed', 'parts', 'trimmedParts'] as const;
+const COMPARED = [...RISING, 'kept', 'block', 'blockBytes', 'historyBytes', 'deleted'] as const;
+
+function verifyState(state: SpaceState): void {
+  const { revision, compacted, trimmed, block, parts, trimmedParts } = state;
+  assert(trimmed <= Math.max(compacted, FIRST_REVISION), 'only compacted history is removed');
+  assert(block <= revision, 'the newest block has a transaction');
+  assert(trimmedParts <= parts, 'only parts that exist are removed');
+}
+
 /** Returns the state after a write to the namespace. */
 function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   const { key, value } = write;
@@ -257,7 +307,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
     const { block, effects } = headOf(write);
     if (block < 0) return state;
     const { length } = write.value;
-    const { compacted, trimmed, kept, gaps, parts, trimmedParts, sweep } = state;
+    const { compacted, trimmed, kept, gaps, parts, trimmedParts, rangeTombstone } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -272,26 +322,26 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       gaps,
       parts,
       trimmedParts,
-      sweep,
+      rangeTombstone,
     };
   }
   if (value === null) return state;
-  if (key.startsWith(Row.sweep, SPACE_BYTES)) {
-    return { ...state, sweep: openSweep(value.subarray(STAMP_BYTES)) };
+  if (key.startsWith(Row.rangeTombstone, SPACE_BYTES)) {
+    return { ...state, rangeTombstone: openRangeTombstone(value.subarray(STAMP_BYTES)) };
   }
   if (!key.startsWith(Row.state, SPACE_BYTES)) return state;
-  const { sweep } = state;
-  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep };
+  const { rangeTombstone } = state;
+  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), rangeTombstone };
   if (stored.block === 0) return stored;
   const { revision, blockBytes, deleted } = state;
   const historyBytes = stored.historyBytes + blockBytes;
   return { ...stored, revision, historyBytes, blockBytes, deleted };
 }
 
-/** Returns the sweep in a row, unless it has ended. */
-function openSweep(row: Uint8Array | null): Sweep | null {
-  const sweep = row && unpackSweep(row);
-  return sweep !== null && sweep.ranges.length > 0 ? sweep : null;
+/** Returns the range tombstone in a row, unless its sweep has ended. */
+function openRangeTombstone(row: Uint8Array | null): RangeTombstone | null {
+  const rangeTombstone = row && unpackRangeTombstone(row);
+  return rangeTombstone !== null && rangeTombstone.ranges.length > 0 ? rangeTombstone : null;
 }
 
 /** Returns the state after the transactions of the newest block. `block`: without its stamp. */

@@ -6,10 +6,11 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import { Damage } from '../protocol/integrity.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { beforeNewest, keyOfNewest, packSweep, Row, unpackFormer } from './rows.js';
+import { beforeNewest, keyOfNewest, packRangeTombstone, Row, unpackFormer } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** Keys of an entry. Each replica reads their rows in one step, which takes about 10 ms. */
@@ -56,7 +57,7 @@ interface SweepCallbacks {
 }
 
 /**
- * Moves the keys that a range tombstone hides into the history: see `Sweep`. One page or one entry
+ * Moves the keys that a `RangeTombstone` hides into the history. One page or one entry
  * of a namespace is under way at a time, so other requests get their turns. A new primary begins at
  * the first range again, where it finds only the rows that are left.
  *
@@ -69,20 +70,20 @@ export class Sweeps {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'integrity'>,
     private readonly reader: RangeReader,
     private readonly callbacks: SweepCallbacks,
   ) {}
 
   tick(): void {
-    for (const space of this.log.spaces) this.host.guarded(() => this.advance(space));
+    for (const space of this.log.spaces) this.host.integrity.guarded(() => this.advance(space));
   }
 
   /** Call when an entry of the namespace is committed. `isBegun`: it has a range tombstone. */
   onCommitted(prefix: Key, isBegun: boolean): void {
     if (!isBegun && (this.running.size === 0 || !this.running.has(prefix))) return;
     const space = this.log.spaces.find((one) => one.prefix === prefix);
-    if (space !== undefined) this.host.guarded(() => this.advance(space));
+    if (space !== undefined) this.host.integrity.guarded(() => this.advance(space));
   }
 
   /** Call when a request begins to wait for the sweep of the namespace. */
@@ -91,10 +92,11 @@ export class Sweeps {
     if (progress !== undefined) progress.isAwaited = true;
   }
 
-  /** True while the sweep of the namespace needs a lost row. Notes that damage. */
-  isStuck(prefix: Key): boolean {
-    const { damage } = this.running.get(prefix) ?? {};
-    return damage !== undefined && this.host.noteDamage(damage) === 'lost';
+  /** Returns the lost row that the sweep of the namespace needs, or null. */
+  stuckAt(prefix: Key): Damage | null {
+    const error = this.running.get(prefix)?.damage;
+    const damage = error === undefined ? null : this.host.integrity.note(error);
+    return damage?.outlook === 'lost' ? damage : null;
   }
 
   end(): void {
@@ -104,34 +106,37 @@ export class Sweeps {
   private advance(space: Space): void {
     const { spaces, log, host, running } = this;
     const state = spaces.rows.stateOf(space, false);
-    const { sweep } = state;
+    const { rangeTombstone } = state;
     // Pages have only committed rows.
-    if (sweep === null || spaces.rows.pendingAt(space, Row.sweep) > 0) {
+    if (rangeTombstone === null || spaces.rows.pendingAt(space, Row.rangeTombstone) > 0) {
       running.delete(space.prefix);
       return;
     }
-    const { revision } = sweep;
+    const { revision } = rangeTombstone;
     const known = running.get(space.prefix);
     const progress: Progress = known?.revision === revision ? known : { ...BEGUN, space, revision };
     running.set(space.prefix, progress);
     if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
-    const range = sweep.ranges[progress.range];
+    const range = rangeTombstone.ranges[progress.range];
     if (range === undefined) {
-      const end = { key: Row.sweep, value: packSweep({ ...sweep, ranges: [] }) };
+      const end = {
+        key: Row.rangeTombstone,
+        value: packRangeTombstone({ ...rangeTombstone, ranges: [] }),
+      };
       spaces.logRows(null, space, [end], answerAt(state.revision));
       this.callbacks.onEnded(space);
       return;
     }
-    if (this.isStuck(space.prefix)) return;
+    if (this.stuckAt(space.prefix) !== null) return;
     const tookMs = host.now - progress.beganMs;
     progress.nextMs ??= tookMs > EASY_MS ? host.now + tookMs : 0;
     if (host.now < progress.nextMs && !progress.isAwaited) return;
     if (this.callbacks.isDelayed(space)) return;
     [progress.beganMs, progress.nextMs] = [host.now, null];
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage = (rows: readonly NamedRow[] | Damage, hasMore: boolean): void => {
       progress.isReading = false;
       // Otherwise the next tick reads the page again.
-      if (rows === null || !this.mayLog(progress)) return;
+      if (rows instanceof Damage || !this.mayLog(progress)) return;
       const keys = rows.map(({ name }) => keyOfNewest(name));
       const own = keys.filter((key, at) => isInRange(key, range) && mayBeHeld(rows[at]!, range));
       try {

@@ -15,16 +15,16 @@ import {
   type Step,
   stepsIn,
 } from '../common/ordered.js';
-import { newestRow, readableFrom, Row, unpackSweep } from './rows.js';
+import { newestRow, readableFrom, Row, unpackRangeTombstone } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, Result } from '../common/operation.js';
-import { OperationKind } from '../common/operation-kinds.js';
+import { OperationKind, Gate } from '../common/operation-kinds.js';
 import type { Entry } from '../protocol/entry.js';
 import { unionOf } from '../records/range-lists.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { REUSED } from '../protocol/request-results.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import { mayChange } from '../view/access.js';
 import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
 import { attachObjection } from './leases/lease-access.js';
@@ -56,7 +56,7 @@ export class OrderedTransactions {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'requests' | 'integrity' | 'parking'>,
     private readonly reads: RangeReads,
     private readonly leases: Leases,
   ) {}
@@ -71,7 +71,7 @@ export class OrderedTransactions {
   ): void {
     const isWrite = operation.kind === OperationKind.OrderedWrite;
     const { log, spaces } = this;
-    if (isWrite ? !log.admitWrite(request, operation) : log.parksIfUnleased(request, operation)) {
+    if (!isWrite && !log.passes(Gate.Lease, request, operation)) {
       spaces.release(space, request);
       return;
     }
@@ -82,8 +82,8 @@ export class OrderedTransactions {
       this.host.parking.add(request, operation, log.id, Code.Unavailable, RESERVED, queue);
       return;
     }
-    const { sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null && this.awaited.get(operation) === sweep.revision) {
+    const { rangeTombstone } = spaces.rows.stateOf(space, false);
+    if (rangeTombstone !== null && this.awaited.get(operation) === rangeTombstone.revision) {
       spaces.awaitSweep(request, operation, space);
       spaces.release(space, request);
       return;
@@ -154,33 +154,34 @@ export class OrderedTransactions {
     operation: Operation,
     space: Space,
     transaction: TransactRequest,
-    { previous: revision, committed: hasChanged }: DedupResult,
+    { revision, committed: hasChanged }: DedupResult,
   ): void {
-    if (this.log.parksIfUnleased(request, operation)) return;
+    if (!this.log.passes(Gate.Lease, request, operation)) return;
     const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
     // The result of another request with this number may have any value in place of a revision.
     if (base < 0 || revision > this.spaces.rows.stateOf(space, true).revision) {
-      host.refuse(request, log.id, Code.Invalid, REUSED);
+      host.requests.refuse(request, log.id, Code.Invalid, REUSED);
       return;
     }
     const run = { space, revision: base, untilMs: host.now + operation.timeoutMs };
     // Counting millions of keys in the history would outlast each attempt.
     const { rows } = this.spaces;
-    const row = hasChanged ? rows.committed(space, Row.sweep) : null;
-    const sweep = row && unpackSweep(row);
-    const known = sweep?.revision === revision ? { counts: sweep.counts } : {};
+    const row = hasChanged ? rows.committed(space, Row.rangeTombstone) : null;
+    const rangeTombstone = row && unpackRangeTombstone(row);
+    const known = rangeTombstone?.revision === revision ? { counts: rangeTombstone.counts } : {};
     reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
-      if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id, true);
+      if (outcome.type === 'damaged')
+        host.integrity.onDamaged(outcome.damage, request, operation, log.id, true);
       else if (outcome.type === 'late') reads.onFailed(request, operation, space, outcome);
       else if (!log.mayAnswer(request)) {
         // A former primary may have dropped its records while they were read.
-        host.route(request, operation);
+        host.requests.route(request, operation);
       } else if (outcome.type === 'read' && outcome.value.refusal === null) {
         this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
       } else {
         const why = 'the transaction took effect, but what it read is not in the history any more';
-        host.refuse(request, log.id, Code.AlreadyResolved, why);
+        host.requests.refuse(request, log.id, Code.AlreadyResolved, why);
       }
     });
   }
@@ -213,10 +214,11 @@ export class OrderedTransactions {
     const { host, log, spaces } = this;
     if (spaces.rows.bareVersionOf(space, lock.key, false)?.created === lock.created) return false;
     const { rows } = spaces;
-    const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
+    const pending =
+      rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.rangeTombstone);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
-    else if (!log.parksIfUnleased(request, operation)) {
-      host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
+    else if (log.passes(Gate.Lease, request, operation)) {
+      host.requests.refuse(request, log.id, Code.LockLost, LOCK_LOST);
     }
     return true;
   }
@@ -256,7 +258,7 @@ export class OrderedTransactions {
         this.fetched = null;
         const pending = this.spaces.rows.pendingIn(space);
         if (pending > 0) this.log.awaits(pending, request, operation, 'again');
-        else this.host.route(request, operation);
+        else this.host.requests.route(request, operation);
       }
       return true;
     }
@@ -277,7 +279,7 @@ export class OrderedTransactions {
       const { users } = this.host.view;
       const forbidden = attachObjection(users, operation.identity, space, lease, row);
       if (forbidden !== null) {
-        this.host.refuse(request, this.log.id, Code.NotAllowed, forbidden);
+        this.host.requests.refuse(request, this.log.id, Code.NotAllowed, forbidden);
         return true;
       }
       if (row?.endsWithKeys === true && this.leases.mayHoldHidden(space, lease, false)) {
@@ -287,15 +289,15 @@ export class OrderedTransactions {
     if (loggedBytes(versions, deleted) <= LIMITS.orderedBytes) {
       return grants.length > 0 && this.leases.refusesNew(request, operation);
     }
-    this.host.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
+    this.host.requests.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
     return true;
   }
 
   /** Lets the transaction wait, and returns true, if rows of the namespace are hidden. */
   private awaitsSweep(request: number, operation: Operation, space: Space): boolean {
-    const { sweep } = this.spaces.rows.stateOf(space, false);
-    if (sweep === null) return false;
-    this.awaited.set(operation, sweep.revision);
+    const { rangeTombstone } = this.spaces.rows.stateOf(space, false);
+    if (rangeTombstone === null) return false;
+    this.awaited.set(operation, rangeTombstone.revision);
     this.spaces.awaitSweep(request, operation, space);
     return true;
   }
@@ -313,7 +315,7 @@ export class OrderedTransactions {
     result.version = version;
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) log.awaits(pending, request, operation, result);
-    else if (!log.parksIfUnleased(request, operation)) host.answer(request, result);
+    else if (log.passes(Gate.Lease, request, operation)) host.requests.answer(request, result);
   }
 
   /** Returns undefined if ranges must be read from the store before. */
@@ -351,7 +353,7 @@ export class OrderedTransactions {
       if (outcome.type !== 'read') reads.onFailed(request, operation, space, outcome);
       else if (isValid) {
         this.fetched = { request, evaluation: outcome.value };
-        host.route(request, operation);
+        host.requests.route(request, operation);
         this.fetched = null;
       } else {
         this.conflicted.add(operation);

@@ -118,7 +118,7 @@ export interface BeaconAnswer {
   /** That of the beacon. */
   readonly sentMs: number;
   readonly epoch: Epoch;
-  /** The sender's disk has no room for more data. */
+  /** The sender's disk has no space for more data. */
   readonly isFull: boolean;
   /** See `FullDisks.isShort`. */
   readonly isShort: boolean;
@@ -160,9 +160,11 @@ export interface LearnState {
 
 export interface DedupResult {
   readonly version: Version;
-  /** Version that was replaced. For an add: the sum without its sign. See also `Entry`. */
+  /** Version that was replaced. */
   readonly previous: Version;
-  /** True when a delete or expire found its key, or the sum of an add is negative. */
+  /** See `Entry`. */
+  readonly revision: number;
+  /** True when a delete or expire found its key. */
   readonly found: boolean;
   /** False for an aborted transaction. */
   readonly committed: boolean;
@@ -171,6 +173,10 @@ export interface DedupResult {
   readonly bucket: BucketId;
   /** Set for a two-phase commit: see `fingerprintOf`. */
   readonly fingerprint?: number;
+  /** See `Entry`. */
+  readonly deleted?: number;
+  /** The answer to an add. */
+  readonly sum?: number;
 }
 
 /** One client's row of the deduplication table, as it is stored and sent. */
@@ -182,7 +188,7 @@ export interface DedupRow {
   readonly results: readonly (readonly [clientSequence: number, result: DedupResult])[];
 }
 
-/** State of a bucket's causal half beside its records. */
+/** State of a bucket's causal store beside its records. */
 export interface CausalMeta {
   readonly known: readonly (readonly [Ordinal, number])[];
   readonly marked: readonly (readonly [Ordinal, number])[];
@@ -230,7 +236,7 @@ export interface ReplicaMeta {
   readonly decisions: readonly Entry[];
   /** Logs from which this one continues, for watches: see `replication/lineage.ts`. */
   readonly origins: readonly Origin[];
-  /** Set for a causal half, which has nothing else; otherwise null. */
+  /** Set for a causal store, which has nothing else; otherwise null. */
   readonly causal: CausalMeta | null;
 }
 
@@ -279,7 +285,7 @@ export interface CopyPosition {
   readonly ballot: Ballot;
 }
 
-/** Requests the first page of a range from a donor: see `backfill.ts` and `server/repair.ts`. */
+/** Requests the first page of a range from a donor: see `backfill.ts` and `integrity/repair.ts`. */
 export interface CopyRequest {
   readonly type: 'copyRequest';
   readonly id: number;
@@ -324,7 +330,7 @@ export interface ReleaseRequest {
   readonly type: 'releaseRequest';
   /** An epoch with the present target. Only a receiver that has adopted it answers. */
   readonly since: Epoch;
-  /** Buckets and causal halves. */
+  /** Buckets and causal stores. */
   readonly buckets: readonly BucketId[];
 }
 
@@ -580,7 +586,7 @@ export class Heartbeat {
   readonly copies: readonly HeldCopy[] = [];
   /** Servers that sent it a beacon, a probe or an answer within two leases. */
   readonly heard: readonly Ordinal[] = [];
-  /** Its disk has no room for more data. */
+  /** Its disk has no space for more data. */
   readonly isFull: boolean = false;
   /** It has no processor time left. */
   readonly isBusy: boolean = false;

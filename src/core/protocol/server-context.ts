@@ -1,14 +1,16 @@
 import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
+import type { Integrity, OnCompleted } from './integrity.js';
 import type { Entry } from './entry.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import { HOLD_MS } from '../common/ordered.js';
-import type { Completion, DamagedBucket, Outbox, Outlook, StateStore } from './outbox.js';
+import type { Outbox, StateStore } from './outbox.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { ResourceBounds } from '../common/shares.js';
 import type { LogRow, View } from '../view/view.js';
+import type { Obstacle } from './verdict.js';
 
 /** Timings of a server machine that are not part of the view. Milliseconds. */
 export interface ServerSettings {
@@ -51,7 +53,7 @@ export interface ServerSettings {
   readonly cacheBytes: number;
   /** Work for waiting operations in one batch of inputs: see `Slices`. */
   readonly sliceBytes: number;
-  /** Keys of a range delete in one entry, at most `LIMITS.scanRecords`: see `Sweep`. */
+  /** Keys of a range delete in one entry, at most `LIMITS.scanRecords`: see `RangeTombstone`. */
   readonly deletedAtOnce: number;
   readonly bounds: ResourceBounds;
 }
@@ -98,24 +100,12 @@ export interface WaitingOperations {
   retryAll(): void;
 }
 
-/** What the server machine provides to the parts of a server. */
-export interface ServerContext {
+/** What every part of a server may use: its settings, view, clocks and disk. */
+export interface Environment {
   readonly self: Ordinal;
   readonly settings: ServerSettings;
   readonly store: StateStore;
-  readonly room: FullDisks;
-  readonly quotas: {
-    /** Call before a new write is logged. Returns false if the write was refused, or waits. */
-    admits(request: number, operation: Operation): boolean;
-    /** Reserves what a new entry of a primary stores, until `release`. */
-    onLogged(entry: Entry): void;
-    release(entry: Entry): void;
-    /** Call when a write to the key is applied whose request another server has admitted. */
-    onWritten(key: Key): void;
-    isFull(namespace: number, part?: number): boolean;
-  };
-  /** True while this process has no processor time left. */
-  readonly isBusy: boolean;
+  readonly diskSpace: FullDisks;
   readonly view: View;
   /** The view leader had registered this process when it made the view. */
   readonly isKnown: boolean;
@@ -125,56 +115,63 @@ export interface ServerContext {
   readonly wallMs: number;
   /** Effects of the step being taken. */
   readonly outbox: Outbox;
-  /** Sends to a server, this one included. */
-  send(to: Ordinal, message: PeerMessage): void;
-  /** Sends to the primary of a bucket in this server's view. */
-  sendToPrimary(bucket: BucketId, message: PeerMessage): void;
-  /** Operations that cannot be served yet. */
-  readonly parking: WaitingOperations;
+  /** Returns a token for asynchronous work; `done` gets its completion, and the damage in it. */
+  expect(done: OnCompleted): number;
+}
+
+/** The requests that a server has not answered yet. */
+export interface Requests {
   readonly slices: Slices;
   /** Routes an operation as if it had just arrived. */
   route(request: number, operation: Operation): void;
   /** Notes that an operation may take effect, so that no refusal of it claims otherwise (D4). */
-  doubt(request: number, operation: Operation): void;
+  markUncertain(request: number, operation: Operation): void;
   /** Routes an operation that may have taken effect already, or may still. */
   reroute(request: number, operation: Operation): void;
   answer(request: number, result: Result): void;
+  refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
+  /** Hands an operation on a bucket with that row to another server. */
+  forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
   /** True until a request of a client or of another server is answered. */
   isOpen(request: number): boolean;
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
-  /**
-   * The operation has met the damage that was noted last. It waits for the repair, or fails.
-   * `isLogged`: it is the retry of a write that took effect, so only its answer is lost (D4).
-   */
-  onDamaged(request: number, operation: Operation, at: PlaceId, isLogged?: boolean): void;
-  /** Records damage, and begins its repair. Throws all other errors again. */
-  noteDamage(error: unknown): Outlook;
-  /** Returns true if all these records are lost. Otherwise one that is not was noted last. */
-  areLost(damage?: readonly DamagedBucket[]): boolean;
-  /** True if the strong record, or its head, is damaged here, and no replica has a copy. */
-  isLost(key: Key, isHead?: boolean): boolean;
-  /** Logs that releases wait for a read, so that a restart may forget the damage (M2). */
-  readAgain(half: BucketId): void;
-  /** Buckets and causal halves with damage that is not repaired yet. */
-  readonly damaged: readonly BucketId[];
-  /** True if no other server needs this one's copy of a bucket or causal half (M2). */
-  isReleased(half: BucketId): boolean;
-  /** Does work that no operation waits for. A damaged record must not end the process (D7). */
-  guarded(work: () => void): void;
-  refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
-  /** Hands an operation on a bucket with that row to another server. */
-  forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
-  /** True when the learner has the causal half of the bucket; if not, its copy is hastened. */
-  causalReady(bucket: BucketId, learner: Ordinal): boolean;
+  /** Returns a request number, below 0, for an operation of this server; `done` gets its result. */
+  expectResult(done: (result: Result) => void): number;
+}
+
+/** Messages to other servers and to the view leader. */
+export interface Peers {
+  /** Newest view received. It is adopted when it is durable (V1). */
+  readonly newestView: View;
+  /** Sends to a server, this one included. */
+  send(to: Ordinal, message: PeerMessage): void;
+  /** Sends to the primary of a bucket in this server's view. */
+  sendToPrimary(bucket: BucketId, message: PeerMessage): void;
+  /** Sends this server's view to a server that is behind, at most once per `resendMs`. */
+  shareView(to: Ordinal): void;
   /** Sends beacons at the next tick, due or not. */
   hastenBeacons(): void;
   /** Sends a heartbeat at the next tick, because the view leader waits for its content. */
   hastenReport(): void;
-  /** Returns a token for asynchronous work; `done` gets its completion. */
-  expect(done: (completion: Completion) => void): number;
-  /** Returns a request number, below 0, for an operation of this server; `done` gets its result. */
-  expectResult(done: (result: Result) => void): number;
-  /** Sends this server's view to a server that is behind, at most once per `resendMs`. */
-  shareView(to: Ordinal): void;
 }
+
+export interface ServerParts {
+  readonly requests: Requests;
+  readonly peers: Peers;
+  readonly integrity: Integrity;
+  readonly parking: WaitingOperations;
+  readonly quotas: {
+    /** Call before a new write is logged. Reserves what it adds, or returns the obstacle. */
+    admit(request: number, operation: Operation): Obstacle | null;
+    /** Reserves what a new entry of a primary stores, until `release`. */
+    onLogged(entry: Entry): void;
+    release(entryOrRequest: Entry | number): void;
+    /** Call when a write to the key is applied whose request another server has admitted. */
+    onWritten(key: Key): void;
+    isFull(namespace: number, part?: number): boolean;
+  };
+}
+
+/** The environment, and the parts of a server that a class uses or passes on. */
+export type HostWith<Name extends keyof ServerParts> = Environment & Pick<ServerParts, Name>;

@@ -9,7 +9,7 @@ import { isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Pages that one donor sends before the next one has its turn. */
@@ -100,7 +100,9 @@ export class Backfill {
   private isWriting = false;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'peers' | 'integrity' | 'replicas' | 'running' | 'causal' | 'throttle'
+    >,
     private readonly learning: ReadonlySet<Learning>,
     /** Returns a number that no client can predict, and no other start of this server draws. */
     private readonly draw: () => number,
@@ -177,8 +179,8 @@ export class Backfill {
   }
 
   private advanceAll(): void {
-    const { now, view, room, self, settings, throttle } = this.host;
-    if (room.isFull(self) || this.unwrittenBytes >= 2 * WRITE_BACK_BYTES) return;
+    const { now, view, diskSpace, self, settings, throttle } = this.host;
+    if (diskSpace.isFull(self) || this.unwrittenBytes >= 2 * WRITE_BACK_BYTES) return;
     const idle = Array.from(this.passes).filter((one) => !one.pending && !one.waitsForDisk);
     let running = this.passes.size - idle.length;
     for (const pass of idle) {
@@ -236,7 +238,7 @@ export class Backfill {
       : Math.round(pass.growth * throttle.mostChunkBytes);
     const start = first.cursor!;
     const range = { start, end, buckets: [], keys: [], fingerprints: [] };
-    host.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
+    host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
     return true;
   }
 
@@ -330,7 +332,8 @@ export class Backfill {
   private moveCursor(pass: Pass): void {
     const { reached } = pass;
     if (reached === null) return;
-    reached.damage = reached.damage.filter((one) => this.host.noteDamage(one) === 'repairing');
+    const { integrity } = this.host;
+    reached.damage = reached.damage.filter((one) => integrity.note(one).outlook === 'repairing');
     if (reached.damage.length > 0) return;
     pass.reached = null;
     for (const { state } of pass.parts) {
@@ -394,7 +397,7 @@ export class Backfill {
     pass.pending = null;
     for (const { state } of pass.parts) {
       state.awaitsPage = false;
-      if (state.commitPoint < state.committed) this.host.applyLater(state);
+      if (state.commitPoint < state.committed) this.host.replicas.applyLater(state);
     }
   }
 

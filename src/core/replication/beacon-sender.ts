@@ -1,6 +1,6 @@
 import { awaitsView } from './log-check.js';
 import { hasCausal } from '../view/namespace.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
 import { otherSecondaries } from '../view/ok-to-stop.js';
@@ -19,7 +19,7 @@ export class BeaconSender {
   private sentMs = -Infinity;
   private probedMs = -Infinity;
 
-  constructor(private readonly host: ReplicationContext) {}
+  constructor(private readonly host: LogHostWith<'lease' | 'throttle'>) {}
 
   /** Sends the beacons with the next tick, due or not. */
   hasten(): void {
@@ -37,8 +37,8 @@ export class BeaconSender {
 
   /** Returns the answer of a secondary to its primary. */
   answerTo({ sentMs }: Beacon): BeaconAnswer {
-    const { view, room, self } = this.host;
-    const [isFull, isShort] = [room.isFull(self), room.isShort(self)];
+    const { view, diskSpace, self } = this.host;
+    const [isFull, isShort] = [diskSpace.isFull(self), diskSpace.isShort(self)];
     return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull, isShort };
   }
 
@@ -52,7 +52,7 @@ export class BeaconSender {
       for (const ordinal of primary.followers.keys()) this.receivers.add(ordinal);
     }
     for (const ordinal of this.receivers) peers.add(ordinal);
-    // Every replica accepts causal writes, so it must know whether the other replicas have room.
+    // Every replica accepts causal writes, so it must know whether the other replicas have space.
     // After a start, any server may have a newer view, which it sends in return.
     if (hasCausal(view) || awaitsView(this.host)) {
       for (const { ordinal } of remainingMembers(view)) peers.add(ordinal);

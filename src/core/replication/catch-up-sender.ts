@@ -2,7 +2,7 @@ import { assert } from '../common/assert.js';
 import { addedBytes, type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { firstOf } from './lineage.js';
 import { type Ballot, type Epoch, type Ordinal, type Sequence } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
@@ -65,7 +65,7 @@ export class CatchUpSender {
 
   constructor(
     private readonly primary: FollowerSender,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'causal' | 'throttle'>,
   ) {}
 
   /** Sends a probe to the learner if a transfer permit is free. Otherwise a later tick does. */
@@ -79,7 +79,7 @@ export class CatchUpSender {
     follower.sentMs = -Infinity;
     // A learner that is down would keep a permit from other transfers.
     if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
-    follower.needsSpace &&= host.room.isClosed(follower.ordinal);
+    follower.needsSpace &&= host.diskSpace.isClosed(follower.ordinal);
     if (primary.isEnding || follower.needsSpace) return;
     follower.permit = host.throttle.begin();
     // Commits wait for a counted learner, and other catch-ups may hold all permits.
@@ -87,7 +87,7 @@ export class CatchUpSender {
     follower.needsSnapshot = false;
     follower.probes += 1;
     follower.sentMs = host.now;
-    host.send(follower.ordinal, {
+    host.peers.send(follower.ordinal, {
       type: 'learnProbe',
       log: primary.state.id,
       ballot: primary.ballot,
@@ -99,8 +99,10 @@ export class CatchUpSender {
    * learner, the writes themselves are refused instead.
    */
   fits({ counted, ordinal }: FollowerProgress, run: EntryRun): boolean {
-    const { room } = this.host;
-    return counted || !room.isFull(ordinal) || room.admits(ordinal, addedBytes(run.entries));
+    const { diskSpace } = this.host;
+    return (
+      counted || !diskSpace.isFull(ordinal) || diskSpace.admits(ordinal, addedBytes(run.entries))
+    );
   }
 
   /** Aborts the catch-up of this follower. */
@@ -235,7 +237,7 @@ export class CatchUpSender {
       }
       if (follower.match < follower.countedFrom) continue;
       if (host.now - follower.proposedMs < host.settings.resendMs) continue;
-      if (!this.hasCausalHalves(follower) || !this.mayPropose()) continue;
+      if (!this.hasCausalStores(follower) || !this.mayPropose()) continue;
       assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
       const { ordinal, causalSent, copy } = follower;
@@ -256,11 +258,11 @@ export class CatchUpSender {
   }
 
   /** True when the learner has the causal records of all buckets. Counts those that it has. */
-  private hasCausalHalves(follower: FollowerProgress): boolean {
+  private hasCausalStores(follower: FollowerProgress): boolean {
     const { host } = this;
     const { buckets } = this.primary.state;
     if (host.now - follower.lackedCausalMs < host.settings.resendMs) return false;
-    const ready = buckets.filter((one) => host.causalReady(one, follower.ordinal));
+    const ready = buckets.filter((one) => host.causal.isReady(one, follower.ordinal));
     if (follower.copy!.isNew) follower.causalSent = causalCounts(host.store, ready);
     if (ready.length < buckets.length) follower.lackedCausalMs = host.now;
     return ready.length === buckets.length;
@@ -289,8 +291,8 @@ export class CatchUpSender {
 
   /** True when counting the learner, whose disk is full, would needlessly stop writes. */
   private wouldEndWrites({ ordinal }: FollowerProgress): boolean {
-    const { room, view } = this.host;
-    if (!room.isFull(ordinal)) return false;
+    const { diskSpace, view } = this.host;
+    if (!diskSpace.isFull(ordinal)) return false;
     const row = rowOf(view, this.primary.state.id);
     return row !== undefined && row.replicas.length >= view.parameters.minInSync;
   }
@@ -310,7 +312,9 @@ export class CatchUpSender {
 
   /** True when the learner needs a snapshot, and could not fetch the records now. */
   private snapshotWaits({ needsSnapshot, counted, ordinal }: FollowerProgress): boolean {
-    return needsSnapshot && !counted && (this.host.room.isFull(ordinal) || this.moveWaits(ordinal));
+    return (
+      needsSnapshot && !counted && (this.host.diskSpace.isFull(ordinal) || this.moveWaits(ordinal))
+    );
   }
 
   private moveWaits(learner: Ordinal): boolean {
@@ -439,7 +443,7 @@ export class CatchUpSender {
     for (const chunk of unsent.splice(0, host.settings.transfersAtOnce - sent.length)) {
       sent.push(chunk);
       follower.sentMs = host.now;
-      host.send(follower.ordinal, chunk);
+      host.peers.send(follower.ordinal, chunk);
     }
   }
 
@@ -454,7 +458,7 @@ export class CatchUpSender {
       return;
     }
     follower.sentMs = now;
-    for (const chunk of transfer.sent) this.host.send(follower.ordinal, chunk);
+    for (const chunk of transfer.sent) this.host.peers.send(follower.ordinal, chunk);
   }
 }
 

@@ -12,7 +12,7 @@ import {
 } from '../protocol/outbox.js';
 import { rowOf } from '../view/log-layout.js';
 import type { ReplicaState } from './replica-state.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import { APPLIED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Most records of a page. */
@@ -26,14 +26,14 @@ const NO_BYTES = new Uint8Array(0);
 const REFUSAL = { isRefused: true, end: '', records: [], matches: NO_BYTES, total: 0, damaged: [] };
 
 /**
- * Answers the requests of `backfill.ts` and `server/repair.ts`. Every in-sync replica can, in any
- * epoch, because committed records are the same on all of them. A donor keeps no state (M1).
+ * Answers the requests of `backfill.ts` and `integrity/repair.ts`. Every in-sync replica can, in
+ * any epoch, because committed records are the same on all of them. A donor keeps no state (M1).
  */
 export class Donor {
   private reads = 0;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'integrity' | 'running'>,
     /** Returns the log if it is held here. */
     private readonly heldLog: (log: LogId) => ReplicaState | undefined,
     private readonly mayLackRows: (buckets: readonly BucketId[]) => boolean,
@@ -50,7 +50,7 @@ export class Donor {
     const [{ last: sequence } = { last: 0 }] = states;
     const answer = (page: ScanPage | null): void => {
       const body = page === null ? REFUSAL : this.differenceOf(page, request);
-      host.send(from, { type: 'copyPage', id, sequence, ...body });
+      host.peers.send(from, { type: 'copyPage', id, sequence, ...body });
     };
     const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
     const hasKeys = isRepair && keys.length > 0;
@@ -86,7 +86,7 @@ export class Donor {
         const record = store.get(bucket, key);
         if (record !== undefined) records.push(record);
       } catch (error) {
-        if (isUsable) this.host.noteDamage(error);
+        if (isUsable) this.host.integrity.note(error);
         records.push(damageMark(key));
         damage.push(error as DamagedBucket);
       }

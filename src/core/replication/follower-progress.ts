@@ -1,4 +1,4 @@
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { RecordCounts, StateStore } from '../protocol/outbox.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import type { CopyProgress, SnapshotChunk } from '../protocol/messages.js';
@@ -31,7 +31,7 @@ export class FollowerProgress {
   /** End of the log when the learner last began to get every new entry. */
   liveFrom: Sequence = 0;
   /** Commit point sent last, or -1 if none was sent under this ballot. */
-  toldCommit: Sequence = -1;
+  sentCommit: Sequence = -1;
   /** Last entry that the follower reported as applied. */
   applied: Sequence = 0;
   sentMs = -Infinity;
@@ -102,7 +102,7 @@ export class FollowerProgress {
     this.applied = 0;
     this.begin(commitPoint + 1);
     this.reading = false;
-    this.toldCommit = -1;
+    this.sentCommit = -1;
     this.resendMs = resendMs;
   }
 
@@ -132,7 +132,7 @@ export interface Transfer {
 export function causalCounts(store: StateStore, buckets: readonly BucketId[]): RecordCounts {
   const sum = { records: 0, bytes: 0 };
   for (const bucket of buckets) {
-    const { records, bytes } = store.counts(causalHalf(bucket));
+    const { records, bytes } = store.counts(causalStore(bucket));
     sum.records += records;
     sum.bytes += bytes;
   }

@@ -1,7 +1,8 @@
 import type { ReplicaState } from './replica-state.js';
 import { addedBytes, type Entry } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
+import type { LogHostWith } from './replication-context.js';
 import {
   type Ballot,
   type Epoch,
@@ -66,7 +67,7 @@ export class LogCheck {
     private readonly state: ReplicaState,
     readonly row: LogRow,
     start: { readonly incarnation: number; readonly recoveredEpoch: Epoch },
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'lease'>,
   ) {
     this.ballot = makeBallot(row.epoch, start.incarnation);
     this.hasBeenAway = row.epoch > start.recoveredEpoch && row.epoch !== row.founded;
@@ -124,7 +125,10 @@ export class LogCheck {
     if (best.isTruncated) this.giveUp(source);
     else if (best.run === null || from !== source) {
       if (wasWaiting) this.ask();
-    } else if (this.leads && !this.host.room.admits(this.host.self, addedBytes(best.run.entries))) {
+    } else if (
+      this.leads &&
+      !this.host.diskSpace.admits(this.host.self, addedBytes(best.run.entries))
+    ) {
       this.giveUp(source);
     } else {
       const before = this.after;
@@ -217,7 +221,7 @@ export class LogCheck {
       const after = server === source ? this.after : state.commitPoint;
       // A secondary needs the entries of its primary also if its own log seems more complete.
       const end = isFetching ? { last: after, lastBallot: 0 } : { last, lastBallot };
-      host.send(server, {
+      host.peers.send(server, {
         type: 'tailRequest',
         log: state.id,
         ballot,
@@ -253,7 +257,7 @@ export class LogCheck {
 }
 
 /** True while a restarted server gives the view leader and its peers time to send a newer view. */
-export function awaitsView(host: ReplicationContext): boolean {
+export function awaitsView(host: LogHostWith<'lease'>): boolean {
   return !host.isKnown && host.now < host.lease.startedMs + host.settings.viewWaitMs;
 }
 
@@ -276,7 +280,7 @@ export function answerTail(
   from: Ordinal,
   request: TailRequest,
   end: LogEnd,
-  host: ReplicationContext,
+  host: HostWith<'peers'>,
   evict?: () => void,
 ): void {
   const { last, lastBallot } = end;
@@ -287,7 +291,7 @@ export function answerTail(
   const isPrefix = state.ballotAt(request.last) === request.lastBallot;
   const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
-    host.send(from, {
+    host.peers.send(from, {
       type: 'tail',
       log: id,
       ballot,
@@ -321,7 +325,7 @@ export function answerTail(
     return read(after + 1, ANSWER_BYTES, (entries) => {
       const wanted = entries?.filter(({ sequence }) => sequence <= last) ?? [];
       const differs = wanted.length > 0 && (own ?? wanted[0]!.ballot) !== appliedBallot;
-      const lacksSpace = evict !== undefined && !host.room.admits(from, addedBytes(wanted));
+      const lacksSpace = evict !== undefined && !host.diskSpace.admits(from, addedBytes(wanted));
       if (entries === null || differs || lacksSpace) refuse();
       else answer(false, wanted.length === 0 ? null : EntryRun.of(wanted));
     });

@@ -4,7 +4,7 @@ import { CatchUpSender } from './catch-up-sender.js';
 import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { FollowerProgress } from './follower-progress.js';
-import type { ReplicationContext } from './replication-context.js';
+import type { LogHostWith } from './replication-context.js';
 import {
   type Ballot,
   ballotEpoch,
@@ -24,7 +24,7 @@ import {
   reconfigure,
 } from '../protocol/messages.js';
 import { LOST_REQUESTS } from '../protocol/request-results.js';
-import { versionAfterLoss } from '../view/version-floor.js';
+import { versionAfterLoss } from '../common/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
@@ -75,7 +75,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   constructor(
     readonly state: ReplicaState,
     private row: LogRow,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      'peers' | 'replicas' | 'lease' | 'pace' | 'causal' | 'throttle'
+    >,
     incarnation: number,
     takeover: TakeoverWait,
     makeOperations: (primary: Primary<Operations>) => Operations,
@@ -142,17 +144,17 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.row.replicas.length >= this.row.floor;
   }
 
-  /** Why a replica that commits wait for has no room for more data, or ''. */
-  get lackOfRoom(): string {
-    const { room, self } = this.host;
-    if (!room.isAnyFull) return '';
+  /** Why a replica that commits wait for has no space for more data, or ''. */
+  get lackOfSpace(): string {
+    const { diskSpace, self } = this.host;
+    if (!diskSpace.isAnyFull) return '';
     const counted = Array.from(this.followers.values()).filter((follower) => follower.counted);
-    return room.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)]);
+    return diskSpace.objectionTo([self, ...counted.map(({ ordinal }) => ordinal)]);
   }
 
-  /** Like `lackOfRoom`, but deletes are accepted on a full disk, because they free space. */
-  noRoomFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
-    const lack = this.lackOfRoom;
+  /** Like `lackOfSpace`, but deletes are accepted on a full disk, because they free space. */
+  noSpaceFor(writes: readonly { readonly value: Uint8Array | null }[]): string {
+    const lack = this.lackOfSpace;
     return lack === '' || writes.every(({ value }) => value === null) ? '' : lack;
   }
 
@@ -168,7 +170,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /** True when writes are refused, too: no transaction is left to resolve before the end. */
   get isClosed(): boolean {
-    return this.isEnding && (this.state.ended || this.host.mayEnd(this.row));
+    return this.isEnding && (this.state.ended || this.host.replicas.mayEnd(this.row));
   }
 
   get epoch(): number {
@@ -214,7 +216,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   end(): void {
     this.persistAppended();
     // Only with the commit point can a learner trust its End entry, and continue in the new logs.
-    for (const one of this.live) if (one.learner && this.state.hasEnded) this.tellCommit(one);
+    for (const one of this.live) if (one.learner && this.state.hasEnded) this.sendCommit(one);
     this.isOver = true;
     this.begun = false;
     this.dropFollowers();
@@ -229,9 +231,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
    */
   private logBegin(): Sequence {
     const { state, row } = this;
-    const isAnew = ballotEpoch(state.newestBallot) < row.founded;
+    const followsLoss = ballotEpoch(state.newestBallot) < row.founded;
     const { versionFloor = 0 } = this.host.view.parameters;
-    if (!isAnew) this.logTime(Math.max(state.version, versionFloor));
+    if (!followsLoss) this.logTime(Math.max(state.version, versionFloor));
     else if (!state.ended) {
       const version = versionAfterLoss(state.version, versionFloor);
       this.serving.note(EntryKind.Begin, version, LOST_REQUESTS);
@@ -262,7 +264,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     assert(entry.ballot === this.ballot, 'an entry has the ballot of its primary');
     assert(!this.isEnding || !state.ended, 'no entry follows the end of a log');
     state.append(entry);
-    this.host.markDirty(this);
+    this.host.replicas.markDirty(this);
   }
 
   /** Gives the entries appended since the last call to the outbox. */
@@ -312,7 +314,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
     this.catchUp.advance(follower);
     // Entries may have waited for room in the window.
-    if (follower.next <= this.state.last) this.host.markDirty(this);
+    if (follower.next <= this.state.last) this.host.replicas.markDirty(this);
     this.tryCommit();
   }
 
@@ -326,7 +328,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
         return;
       case RefusedBecause.Behind:
         // The follower keeps the message until it has adopted the view.
-        this.host.shareView(from);
+        this.host.peers.shareView(from);
         return;
       case RefusedBecause.Gap:
         this.onGap(follower, message.have);
@@ -367,7 +369,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     answerTail(state, from, message, end, host, () => {
       host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: this.epoch, evict: from }));
     });
-    host.markDirty(this);
+    host.replicas.markDirty(this);
   }
 
   /** Call when the log is durable on this server up to `upTo`. */
@@ -402,17 +404,17 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
     this.catchUp.beforeCommit(all);
     state.commitUpTo(all, this.host.store, (entry) => this.serving.onCommitted(entry));
-    this.host.markDirty(this);
+    this.host.replicas.markDirty(this);
     this.catchUp.propose();
     this.beginWhenReady();
   }
 
-  /** `tellCommit`: the commit point, which usually travels with entries, may be sent alone. */
-  tick(tellCommit: boolean): void {
+  /** `sendCommit`: the commit point, which usually travels with entries, may be sent alone. */
+  tick(sendCommit: boolean): void {
     const { now } = this.host;
     for (const follower of this.followers.values()) {
       this.resend(follower, now);
-      if (tellCommit) this.tellCommit(follower);
+      if (sendCommit) this.sendCommit(follower);
     }
     this.catchUp.tick();
     this.beginWhenReady();
@@ -437,10 +439,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (last > commitPoint || !this.holdsLease) return 'none';
     if (this.isEnding && !this.state.ended) return 'none';
     let rest: 'queued' | 'quiet' = 'quiet';
-    for (const { learner, mode, permit, match, applied, toldCommit } of this.followers.values()) {
+    for (const { learner, mode, permit, match, applied, sentCommit } of this.followers.values()) {
       if (learner || mode === 'probe') rest = 'queued';
       if (mode === 'probe' && !permit) continue;
-      if (mode !== 'replicate' || toldCommit < 0 || match < last || applied < last) return 'none';
+      if (mode !== 'replicate' || sentCommit < 0 || match < last || applied < last) return 'none';
     }
     return rest;
   }
@@ -453,20 +455,20 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       const { next } = follower;
       const run = this.fresh.find(({ first }) => first === next) ?? this.runFrom(next);
       // While the log takes only deletes, they free the disk of a learner, too.
-      if (!follower.counted && this.lackOfRoom === '' && !this.catchUp.fits(follower, run)) return;
+      if (!follower.counted && this.lackOfSpace === '' && !this.catchUp.fits(follower, run)) return;
       this.sendEntries(follower, run, run.last === state.last);
     }
     if (follower.next <= state.commitPoint) {
       this.catchUp.advance(follower);
       return;
     }
-    if (follower.toldCommit < 0) this.sendEntries(follower, null, true);
+    if (follower.sentCommit < 0) this.sendEntries(follower, null, true);
   }
 
-  private tellCommit(follower: FollowerProgress): void {
+  private sendCommit(follower: FollowerProgress): void {
     const { state, host } = this;
     if (follower.mode !== 'replicate' || follower.applied >= state.commitPoint) return;
-    const told = follower.toldCommit === state.commitPoint;
+    const told = follower.sentCommit === state.commitPoint;
     if (told && host.now - follower.sentMs < host.settings.resendMs) return;
     this.sendEntries(follower, null, false);
   }
@@ -477,13 +479,13 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const previous = follower.next - 1;
     const previousBallot = state.ballotAt(previous) ?? follower.previousBallot;
     const { id, commitPoint } = state;
-    host.send(
+    host.peers.send(
       follower.ordinal,
       new Prepare(id, this.ballot, previous, previousBallot, commitPoint, settle, run),
     );
     if (run !== null) follower.sent(run.last, runBytes(run));
     follower.previousBallot = run?.ballot ?? previousBallot;
-    follower.toldCommit = commitPoint;
+    follower.sentCommit = commitPoint;
     follower.sentMs = host.now;
   }
 
@@ -497,7 +499,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (follower.mode !== 'replicate') return;
     if (follower.match < this.state.last && now - follower.sentMs >= follower.resendMs) {
       follower.sendFrom(Math.max(follower.match, this.state.commitPoint) + 1);
-      follower.toldCommit = -1;
+      follower.sentCommit = -1;
       follower.resendMs = Math.min(follower.resendMs * 2, RESEND_CAP_MS);
       follower.sentMs = now;
     }
@@ -539,7 +541,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (this.isEnding) follower.mode = 'replicate';
       else if (learner) this.catchUp.probe(follower);
     }
-    host.markDirty(this);
+    host.replicas.markDirty(this);
     this.tryCommit();
   }
 

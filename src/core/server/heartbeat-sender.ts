@@ -1,7 +1,7 @@
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { CommitStall } from '../protocol/commit-stall.js';
 import { causalCounts } from '../replication/follower-progress.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import {
   type BucketCount,
@@ -16,9 +16,9 @@ import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
 import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
+import { ChangePhase, isUp, type View } from '../view/view.js';
 import { ROOT } from '../view/access.js';
-import type { CopyRelease } from './copy-release.js';
-import type { Scrub } from './scrub.js';
+import type { ServerIntegrity } from '../integrity/server-integrity.js';
 import type { TickSchedule } from './tick-schedule.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
@@ -46,7 +46,7 @@ export class HeartbeatSender {
   /** Size of each bucket as last reported to the view leader. */
   private readonly told = new Map<BucketId, BucketCount>();
   /** Size of each namespace in each log as last reported, and the epoch then. */
-  private readonly toldSizes = new Map<string, LogSize>();
+  private readonly reportedSizes = new Map<string, LogSize>();
   private sizesEpoch = 0;
   private leaving = false;
   /** True while a heartbeat waits for the disk. */
@@ -55,14 +55,12 @@ export class HeartbeatSender {
   private readonly peers = new Map<Ordinal, number>();
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'integrity' | 'lease'> & { readonly isBusy: boolean },
     private readonly incarnation: number,
     private readonly checks: {
-      readonly scrub: Scrub;
-      readonly release: CopyRelease;
+      readonly integrity: ServerIntegrity;
       readonly causal: { readonly handsOverTo: readonly Ordinal[]; readonly lastWrite: number };
       readonly ticks: TickSchedule;
-      readonly isRepairing: boolean;
     },
     /** Returns the nearly full shares that belong to no log. */
     private readonly usages: () => readonly Usage[],
@@ -77,6 +75,22 @@ export class HeartbeatSender {
   /** Reports at the next tick, because the view leader has something that we lack. */
   hurry(): void {
     this.beatMs = -Infinity;
+  }
+
+  adopt(before: View): void {
+    const { view, self } = this.host;
+    // The view leader waits for what this server has to send.
+    if (view.change.phase === ChangePhase.Prime) this.hurry();
+    // It leaves a replica set to one server only after that server has reported this view.
+    const hasDownReplica = Array.from(view.logs.values()).some(({ replicas }) => {
+      return replicas.includes(self) && !replicas.every((server) => isUp(view, server));
+    });
+    // Commands for namespaces and users wait for the report, too.
+    const isCommand = view.namespaces !== before.namespaces || view.users !== before.users;
+    if (hasDownReplica || (isCommand && before.epoch > 0)) {
+      this.hurry();
+      this.tick();
+    }
   }
 
   /** Time at which the next heartbeat is to be requested. */
@@ -122,20 +136,20 @@ export class HeartbeatSender {
         transfers,
         leaving: this.leaving,
         unheard: this.unheard(replicas),
-        damaged: host.damaged.slice(0, REPORTED_DAMAGE),
-        isRepairing: this.checks.isRepairing,
-        unreleased: this.checks.release.unreleased,
+        damaged: host.integrity.damaged.slice(0, REPORTED_DAMAGE),
+        isRepairing: this.checks.integrity.isRepairing,
+        unreleased: this.checks.integrity.release.unreleased,
         handsOverTo: this.checks.causal.handsOverTo,
         lastCausalWrite: this.checks.causal.lastWrite,
-        keptForDamage: this.checks.release.keptForDamage,
-        differences: this.checks.scrub.differences,
+        keptForDamage: this.checks.integrity.release.keptForDamage,
+        differences: this.checks.integrity.scrub.differences,
         census,
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,
         unverified: replicas.unverified,
         copies: replicas.copies(),
         heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
-        isFull: host.room.isFull(self),
+        isFull: host.diskSpace.isFull(self),
         isBusy: host.isBusy,
         disk,
         stall,
@@ -183,11 +197,11 @@ export class HeartbeatSender {
     if (now - this.censusMs >= CENSUS_MS) {
       this.censusMs = now;
       this.told.clear();
-      if (this.sizesEpoch > 0) this.toldSizes.clear();
+      if (this.sizesEpoch > 0) this.reportedSizes.clear();
     }
     const news: BucketCount[] = [];
     for (const bucket of Array.from(primaries).flatMap((primary) => primary.state.buckets)) {
-      const [strong, causal] = [store.counts(bucket), store.counts(causalHalf(bucket))];
+      const [strong, causal] = [store.counts(bucket), store.counts(causalStore(bucket))];
       const [records, bytes] = [strong.records + causal.records, strong.bytes + causal.bytes];
       const told = this.told.get(bucket);
       if (told?.records === records && told.bytes === bytes) continue;
@@ -207,9 +221,9 @@ export class HeartbeatSender {
         if (replicas[0] !== self) continue;
         const size = { log, namespace: one.number, ...sizeIn({ store, view }, one, buckets) };
         const name = `${log} ${one.number}`;
-        const told = this.toldSizes.get(name);
+        const told = this.reportedSizes.get(name);
         if (told?.records === size.records && told.bytes === size.bytes) continue;
-        this.toldSizes.set(name, size);
+        this.reportedSizes.set(name, size);
         if (news.push(size) < MOST_SIZES) continue;
         // The next heartbeat continues.
         this.sizesEpoch = 0;

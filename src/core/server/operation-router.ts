@@ -4,15 +4,14 @@ import { Code } from '../common/codes.js';
 import type { BucketId, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
-import { isOfLog, isOfBucket, OperationKind } from '../common/operation-kinds.js';
-import { ENDS } from '../operations/answers.js';
-import type { ChangeHistory } from '../operations/change-history.js';
+import { isOfLog, isOfBucket, OperationKind, Gate } from '../common/operation-kinds.js';
+import type { ChangeHistory } from '../hashed/change-history.js';
 import type { LogSnapshots } from '../operations/log-snapshots.js';
 import type { ServedPrimary } from '../operations/serving.js';
-import type { SnapshotReads } from '../operations/snapshot-reads.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { SnapshotReads } from '../hashed/snapshot-reads.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { denialOf } from './revocations.js';
-import type { Repair } from './repair.js';
+import type { Repair } from '../integrity/repair.js';
 import { accessObjection } from '../view/access.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf, NO_LOG } from '../view/log-layout.js';
@@ -35,7 +34,7 @@ export class OperationRouter {
   private awaited = { epoch: 0, sinceMs: 0 };
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'parking' | 'running'>,
     private readonly parts: Parts,
   ) {}
 
@@ -45,7 +44,7 @@ export class OperationRouter {
     const { causal, multiReads, history, snapshots, primaryOf } = this.parts;
     const problem = objection(operation, host.view);
     if (problem !== null) {
-      host.refuse(request, NO_LOG, problem.code, problem.detail);
+      host.requests.refuse(request, NO_LOG, problem.code, problem.detail);
       return;
     }
     const { kind } = operation;
@@ -58,16 +57,16 @@ export class OperationRouter {
     }
     if (operation.identity !== '') {
       // `Revocations` has answered it while it waited.
-      if (request >= 0 && !host.isOpen(request)) return;
-      const revocation = host.revocationOf(request);
+      if (request >= 0 && !host.requests.isOpen(request)) return;
+      const revocation = host.requests.revocationOf(request);
       if (revocation !== null) {
-        host.answer(request, revocation);
+        host.requests.answer(request, revocation);
         return;
       }
       const why = accessObjection(operation, host.view);
       if (why !== null) {
         const { code, detail } = denialOf(operation, host.view, why);
-        host.refuse(request, row.log, code, detail);
+        host.requests.refuse(request, row.log, code, detail);
         return;
       }
     }
@@ -89,7 +88,7 @@ export class OperationRouter {
     const primary = primaryOf(row.ending === null ? log : logOf(bucket, host.running));
     if (!primary) this.pass(request, operation, row);
     else if (primary.isEnding && needsMore(kind, row, primary)) {
-      primary.serving.park(request, operation, ENDS);
+      primary.serving.admission.passes(Gate.Ending, request, operation);
     } else if (row.replicas.length > 1 && this.mayLackRows(operation, bucket, row)) {
       const why = 'the primary has lost records, and fetches them from the other replicas';
       host.parking.add(request, operation, log, Code.Unavailable, why);
@@ -127,8 +126,8 @@ export class OperationRouter {
           : `server ${to ?? '?'}, which holds the key, is down`;
       host.parking.add(request, operation, log, Code.Unavailable, why);
     } else if (operation.hops >= LIMITS.hops) {
-      host.refuse(request, log, Code.NotPrimary, `server ${to} holds the key`);
-    } else host.forward(to, request, operation, row);
+      host.requests.refuse(request, log, Code.NotPrimary, `server ${to} holds the key`);
+    } else host.requests.forward(to, request, operation, row);
   }
 }
 

@@ -1,7 +1,25 @@
+// Example: one log through a failover and a join. Its first replica is the primary.
+//
+//   epoch  replicas  target   server 1  server 2   server 3   server 4
+//   7      1 2 3     1 2 3    primary   secondary  secondary
+//   8      2 3       1 2 3    (dead)    primary    secondary
+//   8      2 3       1 2 3    learner   primary    secondary
+//   9      2 3       2 3 4    idle      primary    secondary  learner
+//   10     2 3 4     2 3 4    idle      primary    secondary  secondary
+//
+// `adopt` receives each view, and calls `takeRole` for each changed row.
+// 8: Server 1 has crashed. On server 2, `lead` makes a `Primary`, which serves when the inherited
+//    entries are committed and the lease of server 1 is over. Server 1 restarts, and is a
+//    `checkingLearner` until `onVerified`.
+// 9: Server 4 joins in the place of server 1, and begins with an `emptyState`. Server 1 keeps its
+//    copy (`setAside`), because the move may fail.
+// 10: Server 4 is in sync. When servers 2 to 4 have released the copy of server 1, `discard` logs
+//    its removal, and `onGaveUp` deletes the records.
+
 import { hasBucket } from '../view/bucket-spans.js';
 import { assert } from '../common/assert.js';
 import { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import { TakeoverWait } from '../replication/primary-lease.js';
 import { CatchUpReceiver } from '../replication/catch-up-receiver.js';
@@ -14,7 +32,8 @@ import {
   type Tail,
   type TailRequest,
 } from '../protocol/messages.js';
-import { Serving, type ServedPrimary } from '../operations/serving.js';
+import type { ServedPrimary, Serving } from '../operations/serving.js';
+import { DEDUP_LIMITS, RequestResults } from '../protocol/request-results.js';
 import { Primary } from '../replication/primary.js';
 import type { Recovered } from './log-replay.js';
 import {
@@ -46,8 +65,27 @@ const SWEEPS_AT_ONCE = 16;
 /** Longest wait of a server that has returned for the plan that gives it a place, ms. */
 const PLAN_WAIT_MS = 20_000;
 
-/** This server's replica of a log, and its role. */
+/**
+ * What a replica does for its log. `roleIn` chooses the role, and only `become` changes it.
+ *
+ *   (none) → idle                   recovered from the disk, or made for a new row
+ *   idle → heir → primary           this server led the former logs, so it awaits no lease
+ *   idle → checking                 in the replica set, but not compared since the start
+ *   idle → checkingLearner          likewise, but only in the target; a view may swap the two
+ *   checking → primary, secondary   the `LogCheck` is over
+ *   checkingLearner → learner       likewise
+ *   idle, heir → the last three     needs no check: compared before, or a new learner
+ *   learner → secondary, primary    admitted to the replica set
+ *   secondary ↔ primary             failover or handover
+ *   secondary, primary → learner    taken out of the set, but still in the target
+ *   any → checking, checkingLearner a newer row voids a check without the view leader
+ *   any → idle → (none)             not in the row, so kept until `discard`; or the log has ended
+ */
+type Role = 'idle' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';
+
+/** This server's replica of a log. */
 export interface Replica {
+  role: Role;
   readonly state: ReplicaState;
   readonly learner: CatchUpReceiver;
   primary: ServedPrimary | null;
@@ -57,16 +95,18 @@ export interface Replica {
 
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
+  private readonly byLog = new Map<LogId, Replica>();
+  // Indexes by role, in the order in which their members get turns.
   readonly primaries = new Set<ServedPrimary>();
-  /** Replicas that the view wants here, and does not have as in sync. */
   readonly learning = new Set<Replica>();
+  private readonly checking = new Set<Replica>();
+
   /** `ReplicaState.received` of former logs. The next learner continues the count. */
   private carried = { records: 0, bytes: 0 };
   /** See `runningLogs`. It is the view itself unless former logs have yet to end. */
   running: LogTable = NO_VIEW;
   /** Former logs of the view that are known to have ended, as `firstEnding` names them. */
   private ended = new Set<LogId>();
-  private readonly byLog = new Map<LogId, Replica>();
   private readonly dirty = new Set<ServedPrimary>();
   /** Primaries that get ticks. Most have nothing to do most of the time. */
   private readonly awake = new Set<ServedPrimary>();
@@ -74,8 +114,6 @@ export class Replicas {
   private readonly queued = new Set<ServedPrimary>();
   /** Logs of secondaries with entries to apply. */
   private readonly lagging = new Set<ReplicaState>();
-  /** Logs whose check is running. */
-  private readonly checking = new Set<LogId>();
   /** Logs given up since the last checkpoint. */
   private readonly gaveUp = new Set<LogId>();
   /** Buckets of logs that are given up, but not durably yet. Their records are still here. */
@@ -85,18 +123,23 @@ export class Replicas {
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
 
-  /**
-   * Logs that continue others of which this server was the primary until now. So no other server
-   * can have a lease for their buckets.
-   */
-  private readonly continued = new Set<LogId>();
-
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<
+      | 'peers'
+      | 'integrity'
+      | 'parking'
+      | 'replicas'
+      | 'lease'
+      | 'running'
+      | 'pace'
+      | 'causal'
+      | 'throttle'
+    >,
     readonly incarnation: number,
     recovered: Recovered,
     /** Called when the records of a bucket are deleted. */
     private readonly onForgotten: (bucket: BucketId) => void,
+    private readonly serve: (primary: ServedPrimary) => Serving,
   ) {
     this.recoveredEpoch = recovered.view?.epoch ?? 0;
     for (const state of recovered.logs.values()) {
@@ -112,6 +155,21 @@ export class Replicas {
     return this.byLog;
   }
 
+  /** Returns the learner that this message is for, if its sender is the primary in our view. */
+  learnerFor(from: Ordinal, message: { log: LogId; ballot: number }): CatchUpReceiver | undefined {
+    const row = rowOf(this.host.view, message.log);
+    const replica = this.get(message.log);
+    if (row === undefined || row.replicas[0] !== from) return undefined;
+    if (ballotEpoch(message.ballot) < row.epoch) return undefined;
+    if (replica === undefined || message.ballot < replica.state.promised) return undefined;
+    return this.learning.has(replica) ? replica.learner : undefined;
+  }
+
+  limitResults(): void {
+    const tables = Array.from(this.all.values(), ({ state }) => state.dedup);
+    RequestResults.limit(tables, DEDUP_LIMITS.serverResults);
+  }
+
   get(log: LogId): Replica | undefined {
     return this.byLog.get(log);
   }
@@ -125,7 +183,7 @@ export class Replicas {
     const copies: HeldCopy[] = [];
     for (const [id, { state }] of this.byLog) {
       const isReplica = rowOf(this.running, id)?.replicas.includes(self) ?? true;
-      if (state.empty || state.isPartial || (isReplica && state.verified)) continue;
+      if (!isComplete(state) || (isReplica && state.verified)) continue;
       const { newestBallot: ballot, last, commitPoint, exact } = state;
       const { records } = state.counts(store);
       copies.push({ log: id, ballot, last, commitPoint, records, exact });
@@ -153,15 +211,15 @@ export class Replicas {
     return Array.from(this.primaries).some((primary) => primary.isWaiting);
   }
 
-  /** Call at intervals. `tellCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
-  tick(tellCommit: boolean, turn: boolean): void {
+  /** Call at intervals. `sendCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
+  tick(sendCommit: boolean, turn: boolean): void {
     this.applyCommitted();
     if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
       this.planDueMs = null;
       this.reviewFormer();
     }
     for (const { state } of this.byLog.values()) {
-      if (state.damage !== null) this.host.noteDamage(state.damage);
+      if (state.damage !== null) this.host.integrity.note(state.damage);
       state.damage = null;
     }
     for (const { state, learner } of Array.from(this.learning)) {
@@ -170,14 +228,11 @@ export class Replicas {
       if (state.isPartial) this.discard(row);
       if (!this.byLog.has(state.id)) this.takeRole(row, true, null);
     }
-    for (const id of this.checking) {
-      const replica = this.byLog.get(id);
-      if (replica?.check?.tick() === true) this.onVerified(replica);
-    }
+    for (const replica of this.checking) if (replica.check!.tick()) this.onVerified(replica);
     const due = Array.from(this.awake);
     if (turn) for (const primary of this.queued) if (!this.awake.has(primary)) due.push(primary);
     for (const primary of due) {
-      primary.tick(tellCommit);
+      primary.tick(sendCommit);
       const { rest } = primary;
       if (rest === 'none') this.wake(primary);
       else {
@@ -205,7 +260,7 @@ export class Replicas {
     const { view } = this.host;
     if (view.namespaces !== before.namespaces) {
       for (const primary of this.primaries) {
-        primary.serving.expiry.wake();
+        primary.serving.records.expiry.wake();
         this.wake(primary);
       }
     }
@@ -243,7 +298,6 @@ export class Replicas {
     for (const [log, replica] of wasKnown ? [] : this.byLog) {
       if (rowOf(this.running, log)?.epoch !== rowOf(before, log)?.epoch) this.compareAgain(replica);
     }
-    this.continued.clear();
     this.regroup(skipped);
     let wait: TakeoverWait | null = null;
     for (const [log, row] of this.running.logs) {
@@ -277,8 +331,8 @@ export class Replicas {
     const { host } = this;
     this.ended.add(firstEnding(row));
     this.takeRoles(false);
-    host.hastenBeacons();
-    host.hastenReport();
+    host.peers.hastenBeacons();
+    host.peers.hastenReport();
     host.parking.retryAll();
   }
 
@@ -291,7 +345,7 @@ export class Replicas {
     const row = rowOf(host.view, log);
     if (row !== undefined) this.onEnded(firstEnding(row));
     else if (Array.from(this.running.logs.values()).some((one) => follows(one, log))) {
-      host.send(from, {
+      host.peers.send(from, {
         type: 'prepareRefused',
         log,
         ballot,
@@ -348,8 +402,8 @@ export class Replicas {
         assert(haveEnded, 'a new log begins only when the ends of the former ones are committed');
         successors.push(row);
         for (const part of parts) committed.delete(part);
-        if (!skipped && parts.every((part) => led.has(part))) this.continued.add(row.log);
-        this.add(successorOf(row.log, row.buckets, parts, view.parameters, now));
+        const next = this.add(successorOf(row.log, row.buckets, parts, view.parameters, now));
+        if (!skipped && parts.every((part) => led.has(part))) this.become(next, 'heir');
       }
     }
     for (const [state, last] of committed) keepCommitted(state, last, outbox);
@@ -413,7 +467,7 @@ export class Replicas {
     if (!this.running.logs.has(log)) this.onOtherLog(from, message);
     const row = rowOf(this.running, log);
     if (row === undefined || ballotEpoch(ballot) < row.epoch) {
-      host.shareView(from);
+      host.peers.shareView(from);
       return;
     }
     const replica = this.byLog.get(log);
@@ -432,7 +486,7 @@ export class Replicas {
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from && !isSecondary) return;
     else if (isSecondary || replica === undefined || replica.state.isPartial)
-      host.send(from, {
+      host.peers.send(from, {
         type: 'tail',
         log,
         ballot,
@@ -459,12 +513,10 @@ export class Replicas {
    */
   get unverified(): LogId[] {
     const { self, view } = this.host;
-    // The check of a log whose records are being deleted has yet to begin.
-    const rows = Array.from(this.running.logs.values()).filter(({ log }) => {
-      return this.checking.has(log) || !this.byLog.has(log);
-    });
-    const logs = rows.flatMap((row) => {
-      if (!row.replicas.includes(self)) return [];
+    const logs = Array.from(this.running.logs.values()).flatMap((row) => {
+      // The check of a log whose records are being deleted has yet to begin.
+      const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
+      if (role !== 'checking') return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
     return Array.from(new Set(logs));
@@ -475,8 +527,7 @@ export class Replicas {
     return this.checking.size > 0;
   }
 
-  private onVerified(replica: Replica): void {
-    const { check, state } = replica;
+  private onVerified({ check, state }: Replica): void {
     if (check === null) return;
     const { promised } = check;
     const { now } = this.host;
@@ -486,7 +537,6 @@ export class Replicas {
     state.blurredUpTo = Math.max(state.blurredUpTo, state.last);
     // After a start from an old copy of the disk, this incarnation may have a used number.
     if (promised > state.promised) state.promised = promised;
-    this.endCheck(replica);
     this.takeRole(check.row, true, null);
   }
 
@@ -503,12 +553,7 @@ export class Replicas {
     state.committed = state.commitPoint;
   }
 
-  private endCheck(replica: Replica): void {
-    replica.check = null;
-    this.checking.delete(replica.state.id);
-  }
-
-  /** See `ReplicationContext.applyLater`. */
+  /** See `HeldReplicas.applyLater`. */
   applyLater(state: ReplicaState): void {
     this.lagging.add(state);
   }
@@ -519,7 +564,7 @@ export class Replicas {
     for (const state of this.lagging) {
       if (left === 0) return;
       const replica = this.byLog.get(state.id);
-      if (replica?.state === state && replica.primary === null && !replica.learner.busy) {
+      if (replica?.state === state && replica.role !== 'primary' && !replica.learner.busy) {
         if (this.learning.has(replica) && hasBacklog(state)) continue;
         left -= applyCommitted(state, this.host, left);
         if (left === 0) return;
@@ -583,7 +628,7 @@ export class Replicas {
     let left = SWEEPS_AT_ONCE;
     for (const primary of Array.from(this.primaries)) {
       const before = left;
-      while (left > 0 && primary.serving.sweep()) left -= 1;
+      while (left > 0 && primary.serving.records.sweep()) left -= 1;
       if (left === 0) return;
       if (left === before) continue;
       // Moves the primary to the end, so that other primaries have their turn next time.
@@ -592,65 +637,104 @@ export class Replicas {
     }
   }
 
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    const { byLog, running, primaries, learning, checking, awake } = this;
+    for (const row of running.logs.values()) {
+      const replica = byLog.get(row.log);
+      const role = roleIn(row, this.host.self, replica?.state.verified === true);
+      if (this.isGivingUp(row)) assert(!replica, 'no replica uses records that are to be deleted');
+      else assert(role === (replica?.role ?? 'idle'), 'a replica has the role that its row gives');
+      if (replica !== undefined) this.verifyRole(replica, row);
+    }
+    for (const log of running === NO_VIEW ? [] : byLog.keys()) {
+      assert(running.logs.has(log), 'only running logs have replicas');
+    }
+    for (const one of [...learning, ...checking]) {
+      assert(byLog.get(one.state.id) === one, 'a forgotten replica has no role');
+    }
+    for (const one of [...primaries, ...awake, ...this.queued]) {
+      assert(byLog.get(one.state.id)?.primary === one, 'a former primary gets no turns');
+    }
+  }
+
+  private verifyRole(replica: Replica, row: LogRow): void {
+    const { role, state, primary, check } = replica;
+    const checks = role === 'checking' || role === 'checkingLearner';
+    const learns = role === 'learner' || role === 'checkingLearner';
+    assert(check?.row === (checks ? row : undefined), 'a check runs under the present row');
+    assert(this.checking.has(replica) === checks, 'exactly the running checks get turns');
+    assert(this.learning.has(replica) === learns, 'exactly the learners are backfilled');
+    assert(learns || role === 'idle' || !state.isPartial, 'a partial copy is never in sync');
+    assert((primary !== null) === (role === 'primary'), 'exactly the primaries lead');
+    if (primary === null) return;
+    assert(this.primaries.has(primary), 'every primary sends beacons');
+    assert(primary.epoch === row.epoch, 'a primary leads under the epoch of its row');
+    assert(primary.ballot === state.promised, 'a primary has promised no other ballot');
+    const hasWork = primary.awake || !primary.ready || state.last > state.commitPoint;
+    assert(!hasWork || this.awake.has(primary), 'a primary with work gets ticks');
+  }
+
+  /** Returns `wait`, or a new one, because the takeovers of one view share it. */
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
-    const { log: id } = row;
     const { self } = this.host;
     if (!this.isGivingUp(row)) this.discard(row);
     // `onGaveUp` takes the role later.
     if (this.isGivingUp(row)) return wait;
-    const replica = this.byLog.get(id);
-    const isReplica = row.replicas.includes(self);
-    if (!isReplica && !row.target.includes(self)) {
+    const replica = this.byLog.get(row.log);
+    const role = roleIn(row, self, true);
+    if (role === 'idle') {
       if (replica !== undefined) this.setAside(replica);
       return wait;
     }
     const held = replica ?? this.add(this.emptyState(row));
-    if (isReplica) {
-      assert(!held.state.isPartial, 'a partial copy is never in sync');
-      held.state.exact = true;
-      held.state.received = { records: 0, bytes: 0 };
-      this.endLearning(held);
+    const { state } = held;
+    if (role === 'learner') {
+      this.carryTo(state);
+      // A new learner has not acknowledged anything yet, unless the view is an older one.
+      if (replica === undefined && this.host.isKnown) state.verified = true;
     } else {
-      this.learning.add(held);
-      this.carryTo(held.state);
+      assert(!state.isPartial, 'a partial copy is never in sync');
+      state.exact = true;
+      state.received = { records: 0, bytes: 0 };
     }
-    // A new learner has not acknowledged anything yet, unless the view is an older one.
-    if (replica === undefined && !isReplica && this.host.isKnown) held.state.verified = true;
-    if (!held.state.verified) {
-      held.check = new LogCheck(held.state, row, this, this.host);
-      this.checking.add(id);
+    if (!state.verified) {
+      this.become(held, roleIn(row, self, false));
+      held.check = new LogCheck(state, row, this, this.host);
       if (!held.check.tick()) return wait;
-      held.state.verified = true;
-      this.endCheck(held);
+      state.verified = true;
     }
-    const primary = this.primaryOf(id) ?? null;
-    if (row.replicas[0] !== self) {
-      this.endPrimary(held);
-      return wait;
-    }
+    const isHeir = held.role === 'heir';
+    this.become(held, role);
+    if (role !== 'primary') return wait;
+    const primary = this.primaryOf(row.log) ?? null;
     if (primary !== null && (!skipped || row.epoch === primary.epoch)) {
       primary.update(row, this.incarnation, null);
       return wait;
     }
-    const isOurs = this.continued.has(id);
-    const shared = isOurs ? new TakeoverWait(row.epoch, new Map()) : (wait ?? this.takeoverWait());
-    if (primary !== null) {
-      // Another server may have been primary in a view that we skipped (V2).
-      primary.update(row, this.incarnation, shared);
-      return shared;
-    }
-    held.primary = new Primary(
-      held.state,
-      row,
-      this.host,
-      this.incarnation,
-      shared,
-      (made) => new Serving(made, this.host),
-    );
-    this.primaries.add(held.primary);
-    this.wake(held.primary);
-    this.dirty.add(held.primary);
-    return isOurs ? wait : shared;
+    const shared = isHeir ? new TakeoverWait(row.epoch, new Map()) : (wait ?? this.takeoverWait());
+    // Another server may have been primary in a view that we skipped (V2).
+    if (primary !== null) primary.update(row, this.incarnation, shared);
+    else this.lead(held, row, shared);
+    return isHeir ? wait : shared;
+  }
+
+  /** Changes the role, and ends what the new one does not do. */
+  private become(replica: Replica, role: Role): void {
+    replica.role = role;
+    if (role !== 'primary') this.endPrimary(replica);
+    replica.check = null;
+    if (role === 'checking' || role === 'checkingLearner') this.checking.add(replica);
+    else this.checking.delete(replica);
+    if (role === 'learner' || role === 'checkingLearner') this.learning.add(replica);
+    else if (this.learning.delete(replica)) replica.learner.end();
+  }
+
+  private lead(replica: Replica, row: LogRow, wait: TakeoverWait): void {
+    const { host, incarnation, serve } = this;
+    replica.primary = new Primary(replica.state, row, host, incarnation, wait, serve);
+    this.primaries.add(replica.primary);
+    this.markDirty(replica.primary);
   }
 
   private carryTo({ id, received }: ReplicaState): void {
@@ -684,7 +768,8 @@ export class Replicas {
   }
 
   private add(state: ReplicaState): Replica {
-    const replica = { state, learner: new CatchUpReceiver(state), primary: null, check: null };
+    const learner = new CatchUpReceiver(state);
+    const replica: Replica = { role: 'idle', state, learner, primary: null, check: null };
     this.byLog.set(state.id, replica);
     return replica;
   }
@@ -707,13 +792,13 @@ export class Replicas {
   private deletable(row: LogRow, state: ReplicaState | undefined): readonly BucketId[] {
     const { self } = this.host;
     const { buckets, replicas, target, ending } = row;
-    const isCopy = state !== undefined && !state.empty && !state.isPartial;
     if (replicas.includes(self)) {
       // The disk is an old one, or an operator has accepted that the log begins empty (D6).
-      return !isCopy && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
+      return !isComplete(state) && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
-      if (this.planDueMs !== null || !buckets.every((one) => this.host.isReleased(one))) return [];
+      if (this.planDueMs !== null || !buckets.every((one) => this.host.integrity.isReleased(one)))
+        return [];
       return state !== undefined || this.hasRecords(buckets) ? buckets : [];
     }
     return [];
@@ -727,8 +812,8 @@ export class Replicas {
     const buckets = this.deletable(row, replica?.state);
     const isStale = replica && !row.replicas.includes(self) && isVoid(replica.state, row);
     // Following the log would fill the disk further.
-    const lacksRoom = replica?.state.isPartial === true && this.host.room.isFull(self);
-    if (buckets.length === 0 && !isStale && !lacksRoom) return;
+    const lacksSpace = replica?.state.isPartial === true && this.host.diskSpace.isFull(self);
+    if (buckets.length === 0 && !isStale && !lacksSpace) return;
     const isInSync = row.replicas.includes(self) && isComplete(replica?.state);
     assert(!isInSync, 'a complete copy that is in sync is never given up');
     if (replica !== undefined) {
@@ -753,29 +838,25 @@ export class Replicas {
   private setAside(replica: Replica): void {
     const { state } = replica;
     const { store, outbox } = this.host;
-    this.endRoles(replica);
+    this.become(replica, 'idle');
     state.commitUpTo(state.knownCommitted, store, () => undefined);
     keepCommitted(state, state.commitPoint, outbox);
     state.cutAfter(state.commitPoint);
   }
 
   private forget(replica: Replica): void {
-    this.endRoles(replica);
+    this.become(replica, 'idle');
     replica.state.dropDerived();
     this.byLog.delete(replica.state.id);
     this.gaveUp.add(replica.state.id);
   }
+}
 
-  private endRoles(replica: Replica): void {
-    this.endPrimary(replica);
-    this.endCheck(replica);
-    this.endLearning(replica);
-  }
-
-  private endLearning(replica: Replica): void {
-    this.learning.delete(replica);
-    replica.learner.end();
-  }
+function roleIn({ replicas, target }: LogRow, self: Ordinal, isVerified: boolean): Role {
+  if (isVerified && replicas[0] === self) return 'primary';
+  if (replicas.includes(self)) return isVerified ? 'secondary' : 'checking';
+  if (target.includes(self)) return isVerified ? 'learner' : 'checkingLearner';
+  return 'idle';
 }
 
 function isComplete(state: ReplicaState | undefined): boolean {

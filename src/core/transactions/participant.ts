@@ -10,7 +10,7 @@ import {
   type EntryWrite,
   type TransactionBody,
 } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
 import type { Decide, DecideAck, Vote, VoteRequest } from '../protocol/messages.js';
@@ -74,7 +74,7 @@ export class Participant {
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'peers' | 'parking' | 'quotas' | 'running'>,
   ) {
     this.prepared = Shares.of('prepared', host.settings.bounds);
     this.waiting = new WaitingVotes(host, this.locks);
@@ -153,7 +153,7 @@ export class Participant {
       this.vote(message, null, no.code, no.detail);
       return true;
     }
-    const deleted = this.serving.deletedBy(message.writes);
+    const deleted = this.serving.records.deletedBy(message.writes);
     const intent = isOurs ? null : this.logIntent(message, deleted);
     const { batch, fingerprint } = message;
     const wereFree = this.locks.lock(message.writes, key, batch);
@@ -173,14 +173,14 @@ export class Participant {
   private report(request: VoteRequest, isLocked: boolean, isQueued = false): void {
     const { client, clientSequence, coordinatorBucket, bucket } = request;
     const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked, isQueued };
-    this.host.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
+    this.host.peers.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
   }
 
   /** Call when this log has decided a transaction. Returns the writes for the entry. */
   decideClaim(transaction: string, commit: boolean): readonly EntryWrite[] {
     const claim = this.claims.get(transaction);
     if (claim === undefined) return [];
-    return commit ? this.serving.stored(claim.writes) : [];
+    return commit ? this.serving.records.stored(claim.writes) : [];
   }
 
   onDecide(message: Decide): void {
@@ -221,9 +221,9 @@ export class Participant {
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
-    const begun: number = intent.sequence;
     const body = resolution(decided!.coordinatorBucket, decided!.commit);
-    this.serving.log(EntryKind.Resolve, decided!.version, begun, intent, '', null, body);
+    const details = { intent: intent.sequence };
+    this.serving.log(EntryKind.Resolve, decided!.version, details, intent, '', null, body);
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */
@@ -294,7 +294,7 @@ export class Participant {
     if (body === null) return;
     const { coordinatorBucket, participants, fingerprint = 0 } = body;
     const place = this.placeIn(held.intent);
-    this.host.sendToPrimary(coordinatorBucket, {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'decisionQuery',
       client,
       clientSequence,
@@ -340,7 +340,7 @@ export class Participant {
     if (!this.primary.writable) {
       return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
     }
-    const detail = this.primary.noRoomFor(message.writes);
+    const detail = this.primary.noSpaceFor(message.writes);
     if (detail !== '') return { code: Code.DiskFull, detail };
     // A view with the namespace is on its way. It defines how long values live.
     const { namespaces } = this.host.view;
@@ -350,8 +350,8 @@ export class Participant {
     const crowded = this.serving.newClients.objection(message.client, this.host.now);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (crowded !== '') return { code: Code.Conflict, detail: crowded };
-    if (!this.prepared.hasRoom(ownerOf(message.client))) return 'wait';
-    if (message.writes.some(({ key }) => this.serving.held(key))) return 'wait';
+    if (!this.prepared.hasCapacity(ownerOf(message.client))) return 'wait';
+    if (message.writes.some(({ key }) => this.serving.admission.isPaused(key))) return 'wait';
     // Before any record is read, so that no value expires that another commit is about to renew.
     if (!this.waiting.isDue(place)) {
       // Their coordinators may be gone.
@@ -361,7 +361,9 @@ export class Participant {
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
     // A delete would get a later version than the writes of the batch that are not applied yet.
-    this.serving.endWhatIsDue(place.keys.filter((key) => this.locks.holder(key) === undefined));
+    this.serving.records.endWhatIsDue(
+      place.keys.filter((key) => this.locks.holder(key) === undefined),
+    );
     for (const write of message.writes) {
       const objection = this.objectionTo(write, place);
       if (objection !== null) return objection;
@@ -375,7 +377,7 @@ export class Participant {
   ): { code: Code; detail: string } | null | 'wait' {
     // Without a condition, it also replaces a lost record (D7).
     if (write.condition === ConditionKind.None) return null;
-    const current = this.serving.current(write.key);
+    const current = this.serving.records.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
     if (current.sequence > 0) {
       // The refusal is true once that entry commits, whatever is written after it.
@@ -392,7 +394,7 @@ export class Participant {
       return { code: Code.ConditionNotMet, detail };
     }
     this.confirming.set(transaction, sinceMs);
-    this.host.hastenBeacons();
+    this.host.peers.hastenBeacons();
     return 'wait';
   }
 
@@ -401,12 +403,12 @@ export class Participant {
     const body: TransactionBody = {
       coordinatorBucket: message.coordinatorBucket,
       participants: message.participants,
-      writes: this.serving.stored(message.writes),
+      writes: this.serving.records.stored(message.writes),
       commit: false,
       detail: '',
       fingerprint: message.fingerprint,
     };
-    return this.serving.log(EntryKind.Intent, version, deleted, message, '', null, body);
+    return this.serving.log(EntryKind.Intent, version, { deleted }, message, '', null, body);
   }
 
   private voteYes(intent: Entry, batch: string): void {
@@ -417,7 +419,7 @@ export class Participant {
     const bucket = this.placeIn(intent);
     const yes = {
       version: intent.version,
-      deleted: intent.previous,
+      deleted: intent.deleted,
       writes: writesOf(intent).length,
       batch,
       fingerprint: intent.transaction?.fingerprint ?? 0,
@@ -432,7 +434,7 @@ export class Participant {
     detail: string,
   ): void {
     const { client, clientSequence, coordinatorBucket, bucket } = of;
-    this.host.sendToPrimary(coordinatorBucket, {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'vote',
       client,
       clientSequence,
@@ -468,7 +470,7 @@ export class Participant {
     bucket: BucketId,
   ): void {
     const { client, clientSequence, coordinatorBucket } = of;
-    this.host.sendToPrimary(coordinatorBucket, {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'decideAck',
       client,
       clientSequence,

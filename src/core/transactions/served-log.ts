@@ -1,7 +1,13 @@
 import type { Current } from '../common/condition.js';
 import type { ClientId, Key, Version } from '../common/ids.js';
 import type { ConditionalWrite, Operation } from '../common/operation.js';
-import type { Entry, EntryKind, EntryWrite, TransactionBody } from '../protocol/entry.js';
+import type {
+  Entry,
+  EntryDetails,
+  EntryKind,
+  EntryWrite,
+  TransactionBody,
+} from '../protocol/entry.js';
 import type { LogOperations } from '../replication/log-operations.js';
 
 /** The participant of a log, as its coordinator uses it. */
@@ -32,24 +38,25 @@ export interface ServedLog extends LogOperations {
   log(
     kind: EntryKind,
     version: Version,
-    previous: Version,
+    details: EntryDetails | null,
     request: { client: ClientId; clientSequence: number; resolvedBelow: number },
     key: Key,
     value: Uint8Array | null,
     transaction: TransactionBody | null,
   ): Entry;
-  /** State of the key once all logged entries are committed. */
-  current(key: Key): Current;
-  /** True while a reader or back-pressure delays writes to the key. */
-  held(key: Key): boolean;
-  /** Returns what the log stores for the writes. */
-  stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
-  /** Returns the number of existing keys that the writes delete. */
-  deletedBy(writes: readonly ConditionalWrite[]): number;
   /** True when the operation names a lock that its client does not hold any more. */
   hasLost(operation: Operation): boolean;
-  /** Logs deletes for those of the keys whose values have expired. */
-  endWhatIsDue(keys: readonly Key[]): void;
+  readonly admission: { isPaused(key: Key): boolean };
+  readonly records: {
+    /** State of the key once all logged entries are committed. */
+    current(key: Key): Current;
+    /** Returns what the log stores for the writes. */
+    stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
+    /** Returns the number of existing keys that the writes delete. */
+    deletedBy(writes: readonly ConditionalWrite[]): number;
+    /** Logs deletes for those of the keys whose values have expired. */
+    endWhatIsDue(keys: readonly Key[]): void;
+  };
 }
 
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */

@@ -98,7 +98,7 @@ function addRequests(page: MetricsPage, { counts, driver }: ServerState): void {
     'Operations that took 250 ms or more on this server, also forwarded ones',
     driver?.monitor.slow.count ?? 0,
   );
-  const watches = driver?.machine.openWatches ?? 0;
+  const watches = driver?.machine.requests.open.watchCount ?? 0;
   page.gauge(
     'kvs_requests_in_flight',
     'Operations that are not answered yet, without watches',
@@ -174,8 +174,8 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'Committed data that waits for the storage engine; above 64 MiB writes are limited',
     storage.store.overlayBytes,
   );
-  const { damaged = [] } = driver?.machine ?? {};
-  const { differences = [] } = driver?.machine.scrub ?? {};
+  const { damaged = [] } = driver?.machine.integrity ?? {};
+  const { differences = [] } = driver?.machine.integrity.scrub ?? {};
   page.gauge(
     'kvs_data_damaged',
     '1 while a record is damaged here, or a replica has other records than this primary',

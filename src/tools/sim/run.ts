@@ -63,7 +63,7 @@ import {
   Values,
   work,
 } from './clients/workload.js';
-import { causalHalf, isLost } from '../../core/protocol/causal-record.js';
+import { causalStore, isLost } from '../../core/protocol/causal-record.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
@@ -476,7 +476,9 @@ class Run {
       await this.untilIdle();
     }
     // The scrub may have found damage just now.
-    await this.whileTrue(() => world.running.some(({ machine }) => !machine.repair.isIdle));
+    await this.whileTrue(() =>
+      world.running.some(({ machine }) => !machine.integrity.repair.isIdle),
+    );
   }
 
   /** Checks that a lasting fault makes no bucket unavailable of which another server has a copy. */
@@ -517,11 +519,11 @@ class Run {
     await world.clock.pass(REST_MS);
   }
 
-  /** Checks that a server without room accepts no more data, and that deletes still work. */
+  /** Checks that a server without space accepts no more data, and that deletes still work. */
   private async withFullDisk(): Promise<void> {
     const { world, play, violations, settings } = this;
     const random = this.random.fork('full disk');
-    // A server with stalls leaves the in-sync set, and cannot be copied back without room.
+    // A server with stalls leaves the in-sync set, and cannot be copied back without space.
     if (settings.disk.stall > 0) return;
     if (!random.chance(0.2) || !this.allUp()) return;
     const host = random.pick(world.hosts);
@@ -648,15 +650,16 @@ class Run {
   /** D7, M2: checks that known damage is repaired, and that each record has an intact copy. */
   private checkRepairs(): Violation[] {
     const { world } = this;
-    const found = world.running.flatMap(({ machine: { repair, self } }) => {
-      return repair.isIdle ? [] : `server ${self} has not repaired ${repair.damaged.join()}`;
+    const found = world.running.flatMap(({ machine: { integrity, self } }) => {
+      const { isIdle, alarmed } = integrity.repair;
+      return isIdle ? [] : `server ${self} has not repaired ${[...alarmed].join()}`;
     });
     for (const bucket of world.damaged) {
       const hosts = world.view.rows[bucket]!.replicas.flatMap((one) => world.host(one) ?? []);
-      for (const half of [bucket, causalHalf(bucket)]) {
-        for (const { key } of hosts[0]?.disk.store.records(half) ?? []) {
+      for (const storeId of [bucket, causalStore(bucket)]) {
+        for (const { key } of hosts[0]?.disk.store.records(storeId) ?? []) {
           const hasNone = hosts.every(({ disk: { store } }) => {
-            return store.isDamaged(half, key) || store.get(half, key)?.version === 0;
+            return store.isDamaged(storeId, key) || store.get(storeId, key)?.version === 0;
           });
           if (hasNone) found.push(`no replica has an intact copy of ${key}`);
         }

@@ -34,6 +34,8 @@ const MOST_ENTRIES = 20;
 const WHOLE_READ = 200;
 /** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
 const SLOW_ANSWER_MS = 2000;
+/** `StorageServer.verify` runs after each new view, and once in this number of batches. */
+const VERIFY_EVERY = 64;
 
 /** The records of one log in a snapshot. */
 interface KeptPart {
@@ -86,6 +88,8 @@ export class ServerProcess implements Outbox {
   private readonly forwards = new Map<number, (result: Result | null) => void>();
   private nextForward = 1;
   private flushing = false;
+  private batches = 0;
+  private verifiedEpoch = 0;
   /** The time for which the next tick is set, and the number of that timer. */
   private tickDueMs = -Infinity;
   private tickTimer = 0;
@@ -125,7 +129,7 @@ export class ServerProcess implements Outbox {
       now,
       processClock.wallMs() - now,
     );
-    this.noteRoom();
+    this.noteDiskSpace();
     this.input((at) => this.machine.start(at, this.effects));
     this.tickAgain();
     this.checkpointAgain();
@@ -167,9 +171,9 @@ export class ServerProcess implements Outbox {
     this.resume();
   }
 
-  noteRoom(): void {
+  noteDiskSpace(): void {
     const { machine, disk } = this;
-    machine.room.note(machine.self, disk.isFull);
+    machine.diskSpace.note(machine.self, disk.isFull);
   }
 
   /** Changes the wall clock, as soon as the machine is awake. */
@@ -407,10 +411,18 @@ export class ServerProcess implements Outbox {
           this.flushing = false;
           this.machine.flush(this.nowMs, this.effects);
           this.permissions?.endBatch();
+          this.verifyIfDue();
           if (this.machine.ticks.dueMs < this.tickDueMs) this.tickAgain();
         });
       });
     });
+  }
+
+  private verifyIfDue(): void {
+    const { epoch } = this.machine.view;
+    if (++this.batches % VERIFY_EVERY !== 0 && epoch === this.verifiedEpoch) return;
+    this.verifiedEpoch = epoch;
+    this.machine.verify();
   }
 
   private readWall(): void {
@@ -439,7 +451,7 @@ export class ServerProcess implements Outbox {
           this.disk.checkpoint(
             this.machine.takeDirty(),
             this.machine.view,
-            this.machine.copyCheck.unread,
+            this.machine.integrity.copyCheck.unread,
             () => this.alive,
           );
         }

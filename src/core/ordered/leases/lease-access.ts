@@ -2,7 +2,8 @@ import { Code } from '../../common/codes.js';
 import type { Key } from '../../common/ids.js';
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
-import type { ServerContext } from '../../protocol/server-context.js';
+import type { Damage } from '../../protocol/integrity.js';
+import type { HostWith } from '../../protocol/server-context.js';
 import { mayChange, type Users } from '../../view/access.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { LeaseRow } from '../rows.js';
@@ -14,7 +15,7 @@ type WalkKeys = (
   space: Space,
   lease: LeaseId,
   visit: (keys: readonly Key[]) => boolean,
-  done: (isWhole: boolean) => void,
+  done: (damage?: Damage) => void,
 ) => void;
 
 /** For each lease whose keys were read for a request: true if its user may use the lease. */
@@ -51,7 +52,7 @@ export class LeaseAccess {
   constructor(
     private readonly spaces: Pick<SpaceWriter, 'rows'>,
     private readonly log: Pick<OrderedLog, 'id'>,
-    private readonly host: ServerContext,
+    private readonly host: HostWith<'requests' | 'integrity'>,
     private readonly walkKeys: WalkKeys,
   ) {}
 
@@ -82,7 +83,7 @@ export class LeaseAccess {
     else {
       const why = 'it holds keys that this user may not write, or none and is of another user';
       const detail = `${identity} may not use lease ${leases[0]}: ${why}`;
-      host.refuse(request, this.log.id, Code.NotAllowed, detail);
+      host.requests.refuse(request, this.log.id, Code.NotAllowed, detail);
     }
     return null;
   }
@@ -107,7 +108,7 @@ export class LeaseAccess {
     const lease = unread.pop();
     if (lease === undefined) {
       this.verdicts = verdicts;
-      host.route(request, operation);
+      host.requests.route(request, operation);
       this.verdicts = null;
       return;
     }
@@ -115,11 +116,8 @@ export class LeaseAccess {
     let isAllowed = this.spaces.rows.leaseOf(space, lease)?.owner === identity;
     const visit = (keys: readonly Key[]): boolean =>
       (isAllowed = this.mayDelete(identity, space, keys));
-    this.walkKeys(space, lease, visit, (isWhole) => {
-      if (!isWhole) {
-        host.onDamaged(request, operation, this.log.id);
-        return;
-      }
+    this.walkKeys(space, lease, visit, (damage) => {
+      if (damage) return host.integrity.onDamaged(damage, request, operation, this.log.id);
       byLease.set(lease, isAllowed);
       this.read(operation, space, unread, verdicts);
     });

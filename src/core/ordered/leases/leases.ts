@@ -16,8 +16,9 @@ import {
   type OrderedRequest,
   type Space,
 } from '../../common/ordered.js';
+import { Damage } from '../../protocol/integrity.js';
 import type { Entry, EntryWrite } from '../../protocol/entry.js';
-import type { ReplicationContext } from '../../replication/replication-context.js';
+import type { LogHostWith } from '../../replication/replication-context.js';
 import { mayRead, type Users } from '../../view/access.js';
 import { endsByWall, hasCheckpoint, leftOf, withCheckpoint, withDeadline } from './checkpoints.js';
 import type { Deadline } from './deadlines.js';
@@ -26,7 +27,7 @@ import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import { OverdueLeases } from './overdue-leases.js';
 import type { OrderedLog } from '../ordered-log.js';
-import type { NamedRow, RangeReader } from '../range-reader.js';
+import type { OnPage, RangeReader } from '../range-reader.js';
 import {
   ENDED_LEASE,
   heldKeyIn,
@@ -47,10 +48,11 @@ import { deletionOf, meets } from '../../records/range-lists.js';
 import { bare } from '../../records/stored-value.js';
 import { namespaceOf } from '../../view/namespace.js';
 import { justAfter } from '../../records/scan-pages.js';
+import { Gate } from '../../common/operation-kinds.js';
 
 /** Leases that end in one step, and leases whose keys are read for their end at one time. */
 const ENDED_AT_ONCE = 64;
-/** The end of a lease lists at most this many times `deletedAtOnce` keys: see `Sweep`. */
+/** The end of a lease lists at most this many times `deletedAtOnce` keys: see `RangeTombstone`. */
 const LISTED = 4;
 /** A larger lease looks at this interval whether the sweep of another one has ended, ms. */
 const SWEEP_WAIT_MS = 100;
@@ -128,7 +130,7 @@ export class Leases {
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
-    private readonly host: ReplicationContext,
+    private readonly host: LogHostWith<'requests' | 'integrity' | 'parking' | 'leaseTimers'>,
     private readonly reader: RangeReader,
   ) {
     this.access = new LeaseAccess(spaces, log, host, (...walk) => this.walkHeld(...walk));
@@ -154,18 +156,18 @@ export class Leases {
   /** True if the row of the lease may still count keys that a range tombstone has deleted. */
   mayHoldHidden(space: Space, lease: LeaseId, isCommitted: boolean): boolean {
     const { rows } = this.spaces;
-    const { sweep } = rows.stateOf(space, isCommitted);
+    const { rangeTombstone } = rows.stateOf(space, isCommitted);
     const name = leaseRow(lease);
-    if (sweep === null) return false;
+    if (rangeTombstone === null) return false;
     const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
     const { keys, start } = row === null ? ENDED_LEASE : unpackLease(row);
-    const { lease: swept = lease } = sweep.ranges[0]!;
-    return keys > 0 && swept === lease && meets(sweep.ranges, rangeWith(start));
+    const { lease: swept = lease } = rangeTombstone.ranges[0]!;
+    return keys > 0 && swept === lease && meets(rangeTombstone.ranges, rangeWith(start));
   }
 
   /** True while keys of an ended lease are hidden. They would count for a new one with its id. */
   isSwept(space: Space, lease: LeaseId): boolean {
-    return this.spaces.rows.stateOf(space, false).sweep?.ranges[0]!.lease === lease;
+    return this.spaces.rows.stateOf(space, false).rangeTombstone?.ranges[0]!.lease === lease;
   }
 
   /** Creates a lease, unless it exists. */
@@ -196,8 +198,8 @@ export class Leases {
   /** Refuses a new lease, and returns true, if the user has used up its share (R2). */
   refusesNew(request: number, { identity }: Operation): boolean {
     const { leaseTimers: shares } = this.host;
-    if (shares.hasRoom(identity)) return false;
-    this.host.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
+    if (shares.hasCapacity(identity)) return false;
+    this.host.requests.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
     return true;
   }
 
@@ -251,7 +253,7 @@ export class Leases {
     const table = this.tableOf(space);
     if (table.continuesAt === Infinity) return;
     for (table.owed += 2 * granted; table.owed >= ENDED_AT_ONCE; table.owed -= ENDED_AT_ONCE) {
-      this.host.guarded(() => this.step(table));
+      this.host.integrity.guarded(() => this.step(table));
     }
   }
 
@@ -455,20 +457,20 @@ export class Leases {
     }
     // Writes continue between pages, so the list has at least the keys that stay in the lease.
     const start = heldRow(lease, '');
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage: OnPage = (rows, hasMore) => {
+      if (rows instanceof Damage) return host.integrity.onDamaged(rows, request, operation, log.id);
       const { identity } = operation;
-      const joined = rows?.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
-      const held = joined?.map(({ name }) => heldKeyIn(name)) ?? null;
-      const last = rows?.at(-1);
-      if (held === null) host.onDamaged(request, operation, log.id);
-      else if (!log.mayAnswer(request)) host.route(request, operation);
+      const joined = rows.filter(({ bytes }) => new Unpacker(bytes).number() <= joinedBy);
+      const held = joined.map(({ name }) => heldKeyIn(name));
+      const last = rows.at(-1);
+      if (!log.mayAnswer(request)) host.requests.route(request, operation);
       else if (held.length === 0 && hasMore && last !== undefined) readAfter(last.name);
       else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
         const page = { held, isFirst: after === '', hasMore };
         this.report(request, operation, space, lease, page);
       } else {
         const why = `${identity} may not read all keys of lease ${lease}`;
-        host.refuse(request, log.id, Code.NotAllowed, why);
+        host.requests.refuse(request, log.id, Code.NotAllowed, why);
       }
     };
     const readAfter = (name: string): void =>
@@ -516,14 +518,11 @@ export class Leases {
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
     // Throws if the state is damaged. After a page, nothing would answer the request.
     this.spaces.rows.stateOf(space, true);
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+    const onPage: OnPage = (rows, hasMore) => {
       const { host, log } = this;
-      if (rows === null) {
-        host.onDamaged(request, operation, log.id);
-        return;
-      }
+      if (rows instanceof Damage) return host.integrity.onDamaged(rows, request, operation, log.id);
       if (!log.mayAnswer(request)) {
-        host.route(request, operation);
+        host.requests.route(request, operation);
         return;
       }
       // The next primary may continue an expired lease whose end is not committed.
@@ -532,14 +531,12 @@ export class Leases {
       const named = rows.map(({ name }) => leaseIn(name));
       let expired: LeaseId[] = [];
       // A lease may have changed since the page was read.
-      const leases = this.reader.unlessDamaged(() => {
+      const leases = host.integrity.guarded(() => {
         expired = named.filter((lease) => overdue.has(lease, sinceMs));
         return named.flatMap((lease) => this.statusOf(space, lease) ?? []);
       });
-      if (leases === null) {
-        host.onDamaged(request, operation, log.id);
-        return;
-      }
+      if (leases instanceof Damage)
+        return host.integrity.onDamaged(leases, request, operation, log.id);
       if (this.awaitsEnds(request, operation, space, expired)) return;
       if (leases.some(({ lease }) => this.mayHoldHidden(space, lease, true))) {
         this.spaces.awaitSweep(request, operation, space);
@@ -577,7 +574,7 @@ export class Leases {
       const table = this.tableOf(space);
       table.timers.revoke(lease, operation);
       this.endNext(space, table);
-      this.host.doubt(request, operation);
+      this.host.requests.markUncertain(request, operation);
       this.awaitEnd(request, operation, space, lease);
     }
   }
@@ -594,7 +591,8 @@ export class Leases {
     // Logged entries may have decided the branch. Another primary may have granted the lease.
     const pending = this.spaces.rows.pendingIn(space);
     if (pending > 0) this.log.awaits(pending, request, operation, result);
-    else if (!this.log.parksIfUnleased(request, operation)) this.host.answer(request, result);
+    else if (this.log.passes(Gate.Lease, request, operation))
+      this.host.requests.answer(request, result);
   }
 
   get any(): boolean {
@@ -682,7 +680,7 @@ export class Leases {
   /** Call when a reservation of the namespace may have ended. */
   onFree(space: Space): void {
     const table = this.tables.get(space.prefix);
-    if (table !== undefined) this.host.guarded(() => this.endNext(space, table));
+    if (table !== undefined) this.host.integrity.guarded(() => this.endNext(space, table));
   }
 
   /** Call when an entry of the namespace is committed, which may be the end of a lease. */
@@ -744,9 +742,10 @@ export class Leases {
     space: Space,
     lease: LeaseId,
   ): boolean {
-    const damage = this.tableOf(space).stuck.get(lease);
-    if (damage === undefined || this.host.noteDamage(damage) !== 'lost') return false;
-    this.host.onDamaged(request, operation, this.log.id);
+    const error = this.tableOf(space).stuck.get(lease);
+    const damage = error === undefined ? null : this.host.integrity.note(error);
+    if (damage?.outlook !== 'lost') return false;
+    this.host.integrity.onDamaged(damage, request, operation, this.log.id);
     return true;
   }
 
@@ -755,7 +754,7 @@ export class Leases {
     try {
       return step();
     } catch (error) {
-      if (this.host.noteDamage(error) !== 'lost') throw error;
+      if (this.host.integrity.note(error).outlook !== 'lost') throw error;
       table.stuck.set(lease, error);
       table.overdue.drop(lease);
       table.ending.delete(lease);
@@ -808,10 +807,11 @@ export class Leases {
   /** Starts the timers of the leases that earlier primaries granted. */
   private load(space: Space, table: Table, after: string): void {
     table.stoppedAfter = null;
-    this.reader.names(space, after, (rows, hasMore) => {
+    this.reader.names(space, after, (page, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
       table.stoppedAfter = after;
+      const rows = page instanceof Damage ? null : page;
       const leases = (rows ?? []).filter(({ name }) => name.startsWith(Row.lease));
       for (const { name, bytes, damage } of leases) {
         const lease = leaseIn(name);
@@ -879,7 +879,7 @@ export class Leases {
     else if (keys !== null) {
       if (this.spaces.readSets.isReserved(space, 0, () => keys.map(only))) return false;
       this.finish(space, timers, lease, keys);
-    } else if (row && this.isLarge(row) && rows.stateOf(space, false).sweep !== null) {
+    } else if (row && this.isLarge(row) && rows.stateOf(space, false).rangeTombstone !== null) {
       timers.setAside(lease, this.host.now + SWEEP_WAIT_MS);
     } else if (ending.size < ENDED_AT_ONCE) {
       timers.setAside(lease);
@@ -912,9 +912,9 @@ export class Leases {
       return found.isAll || (found.isAllowed && !isChecked);
     };
     ending.sequence = Infinity;
-    this.walkHeld(space, lease, visit, (isWhole) => {
+    this.walkHeld(space, lease, visit, (damage) => {
       if (this.tables.get(space.prefix) !== table || table.ending.get(lease) !== ending) return;
-      if (isWhole) ending.found = found;
+      if (damage === undefined) ending.found = found;
       else this.endLater(table, lease);
       this.endNext(space, table);
     });
@@ -965,8 +965,8 @@ export class Leases {
   private finishLarge(space: Space, timers: LeaseTimers, lease: LeaseId, keys: Key[]): void {
     assert(timers.isOver(lease), 'a large lease ends only when it is revoked or its time is over');
     const { spaces } = this;
-    const { revision, sweep } = spaces.rows.stateOf(space, false);
-    if (sweep !== null) return;
+    const { revision, rangeTombstone } = spaces.rows.stateOf(space, false);
+    if (rangeTombstone !== null) return;
     // The record of a transaction is logged as a write of one of its keys.
     const first = keys.find((key) => this.isHeld(space, lease, key));
     if (first === undefined) return;
@@ -1006,21 +1006,22 @@ export class Leases {
 
   /**
    * Passes the committed keys of a lease to `visit`, in pages that are not empty, until it returns
-   * false. `done` gets false if they are damaged.
+   * false. `done` gets the damage that ended the walk.
    */
   private walkHeld(
     space: Space,
     lease: LeaseId,
     visit: (keys: readonly Key[]) => boolean,
-    done: (isWhole: boolean) => void,
+    done: (damage?: Damage) => void,
     after: Key = '',
   ): void {
     const start = heldRow(lease, '');
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
-      const keys = rows?.map(({ name }) => heldKeyIn(name)) ?? [];
+    const onPage: OnPage = (rows, hasMore) => {
+      if (rows instanceof Damage) return done(rows);
+      const keys = rows.map(({ name }) => heldKeyIn(name));
       if (keys.length > 0 && visit(keys) && hasMore) {
         this.walkHeld(space, lease, visit, done, keys.at(-1));
-      } else done(rows !== null);
+      } else done();
     };
     this.reader.names(space, start + after, onPage, LIMITS.scanRecords, false, justAfter(start));
   }

@@ -2,8 +2,8 @@ import { toBytes } from '../../checkers/history.js';
 import { BeaconSender } from '../../../core/replication/beacon-sender.js';
 import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
-import { CopyRelease } from '../../../core/server/copy-release.js';
-import { Repair } from '../../../core/server/repair.js';
+import { CopyRelease } from '../../../core/integrity/copy-release.js';
+import { Repair } from '../../../core/integrity/repair.js';
 import { SimulatedStore } from '../store.js';
 import { changeView, damageRecord } from '../faults/faults.js';
 import { wrap } from './patch.js';
@@ -43,7 +43,7 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'full-disk-unsaid',
-    breaks: 'D2: a server whose disk has no room does not say so to its primaries',
+    breaks: 'D2: a server whose disk has no space does not say so to its primaries',
     install: () =>
       wrap(BeaconSender.prototype, 'answerTo', (original, _, [beacon]) => {
         return { ...original(beacon), isFull: false };

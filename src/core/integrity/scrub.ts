@@ -1,11 +1,11 @@
 import { hasBucket } from '../view/bucket-spans.js';
-import type { ReplicaState } from '../replication/replica-state.js';
+import type { DigestedLog } from '../protocol/integrity.js';
 import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { HostWith } from '../protocol/server-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import { ScrubRest } from '../common/scrub-rest.js';
 import type { Difference, DigestReport } from '../protocol/messages.js';
-import { causalHalf } from '../protocol/causal-record.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import { ChangePhase, isUp, learnersOf } from '../view/view.js';
 
@@ -18,6 +18,8 @@ interface Round {
   own: string | null;
   readonly others: Map<Ordinal, string>;
 }
+
+type Choice = { readonly primary: ServedPrimary; readonly bucket: BucketId };
 
 /** Maximum number of differences in a heartbeat. */
 const REPORTED = 32;
@@ -54,10 +56,8 @@ export class Scrub {
   uses = 0;
   private readonly rest = new ScrubRest();
   /** Buckets whose logs are to be searched for further damage. */
-  private readonly hurt = new Set<BucketId>();
+  private readonly damaged = new Set<BucketId>();
   private isSearching = false;
-  /** The last token before the records of each bucket were deleted here. */
-  private readonly forgottenAt = new Map<BucketId, number>();
   private readonly rounds = new Map<BucketId, Round>();
   private readonly different = new Map<string, Difference>();
   /** When the last digest began, and the number of intervals until the next one. */
@@ -69,10 +69,9 @@ export class Scrub {
   private last: BucketId | null = null;
 
   constructor(
-    private readonly host: ReplicationContext,
+    private readonly host: HostWith<'peers'>,
     private readonly incarnation: number,
-    private readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
-    private readonly awaited: { readonly lastToken: number },
+    readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
   ) {
     this.lastMs = host.now;
   }
@@ -87,11 +86,6 @@ export class Scrub {
     return present.slice(0, REPORTED);
   }
 
-  /** True if the read with this token saw a copy of the bucket that was deleted since. */
-  isOutdated(bucket: BucketId, token: number): boolean {
-    return token <= (this.forgottenAt.get(bucket) ?? 0);
-  }
-
   /** Call when records are read, written or may begin to move. It ends a rest of the scrub. */
   onUse(): void {
     this.uses = (this.uses + 1) % 2 ** 30;
@@ -99,21 +93,20 @@ export class Scrub {
 
   /** Call when a record of the bucket is damaged. A bad file often damages thousands. */
   searchNear(bucket: BucketId): void {
-    this.hurt.add(bucket);
+    this.damaged.add(bucket);
     this.onUse();
   }
 
   /** Call when the records of the bucket are deleted here. */
   onForgotten(bucket: BucketId): void {
     this.rounds.delete(bucket);
-    this.forgottenAt.set(bucket, this.awaited.lastToken);
   }
 
-  /** Verifies the checksums of all records in the logs of the `hurt` buckets, on this server. */
+  /** Verifies the checksums of all records in the logs of the `damaged` buckets, on this server. */
   private search(): void {
-    const rows = new Set(Array.from(this.hurt).flatMap((one) => this.host.view.rows[one] ?? []));
+    const rows = new Set(Array.from(this.damaged).flatMap((one) => this.host.view.rows[one] ?? []));
     const buckets = Array.from(rows).flatMap((row) => row.buckets);
-    this.hurt.clear();
+    this.damaged.clear();
     this.isSearching = true;
     this.digest(
       buckets.toSorted((a, b) => a - b),
@@ -123,7 +116,7 @@ export class Scrub {
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
-    if (this.hurt.size > 0 && !this.isSearching) this.search();
+    if (this.damaged.size > 0 && !this.isSearching) this.search();
     if (this.rest.isResting(now, this.uses)) this.lastMs = now;
     const pauseMs = settings.digestEveryMs * this.intervals;
     if (now - this.lastMs < pauseMs) return;
@@ -144,15 +137,14 @@ export class Scrub {
     this.intervals = this.intervalsAfter(group);
     const { ballot, serving } = primary;
     const { version } = primary.state;
-    // The field for the replaced version has a bucket of the group.
-    const named: number = bucket;
-    const { sequence } = serving.log(EntryKind.Digest, version, named, NO_REQUEST, '', null, null);
+    const details = { digested: bucket };
+    const entry = serving.log(EntryKind.Digest, version, details, NO_REQUEST, '', null, null);
     for (const one of group)
-      this.rounds.set(one, { sequence, ballot, own: null, others: new Map() });
+      this.rounds.set(one, { sequence: entry.sequence, ballot, own: null, others: new Map() });
   }
 
   /** Returns the buckets of a log that are checked together with this one. */
-  private groupOf(bucket: BucketId, { buckets }: ReplicaState): BucketId[] {
+  private groupOf(bucket: BucketId, { buckets }: DigestedLog): BucketId[] {
     const size = Math.ceil(this.host.view.parameters.bucketCount / GROUPS);
     const first = Math.floor(buckets.indexOf(bucket) / size) * size;
     return first < 0 ? [] : buckets.slice(first, first + size);
@@ -163,7 +155,7 @@ export class Scrub {
     let [records, bytes] = [0, 0];
     for (const bucket of view.rows.keys()) {
       const isChecked = hasBucket(group, bucket);
-      for (const counts of [store.counts(bucket), store.counts(causalHalf(bucket))]) {
+      for (const counts of [store.counts(bucket), store.counts(causalStore(bucket))]) {
         records += counts.records * (isChecked ? 1 : SKIP_COST);
         if (isChecked) bytes += counts.bytes;
       }
@@ -173,25 +165,24 @@ export class Scrub {
 
   /** True while a learner can take a copy. A view change that only waits slows nothing. */
   get isMoving(): boolean {
-    const { view, room } = this.host;
+    const { view, diskSpace } = this.host;
     if (view.change.phase !== ChangePhase.Move || view.parameters.rebalancePaused) return false;
     const learners = Array.from(view.logs.values()).flatMap(learnersOf);
-    return learners.some((learner) => isUp(view, learner) && !room.isFull(learner));
+    return learners.some((learner) => isUp(view, learner) && !diskSpace.isFull(learner));
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
-  onEntry(state: ReplicaState, { sequence, previous }: Entry): void {
+  onEntry(state: DigestedLog, { sequence, digested: bucket }: Entry): void {
     const { host } = this;
     if (sequence <= state.blurredUpTo || state.isPartial || this.running >= MOST_RUNNING) return;
-    const bucket: number = previous;
     const group = this.groupOf(bucket, state);
     this.digest(group, (digests) => {
       for (const [at, digest] of digests.entries()) this.onDigested(group[at]!, sequence, digest);
     });
     // Causal records may differ between replicas, so only their checksums are verified.
-    const halves = group.map(causalHalf);
-    if (halves.every((half) => host.store.counts(half).records === 0)) return;
-    this.digest(halves, () => undefined);
+    const storeIds = group.map(causalStore);
+    if (storeIds.every((storeId) => host.store.counts(storeId).records === 0)) return;
+    this.digest(storeIds, () => undefined);
   }
 
   private digest(buckets: readonly BucketId[], done: (digests: readonly string[]) => void): void {
@@ -218,7 +209,7 @@ export class Scrub {
     const replicas = host.view.rows[bucket]?.replicas ?? [];
     if (digest === '' || !replicas.includes(host.self)) return;
     if (replicas[0] !== host.self) {
-      host.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
+      host.peers.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
       return;
     }
     const round = this.round(bucket, sequence);
@@ -251,10 +242,8 @@ export class Scrub {
   }
 
   /** Returns the next bucket after the last digested one, and its primary. */
-  private choose(
-    primaries: ReadonlySet<ServedPrimary>,
-  ): { readonly primary: ServedPrimary; readonly bucket: BucketId } | undefined {
-    let next: { readonly primary: ServedPrimary; readonly bucket: BucketId } | undefined;
+  private choose(primaries: ReadonlySet<ServedPrimary>): Choice | undefined {
+    let next: Choice | undefined;
     for (const primary of primaries) {
       for (const bucket of primary.state.buckets) {
         if (next === undefined || this.turn(bucket) < this.turn(next.bucket)) {

@@ -12,8 +12,21 @@ import {
 } from '../protocol/outbox.js';
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { LogHostWith } from '../replication/replication-context.js';
 import { isUp, type LogRow } from '../view/view.js';
+
+/*
+ * Example. Servers 1, 2 and 3 hold a bucket. The keys a, b and c are damaged on 1, and c on all.
+ *
+ *   onDamage     Reads on 1 meet the three keys, and are parked. The keys are `waiting`.
+ *   askForKeys   They become the `batch`. At commit point 40, server 1 requests them from 2.
+ *   onPage       The page of 2 has a and b as of entry 40, and names c as damaged.
+ *                Before the next `flush`, entry 41 commits, which writes b.
+ *   installKeys  Installs a, but not b, which is in `written`. Both reads are answered.
+ *   askForKeys   Requests c from 3, which has no intact copy either.
+ *   giveUp       c is `lost`, so its read fails with DAMAGED. It is requested again every 5 s.
+ *   tick         After a write has replaced c, and the store is durable, the alarm ends.
+ */
 
 /** Keys of one request. The donor reads them on its event loop. */
 const BATCH_KEYS = 64;
@@ -25,6 +38,13 @@ const AGAIN = { ms: 5000, keys: 256 } as const;
 const COMPARISON_PAUSE_MS = 60_000;
 /** Longest wait for a page, ms. */
 const MOST_PATIENCE_MS = 10_000;
+
+export interface RepairCallbacks {
+  /** Returns the log if it is held here. */
+  heldLog(log: LogId): ReplicaState | undefined;
+  /** Returns a request id that no other start of this server has used. */
+  draw(): number;
+}
 
 /** The repairs of one bucket. */
 class Work {
@@ -90,7 +110,7 @@ export class Repair {
   /** Requests in a row that each donor outside of a replica set has failed. */
   private readonly misses = new Map<Ordinal, number>();
   /** Buckets with an alarm that is not resolved. */
-  private readonly alarmed = new Set<BucketId>();
+  readonly alarmed = new Set<BucketId>();
   private readonly fetches = new Map<ReplicaState, Fetch>();
   /** When the last comparison of each bucket ended, monotonic ms. */
   private readonly comparedMs = new Map<BucketId, number>();
@@ -103,21 +123,10 @@ export class Repair {
   private hasNews = false;
 
   constructor(
-    private readonly host: ReplicationContext,
-    private readonly callbacks: {
-      /** Returns the log if it is held here. */
-      heldLog(log: LogId): ReplicaState | undefined;
-      /** Returns a request id that no other start of this server has used. */
-      draw(): number;
-      /** Called for each record that is found damaged for the first time. */
-      onFound(bucket: BucketId): void;
-    },
+    private readonly host: LogHostWith<'peers' | 'integrity' | 'parking' | 'running' | 'throttle'>,
+    private readonly callbacks: RepairCallbacks,
+    private readonly scrub: { searchNear(bucket: BucketId): void },
   ) {}
-
-  /** Buckets with damage that is not repaired yet. */
-  get damaged(): BucketId[] {
-    return Array.from(this.alarmed);
-  }
 
   get isIdle(): boolean {
     return this.works.size === 0;
@@ -161,7 +170,7 @@ export class Repair {
     return buckets.some((one) => Boolean(this.works.get(one)?.cursors));
   }
 
-  /** See `ServerContext.isLost`. */
+  /** See `Integrity.isLost`. */
   isLost(key: Key, isHead = false): boolean {
     const lost = this.lost.size === 0 ? undefined : this.lost.get(key);
     if (lost === undefined || lost.epoch !== this.rowOf(lost.bucket)?.epoch) return false;
@@ -172,7 +181,7 @@ export class Repair {
   onDamage({ bucket, key, message }: DamagedBucket): Outlook {
     if (!this.alarmed.has(bucket)) this.alarm('damaged', bucket, message);
     this.alarmed.add(bucket);
-    this.host.readAgain(bucket);
+    this.host.integrity.readAgain(bucket);
     this.repaired?.delete(bucket);
     if (key === undefined) {
       const isAlone = (this.rowOf(bucket)?.replicas.length ?? 0) < 2;
@@ -186,11 +195,10 @@ export class Repair {
       return 'replaced';
     }
     const { waiting, batch, strays } = this.workFor(bucket);
-    if (strays.has(key)) return 'repairing';
-    if (waiting.has(key) || batch.has(key) || waiting.size >= MOST_KEYS) return 'repairing';
+    const isKnown = strays.has(key) || waiting.has(key) || batch.has(key);
+    if (isKnown || waiting.size >= MOST_KEYS) return 'repairing';
     waiting.add(key);
-    if (this.lost.has(key)) return 'repairing';
-    this.callbacks.onFound(bucket);
+    if (!this.lost.has(key)) this.scrub.searchNear(bucket);
     return 'repairing';
   }
 
@@ -266,6 +274,26 @@ export class Repair {
     host.parking.retryAll();
   }
 
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    const { alarmed, repaired } = this;
+    for (const { bucket } of [...this.works.values(), ...this.lost.values()]) {
+      assert(alarmed.has(bucket), 'damage is reported, so that no other copy is released');
+      assert(!repaired?.has(bucket), 'an alarm ends only when no damage is left');
+    }
+    for (const { batch, strays, cursors } of this.works.values()) {
+      assert(batch.size <= BATCH_KEYS, 'a batch of damaged keys fits into one request');
+      assert(strays.size === 0 || cursors !== null, 'a damaged key causes a comparison');
+    }
+    for (const [state, { work, donor, keys, written }] of this.fetches) {
+      // Null makes the request void.
+      assert((state.written ?? written) === written, 'a repair sees the writes since its request');
+      const isOfBatch = keys.every((key) => work.batch.has(key)) && !work.asked.has(donor);
+      const isWanted = keys.length > 0 ? isOfBatch : work.cursors !== null;
+      assert(isWanted, 'a repair requests its batch from a new donor, or compares');
+    }
+  }
+
   /** Returns false if the bucket was just compared, so that no replica has the missing rows. */
   private compare(bucket: BucketId): boolean {
     const sinceMs = this.host.now - (this.comparedMs.get(bucket) ?? -Infinity);
@@ -296,7 +324,7 @@ export class Repair {
     const donors = this.others(Array.from(all));
     const left = donors.filter((one) => !asked.has(one));
     if (batch.size > 0 && left.length > 0) {
-      if (this.host.room.isClosed(this.host.self)) return true;
+      if (this.host.diskSpace.isClosed(this.host.self)) return true;
       const keys = Array.from(batch.keys()).toSorted();
       this.request(work, state, left[work.failures % left.length]!, keys, '');
       return true;
@@ -308,7 +336,7 @@ export class Repair {
 
   private installKeys({ work, donor, keys, written }: Fetch, page: CopyPage): void {
     const { bucket, batch, waiting } = work;
-    if (!this.host.room.admits(this.host.self, sizeOf(page.records))) return;
+    if (!this.host.diskSpace.admits(this.host.self, sizeOf(page.records))) return;
     const isInSync = this.rowOf(bucket)!.replicas.includes(donor);
     const copies = new Map(page.records.map((record) => [record.key, record]));
     const damaged = new Set(page.damaged.map(({ key }) => key));
@@ -366,7 +394,7 @@ export class Repair {
     const donors = this.others(this.rowOf(bucket)!.replicas);
     if (donors.length === 0 || state.isPartial) return true;
     // A comparison writes every record of the bucket again.
-    if (host.room.isClosed(host.self)) return true;
+    if (host.diskSpace.isClosed(host.self)) return true;
     const left = donors.filter((one) => cursors.get(one) !== null);
     const donor = left[work.failures % left.length];
     if (donor !== undefined) {
@@ -387,7 +415,7 @@ export class Repair {
 
   private installPage({ work, donor, written }: Fetch, page: CopyPage): void {
     const { bucket } = work;
-    if (!this.host.room.admits(this.host.self, sizeOf(page.records))) return;
+    if (!this.host.diskSpace.admits(this.host.self, sizeOf(page.records))) return;
     let next = page.end === '' ? null : page.end;
     for (const record of page.records) {
       const { key } = record;
@@ -443,7 +471,7 @@ export class Repair {
     const fingerprints = keys.map((key) => host.store.fingerprint(work.bucket, key));
     const range = { buckets: [work.bucket], keys, fingerprints, start, end: '' };
     const rest = { bytes: host.throttle.mostChunkBytes, seed: 0, hashes: [] };
-    host.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
+    host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
   }
 
   private fail(state: ReplicaState, { work, donor }: Fetch): void {

@@ -1,6 +1,6 @@
 import type { ReplicaState } from '../replication/replica-state.js';
 import { type Entry, EntryKind, hasFound } from '../protocol/entry.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
+import type { Environment } from '../protocol/server-context.js';
 import type { BucketId } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
@@ -9,11 +9,6 @@ import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
 
-/** Why a write waits while the log ends. */
-export const ENDS = 'the bucket gets another log';
-/** Why the outcome of a write is unknown. */
-export const TOO_FEW = 'it is logged, on fewer replicas than a write needs';
-
 const EMPTY = new Uint8Array(0);
 
 /** Makes the answer for the last applied entry. */
@@ -21,7 +16,7 @@ export function writtenBy(
   entry: Entry,
   operation: Operation,
   log: ReplicaState,
-  host: ReplicationContext,
+  host: Environment,
 ): Draft<Result> {
   const { kind, version, transaction } = entry;
   const bucket = bucketFor(operation, log);
@@ -31,7 +26,7 @@ export function writtenBy(
     result.version = version;
     result.detail = detail;
     result.participants = participants.length;
-    result.count = entry.previous;
+    result.count = entry.deleted;
     if (operation.kind === OperationKind.Clear) {
       result.log = log.id;
       result.more = entry.key !== '';
@@ -60,18 +55,15 @@ export function recalled(
   known: DedupResult,
   write: OperationKind,
   bucket: BucketId,
-  host: ReplicationContext,
+  host: Environment,
 ): Draft<Result> {
-  const { committed, found, version, previous, participants } = known;
-  if (write === OperationKind.Add) {
-    const sum = toDecimal(found ? -previous : previous);
-    return Result.read(host, bucket, sum, version);
-  }
+  const { committed, found, version, previous, participants, deleted = 0, sum = 0 } = known;
+  if (write === OperationKind.Add) return Result.read(host, bucket, toDecimal(sum), version);
   const result = Result.from(host, bucket, committed ? Code.Ok : Code.Conflict);
   result.found = found;
   result.version = version;
-  if (write === OperationKind.SetR || write === OperationKind.Clear) result.count = previous;
-  else result.previous = previous;
+  result.count = deleted;
+  result.previous = previous;
   // The table does not have where the step ended, so the next one begins at the same key.
   result.more = write === OperationKind.Clear;
   result.participants = participants;
