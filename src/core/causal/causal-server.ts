@@ -248,7 +248,7 @@ export class CausalServer {
     return this.operations.mayRepeat(operation);
   }
 
-  /** Serves the operation, or returns false if all its keys are strong. */
+  /** Serves a causal operation, and stops any whose namespace is unknown. Otherwise false. */
   takes(request: number, operation: Operation, bucket: BucketId, row: LogRow): boolean {
     return this.operations.takes(request, operation, bucket, row);
   }

@@ -92,7 +92,7 @@ export class CausalOperations {
     return !isForCausal(operation, this.host.view);
   }
 
-  /** Serves the operation, or returns false if all its keys are strong. */
+  /** Serves a causal operation, and stops any whose namespace is unknown. Otherwise false. */
   takes(request: number, operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { context } = operation;
     // Only operations on keys of namespaces have a context.
