@@ -1,9 +1,8 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { ClassicLevel } from 'classic-level';
-
 import { lowerCompactionPriority } from './compaction-thread.js';
+import { ClassicLevel } from './leveldb.js';
 import { isDamage, StorageError, systemCode, toError } from './storage-error.js';
 
 /** Held until it is closed, or until the process ends in any way. */

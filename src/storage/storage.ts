@@ -101,15 +101,16 @@ export async function openStorage(
   };
   const opened: { close(): Promise<void> }[] = [];
   try {
-    const { minFreeBytes = 0 } = settings;
+    const { minFreeBytes = 0, trustsTables = false } = settings;
     await releaseReserve(path, minFreeBytes);
     const directory = await DataDirectory.open(path, settings.ownsProcess);
     opened.push(directory);
     const mark = await BatchMark.open(join(path, ENGINE));
     opened.push(mark);
     const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
-    if (settings.trustsTables !== true) await scrub.checkAll();
-    const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal, mark });
+    if (!trustsTables) await scrub.checkAll();
+    const engineSettings = { ...settings.engine, trustsTables };
+    const store = await Engine.open(join(path, ENGINE), engineSettings, { onFatal, mark });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
     // Zeros are written faster than the disk is measured, and must not make it full.
@@ -127,7 +128,7 @@ export async function openStorage(
     await shrinkReserve(path, store.growthBytes(log.end - replayFrom) - freeBytes);
     const { pauseAfter } = store.housekeeping;
     const uses = (): number => store.housekeeping.uses + store.layeredBytes;
-    if (settings.trustsTables !== true) scrub.start(() => store.tables(), uses, pauseAfter);
+    if (!trustsTables) scrub.start(() => store.tables(), uses, pauseAfter);
     const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
     const storage = new Storage(
       directory,

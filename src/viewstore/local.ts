@@ -3,10 +3,9 @@ import { access } from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 
-import { ClassicLevel } from 'classic-level';
-
 import { UnknownFormat } from '../core/common/formats.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { ClassicLevel } from '../storage/leveldb.js';
 import { checkReadable, TableCheck } from '../storage/engine/table-check.js';
 import { systemCode } from '../storage/storage-error.js';
 import { EpochMark } from './epoch-mark.js';

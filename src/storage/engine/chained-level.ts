@@ -1,7 +1,8 @@
 import { Buffer } from 'node:buffer';
 
-import { type ChainedBatch, ClassicLevel, type DatabaseOptions } from 'classic-level';
+import type { ChainedBatch, DatabaseOptions } from 'classic-level';
 
+import { ClassicLevel } from '../leveldb.js';
 import type { BatchMark } from './batch-mark.js';
 import { HeldFiles } from './held-files.js';
 import { ALL_BATCHES, batchKey, batchOf, CHAIN_KEY } from './rows.js';
@@ -32,7 +33,7 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   constructor(
     directory: string,
     private readonly mark?: BatchMark,
-    options?: DatabaseOptions<Buffer, Buffer>,
+    options?: DatabaseOptions<Buffer, Buffer> & { readonly verifies?: boolean },
   ) {
     super(directory, {
       ...options,

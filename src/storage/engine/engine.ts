@@ -53,6 +53,8 @@ export interface EngineSettings {
   readonly writeBufferBytes: number;
   /** A value file is complete when its values have this size before compression. */
   readonly valueFileBytes: number;
+  /** See `StorageSettings`. */
+  readonly trustsTables?: boolean;
 }
 
 export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
@@ -196,6 +198,7 @@ export class Engine implements StateStore {
       compression: true,
       maxFileSize: TABLE_BYTES,
       maxOpenFiles: OPEN_FILES,
+      verifies: settings.trustsTables !== true,
       writeBufferSize: settings.writeBufferBytes,
     });
     const counts = await openDatabase(database, directory);

@@ -1,0 +1,38 @@
+// classic-level, with the patched binary of scripts/leveldb where that loads (docs/decisions/0015).
+// Import the class only from here: the binary must be chosen before the first database exists.
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import process from 'node:process';
+import { fileURLToPath } from 'node:url';
+
+export { ClassicLevel } from 'classic-level';
+
+interface PatchedBinding {
+  corrected_blocks(): number;
+}
+
+/** Replaces the functions that classic-level's JavaScript calls. Returns null if they stay. */
+function loadPatched(): PatchedBinding | null {
+  if (process.env['KVS_LEVELDB'] === 'stock') return null;
+  const load = createRequire(import.meta.url);
+  // This module is two folders deep as a source, compiled, and bundled.
+  const folder = join(fileURLToPath(import.meta.url), '../../../dist/leveldb');
+  try {
+    const binding: PatchedBinding = load(join(folder, `${process.platform}-${process.arch}.node`));
+    Object.assign(load('classic-level/binding.js'), binding);
+    return binding;
+  } catch {
+    // It was not built, or for another architecture or C library.
+    return null;
+  }
+}
+
+const patched = loadPatched();
+
+/** False with the stock binary, which does not verify the blocks that it reads. */
+export const IS_PATCHED = patched !== null;
+
+/** Returns how many reads of this process have corrected a bit. It stays flipped in its file. */
+export function correctedBlocks(): number {
+  return patched?.corrected_blocks() ?? 0;
+}
