@@ -213,14 +213,16 @@ export class LogCheck {
     // Only the view leader has not answered. The primary would probe the learner again each time.
     if (this.mayFollow) return;
     this.sentMs = host.now;
-    const { last, lastBallot } = endOf(state);
+    const own = endOf(state);
     for (const server of this.asked) {
       const isFetching = !this.leads && this.tails.has(server);
       // Each request makes the primary send its entries again.
       if (isFetching && (this.isWaiting || server !== this.row.replicas[0])) continue;
       const after = server === source ? this.after : state.commitPoint;
       // A secondary needs the entries of its primary also if its own log seems more complete.
-      const end = isFetching ? { last: after, lastBallot: 0 } : { last, lastBallot };
+      // Otherwise it names its end, because the primary may have cut the entries that both hold.
+      const seemsAhead = isFetching && !isAhead(this.tails.get(server)!, own);
+      const end = seemsAhead ? { last: after, lastBallot: 0 } : own;
       host.peers.send(server, {
         type: 'tailRequest',
         log: state.id,

@@ -158,6 +158,25 @@ describe('a server that starts again', () => {
     expect(cluster.results.get(read)).toBeUndefined();
   });
 
+  test('after its primary and without the view leader, fetches only what it lacks (V3)', () => {
+    const cluster = three();
+    cluster.viewWaitMs = DEFAULT_SERVER_SETTINGS.viewWaitMs;
+    for (const value of ['a', 'b']) cluster.run(1, cluster.set('k', value));
+    cluster.lost = ({ to }) => to === 2;
+    cluster.submit(1, cluster.set('k', 'c'));
+    cluster.pass(10);
+    for (const server of [1, 3]) cluster.restart(server, 2);
+    // A checkpoint has cut the committed entries from the log of the primary.
+    const primary = cluster.node(1);
+    primary.log = primary.log.slice(primary.log.findLastIndex(({ type }) => type === 'entries'));
+    cluster.pass(3000);
+    cluster.restart(2, 2);
+    cluster.lost = () => false;
+    cluster.pass(4000);
+    expect(evictions(primary)).toEqual([]);
+    expect(text(cluster.run(1, cluster.get('k')))).toBe('c');
+  });
+
   test('as the only replica in sync, asks its learners', () => {
     const cluster = three();
     cluster.run(1, cluster.set('k', 'a'));
