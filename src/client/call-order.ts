@@ -17,6 +17,7 @@ import {
   onlyKeyOf,
   rangeOfStep,
   stepsIn,
+  meet,
 } from '../core/common/ordered.js';
 import { bothOf, type Context } from '../core/common/session-context.js';
 import { storedRange } from '../core/view/namespace.js';
@@ -407,10 +408,6 @@ function scopeOf(operation: Operation): KeyScope | null {
   for (const { range } of conditionsIn(ordered)) add(range);
   for (const step of stepsIn(ordered)) add(rangeOfStep(step));
   return { keys, ranges };
-}
-
-function meet(one: KeyRange, other: KeyRange): boolean {
-  return isInRange(one.start, other) || isInRange(other.start, one);
 }
 
 function covers(outer: KeyRange, inner: KeyRange): boolean {

@@ -16,7 +16,6 @@ import type {
   Steering,
 } from '../core/view-leader/operator-commands.js';
 import { cannot, type OperatorRefusal, unchanged } from '../core/view-leader/operator-refusal.js';
-import type { PreviewAnswer, Supposition } from '../core/view-leader/preview.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
 import type { Removal } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
@@ -166,10 +165,6 @@ export class LeaderDriver {
     return this.changed(() => this.machine.finalizeUpgrade(leaders()));
   }
 
-  previewSettings(wanted: SettingsChange): PreviewAnswer {
-    return this.machine.previewSettings(wanted);
-  }
-
   /** Drains a server, or stops draining it. */
   async drain(id: string, undo: boolean): Promise<Draining> {
     return this.changed(() => this.machine.operator.drain(id, undo));
@@ -209,14 +204,6 @@ export class LeaderDriver {
     if (refusal !== null) return refusal;
     for (const carryOut of this.admitted) carryOut();
     return this.durably(change(this.machine.users));
-  }
-
-  previewReshard(shardCount: number): PreviewAnswer {
-    return this.machine.previewReshard(shardCount);
-  }
-
-  preview(supposed: Supposition): PreviewAnswer {
-    return this.machine.preview(supposed);
   }
 
   /** Sends every later view to the server through `reply`, until `disconnect`. */

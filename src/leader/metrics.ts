@@ -1,30 +1,20 @@
 import type { Ordinal } from '../core/common/ids.js';
-import type { Shares } from '../core/common/shares.js';
 import { isSlow } from '../core/view/slow-members.js';
 import { isDrained, isExpected, isUp, type View } from '../core/view/view.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
-import type { DiskWatch } from '../runtime/disk-watch.js';
 import {
   type MetricsPage,
   NAMED_NAMESPACES,
   OTHER_NAMESPACES,
   type Series,
 } from '../runtime/metrics-page.js';
-import { daemonMetrics } from '../transport/daemon-metrics.js';
-import type { Listener } from '../transport/listener.js';
-import type { AuditLog } from '../transport/security/audit-log.js';
-import type { Guard } from '../transport/security/guard.js';
+import { daemonMetrics, type DaemonFacts } from '../transport/daemon-metrics.js';
 import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
 
 /** The parts of a view leader that its metrics describe. */
-interface Parts {
+interface Parts extends Pick<DaemonFacts, 'listener' | 'guard' | 'audit' | 'disk' | 'shares'> {
   readonly gate: RecoveryGate;
-  readonly listener: Listener;
-  readonly guard: Guard;
-  readonly audit: AuditLog | null;
-  readonly disk: DiskWatch | null;
-  readonly shares: readonly Shares[];
 }
 
 /** Counts the events that the changes of the view show. */

@@ -38,18 +38,6 @@ import { Shares } from '../core/common/shares.js';
 import { DUPLICATE } from '../core/view-leader/registration.js';
 import {
   LeaderServiceService,
-  type ChangeSettingsRequest,
-  type ChangeSettingsResponse,
-  type ChangeViewRequest,
-  type ChangeViewResponse,
-  type ChangeNamespaceRequest,
-  type ChangeNamespaceResponse,
-  type CreateNamespaceRequest,
-  type CreateNamespaceResponse,
-  type DeleteNamespaceRequest,
-  type DeleteNamespaceResponse,
-  type DrainServerRequest,
-  type DrainServerResponse,
   type HeartbeatRequest,
   type HeartbeatResponse,
   type LeaderServiceServer,
@@ -57,18 +45,18 @@ import {
   type RegisterResponse,
   type RemoveServerRequest,
   type RemoveServerResponse,
-  type SteerRebalanceRequest,
-  type SteerRebalanceResponse,
 } from '../wire/gen/kvs/v1/leader.js';
 import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
 import { ALONE, type Roles } from './roles.js';
 import { removeWhenKnown } from './removal.js';
-import { previewToWire, shardService } from './shard-service.js';
+import { answerPreview, shardService } from './shard-service.js';
 import { statusFor, statusToWire } from './status.js';
 import { userService } from './user-service.js';
 import { encodeShown, shownToWire, VIEW_WATCHES } from './watches.js';
+import type { WhenReady } from './when-ready.js';
+import { getOrAdd } from '../core/common/get-or-add.js';
 
 /** The view leader's gRPC service. */
 export function leaderService(
@@ -94,9 +82,13 @@ export function leaderService(
     refuse(unavailableError(gate.code, obstacle));
     return null;
   };
+  const whenReady: WhenReady = (handle) => (call, done) => {
+    const driver = ready(done);
+    return driver === null ? undefined : handle(driver, call, done);
+  };
   return {
-    ...shardService(ready),
-    ...userService(ready),
+    ...shardService(whenReady),
+    ...userService(whenReady),
     listLeaders: (call, done) => {
       const { request } = call;
       if (senderOf(call).role !== Role.User) roles.onProbe(request);
@@ -144,17 +136,25 @@ export function leaderService(
       // Sending the first view can end the call.
       if (!isOpen) unsubscribe();
     },
-    removeServer: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : remove(driver, call, done);
-    },
-    changeSettings: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : changeSettings(driver, call.request, done);
-    },
-    finalizeUpgrade: async (_call, done) => {
-      const driver = ready(done);
-      if (driver === null) return;
+    removeServer: whenReady(remove),
+    changeSettings: whenReady(async (driver, { request }, done) => {
+      const { dryRun, ...given } = request;
+      const answer = await driver.changeSettings(given, dryRun);
+      if (!answer.ok) {
+        done(commandError(answer));
+        return;
+      }
+      const told = { epoch: driver.view.epoch, effects: [...answer.effects] };
+      if (!dryRun) {
+        done(null, { ...told, preview: undefined });
+        return;
+      }
+      answerPreview(driver.machine.previewSettings(given), done, (preview) => ({
+        ...told,
+        preview,
+      }));
+    }),
+    finalizeUpgrade: whenReady(async (driver, _call, done) => {
       const answer = await driver.finalizeUpgrade(() => roles.list().leaders);
       const { view } = driver;
       if (!answer.ok) done(commandError(answer));
@@ -164,55 +164,93 @@ export function leaderService(
           protocol: protocolOf(view),
           formerProtocol: answer.former,
         });
-    },
-    changeView: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : changeView(driver, call.request, done);
-    },
-    drainServer: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : drain(driver, call.request, done);
-    },
-    deleteNamespace: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : deleteNamespace(driver, call.request, done);
-    },
-    createNamespace: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : createNamespace(driver, call.request, done);
-    },
-    changeNamespace: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : changeNamespace(driver, call.request, done);
-    },
-    steerRebalance: (call, done) => {
-      const driver = ready(done);
-      return driver === null ? undefined : steer(driver, call.request, done);
-    },
-    previewPlacement: (call, done) => {
-      const driver = ready(done);
-      if (driver === null) return;
-      const { added, without } = call.request;
-      previewToWire(driver.preview({ added, without, only: null }), (error, preview) => {
-        if (preview === null) done(error);
-        else done(null, preview);
+    }),
+    changeView: whenReady(async (driver, { request }, done) => {
+      const { servers, dryRun } = request;
+      if (dryRun) {
+        answerPreview(
+          driver.machine.preview({ added: 0, without: [], only: servers }),
+          done,
+          (preview) => ({ epoch: driver.view.epoch, replicas: 0, preview }),
+        );
+        return;
+      }
+      const answer = await driver.change(servers);
+      if (!answer.ok) done(commandError(answer));
+      else done(null, { epoch: driver.view.epoch, replicas: answer.replicas, preview: undefined });
+    }),
+    drainServer: whenReady(async (driver, { request }, done) => {
+      const answer = await driver.drain(request.id, request.undo);
+      if (!answer.ok) done(commandError(answer));
+      else done(null, { epoch: driver.view.epoch, buckets: answer.buckets });
+    }),
+    deleteNamespace: whenReady(async (driver, { request }, done) => {
+      const answer = await driver.namespaces((all) => all.delete(request.name));
+      if (answer.ok) done(null, { epoch: driver.view.epoch });
+      else done(commandError(answer));
+    }),
+    createNamespace: whenReady(async (driver, { request }, done) => {
+      const { name, mode, ttlMs, replicas, history, previous, maxBytes } = request;
+      const answer = await driver.namespaces(
+        (all) =>
+          all.create(
+            name,
+            mode as number as Mode,
+            ttlMs,
+            replicas,
+            history ?? null,
+            previous,
+            maxBytes,
+          ),
+        true,
+      );
+      if (answer.ok) {
+        const { namespace } = answer;
+        const told = { ...namespace, mode: namespace.mode as number };
+        done(null, { epoch: driver.view.epoch, namespace: told });
+      } else done(commandError(answer));
+    }),
+    changeNamespace: whenReady(async (driver, { request }, done) => {
+      const { name, maxBytes } = request;
+      const answer =
+        maxBytes === undefined
+          ? unchanged('INVALID', 'the request has no max_bytes')
+          : await driver.namespaces((all) => all.setQuota(name, maxBytes));
+      if (answer.ok) done(null, { epoch: driver.view.epoch });
+      else done(commandError(answer));
+    }),
+    steerRebalance: whenReady(async (driver, { request }, done) => {
+      const { paused, cancel } = request;
+      const steered = await driver.steer({
+        cancel,
+        ...(paused !== undefined && { paused }),
       });
-    },
-    listEpochs: (call, done) => {
-      const driver = ready(done);
-      if (driver === null) return;
+      if (!steered.ok) {
+        done(commandError(steered));
+        return;
+      }
+      const { epoch, parameters } = driver.view;
+      done(null, { epoch, paused: parameters.rebalancePaused });
+    }),
+    previewPlacement: whenReady((driver, call, done) => {
+      const { added, without } = call.request;
+      answerPreview(
+        driver.machine.preview({ added, without, only: null }),
+        done,
+        (preview) => preview,
+      );
+    }),
+    listEpochs: whenReady((driver, call, done) => {
       const epochs = driver.epochs.after(call.request.after);
       if (seesAll(driver.view.users, ownerOf(senderOf(call)))) done(null, { epochs });
       else done(null, { epochs: epochs.map((one) => ({ ...one, reason: HIDDEN_REASON })) });
-    },
-    getStatus: (call, done) => {
-      const driver = ready(done);
-      if (driver === null) return;
+    }),
+    getStatus: whenReady((driver, call, done) => {
       const list = roles.list();
       const upgrade = driver.machine.upgrade(list.leaders);
       const whole = { ...statusToWire(driver.status(), list), upgrade };
       done(null, statusFor(whole, driver.view, ownerOf(senderOf(call))));
-    },
+    }),
   };
 }
 
@@ -246,123 +284,14 @@ async function remove(
     done(null, { ...answer, preview: undefined });
     return;
   }
-  previewToWire(driver.preview({ added: 0, without: [id], only: null }), (error, preview) => {
-    if (preview === null) done(error);
-    else done(null, { ...answer, preview });
-  });
-}
-
-async function changeSettings(
-  driver: LeaderDriver,
-  { dryRun, ...given }: ChangeSettingsRequest,
-  done: sendUnaryData<ChangeSettingsResponse>,
-): Promise<void> {
-  const answer = await driver.changeSettings(given, dryRun);
-  if (!answer.ok) {
-    done(commandError(answer));
-    return;
-  }
-  const told = { epoch: driver.view.epoch, effects: [...answer.effects] };
-  if (!dryRun) {
-    done(null, { ...told, preview: undefined });
-    return;
-  }
-  previewToWire(driver.previewSettings(given), (error, preview) => {
-    if (preview === null) done(error);
-    else done(null, { ...told, preview });
-  });
-}
-
-async function changeView(
-  driver: LeaderDriver,
-  { servers, dryRun }: ChangeViewRequest,
-  done: sendUnaryData<ChangeViewResponse>,
-): Promise<void> {
-  if (dryRun) {
-    previewToWire(driver.preview({ added: 0, without: [], only: servers }), (error, preview) => {
-      if (preview === null) done(error);
-      else done(null, { epoch: driver.view.epoch, replicas: 0, preview });
-    });
-    return;
-  }
-  const answer = await driver.change(servers);
-  if (!answer.ok) done(commandError(answer));
-  else done(null, { epoch: driver.view.epoch, replicas: answer.replicas, preview: undefined });
-}
-
-async function createNamespace(
-  driver: LeaderDriver,
-  { name, mode, ttlMs, replicas, history, previous, maxBytes }: CreateNamespaceRequest,
-  done: sendUnaryData<CreateNamespaceResponse>,
-): Promise<void> {
-  const answer = await driver.namespaces(
-    (all) =>
-      all.create(
-        name,
-        mode as number as Mode,
-        ttlMs,
-        replicas,
-        history ?? null,
-        previous,
-        maxBytes,
-      ),
-    true,
+  answerPreview(
+    driver.machine.preview({ added: 0, without: [id], only: null }),
+    done,
+    (preview) => ({
+      ...answer,
+      preview,
+    }),
   );
-  if (answer.ok) {
-    const { namespace } = answer;
-    const told = { ...namespace, mode: namespace.mode as number };
-    done(null, { epoch: driver.view.epoch, namespace: told });
-  } else done(commandError(answer));
-}
-
-async function changeNamespace(
-  driver: LeaderDriver,
-  { name, maxBytes }: ChangeNamespaceRequest,
-  done: sendUnaryData<ChangeNamespaceResponse>,
-): Promise<void> {
-  const answer =
-    maxBytes === undefined
-      ? unchanged('INVALID', 'the request has no max_bytes')
-      : await driver.namespaces((all) => all.setQuota(name, maxBytes));
-  if (answer.ok) done(null, { epoch: driver.view.epoch });
-  else done(commandError(answer));
-}
-
-async function deleteNamespace(
-  driver: LeaderDriver,
-  { name }: DeleteNamespaceRequest,
-  done: sendUnaryData<DeleteNamespaceResponse>,
-): Promise<void> {
-  const answer = await driver.namespaces((all) => all.delete(name));
-  if (answer.ok) done(null, { epoch: driver.view.epoch });
-  else done(commandError(answer));
-}
-
-async function drain(
-  driver: LeaderDriver,
-  { id, undo }: DrainServerRequest,
-  done: sendUnaryData<DrainServerResponse>,
-): Promise<void> {
-  const answer = await driver.drain(id, undo);
-  if (!answer.ok) done(commandError(answer));
-  else done(null, { epoch: driver.view.epoch, buckets: answer.buckets });
-}
-
-async function steer(
-  driver: LeaderDriver,
-  { paused, cancel }: SteerRebalanceRequest,
-  done: sendUnaryData<SteerRebalanceResponse>,
-): Promise<void> {
-  const steered = await driver.steer({
-    cancel,
-    ...(paused !== undefined && { paused }),
-  });
-  if (!steered.ok) {
-    done(commandError(steered));
-    return;
-  }
-  const { epoch, parameters } = driver.view;
-  done(null, { epoch, paused: parameters.rebalancePaused });
 }
 
 async function register(
@@ -479,12 +408,9 @@ export const LEADER_SERVICE: typeof LeaderServiceService = {
 };
 
 function updateToWire(update: ViewUpdate): HeartbeatResponse {
-  let response = told.get(update);
-  if (response === undefined) {
-    response = { message: { $case: 'update', value: viewUpdateToWire(update) } };
-    told.set(update, response);
-  }
-  return response;
+  return getOrAdd(told, update, () => ({
+    message: { $case: 'update', value: viewUpdateToWire(update) },
+  }));
 }
 
 function replyToWire(reply: LeaderReply): HeartbeatResponse {

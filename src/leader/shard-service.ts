@@ -1,7 +1,11 @@
-import type { sendUnaryData, ServiceError } from '@grpc/grpc-js';
+import type { sendUnaryData } from '@grpc/grpc-js';
 
 import type { PreviewAnswer } from '../core/view-leader/preview.js';
-import { type ShardAnswer, shardMembers } from '../core/view-leader/shard-commands.js';
+import {
+  type ShardAnswer,
+  shardMembers,
+  type ShardCommands,
+} from '../core/view-leader/shard-commands.js';
 import { preconditionError } from '../transport/grpc-errors.js';
 import { memberToWire } from '../wire/convert-view.js';
 import type {
@@ -11,72 +15,52 @@ import type {
 } from '../wire/gen/kvs/v1/leader.js';
 import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';
-
-type Ready = (refuse: (error: Partial<ServiceError>) => void) => LeaderDriver | null;
+import type { WhenReady } from './when-ready.js';
 
 /** The shard operations of the view leader's service. */
 export function shardService(
-  ready: Ready,
+  whenReady: WhenReady,
 ): Pick<LeaderServiceServer, 'listShards' | 'addShardMember' | 'reshard' | 'removeShard'> {
   return {
-    listShards: (_call, done) => {
-      const driver = ready(done);
-      if (driver === null) return;
+    listShards: whenReady((driver, _call, done) => {
       const { policy } = driver.view.parameters;
       if (policy === 'shards') done(null, shardsOf(driver));
       else done(preconditionError('NO_SHARDS', `the policy is ${policy}, which has no shards`));
-    },
-    addShardMember: (call, done) => {
+    }),
+    addShardMember: whenReady((driver, call, done) => {
       const { shard, id } = call.request;
-      const driver = ready(done);
-      if (driver === null) return undefined;
-      return tell(
-        driver,
-        driver.shards((shards) => shards.addMember(shard, id)),
-        done,
-      );
-    },
-    reshard: (call, done) => {
+      return change(driver, done, (shards) => shards.addMember(shard, id));
+    }),
+    reshard: whenReady((driver, call, done) => {
       const { shards: count, dryRun } = call.request;
-      const driver = ready(done);
-      if (driver === null) return undefined;
       if (!dryRun) {
-        return tell(
-          driver,
-          driver.shards((shards) => shards.reshard(count)),
-          done,
-        );
+        return change(driver, done, (shards) => shards.reshard(count));
       }
-      previewToWire(driver.previewReshard(count), (error, preview) => {
-        if (preview === null) done(error);
-        else done(null, { epoch: driver.view.epoch, preview });
-      });
+      answerPreview(driver.machine.previewReshard(count), done, (preview) => ({
+        epoch: driver.view.epoch,
+        preview,
+      }));
       return undefined;
-    },
-    removeShard: (call, done) => {
+    }),
+    removeShard: whenReady((driver, call, done) => {
       const { shard } = call.request;
-      const driver = ready(done);
-      if (driver === null) return undefined;
-      return tell(
-        driver,
-        driver.shards((shards) => shards.remove(shard)),
-        done,
-      );
-    },
+      return change(driver, done, (shards) => shards.remove(shard));
+    }),
   };
 }
 
-/** Passes on a preview, or the reason why there is none. */
-export function previewToWire(
+/** Answers with a preview, or with the reason why there is none. */
+export function answerPreview<Response>(
   answer: PreviewAnswer,
-  done: (error: Partial<ServiceError> | null, preview: PreviewPlacementResponse | null) => void,
+  done: sendUnaryData<Response>,
+  responseWith: (preview: PreviewPlacementResponse) => Response,
 ): void {
   if (!answer.ok) {
-    done(preconditionError(answer.code, answer.message), null);
+    done(preconditionError(answer.code, answer.message));
     return;
   }
   const { moves, loads, replicasLeast, seconds } = answer.preview;
-  done(null, { moves: [...moves], loads: [...loads], replicasLeast, seconds });
+  done(null, responseWith({ moves: [...moves], loads: [...loads], replicasLeast, seconds }));
 }
 
 function shardsOf(driver: LeaderDriver): ListShardsResponse {
@@ -94,12 +78,12 @@ function shardsOf(driver: LeaderDriver): ListShardsResponse {
   };
 }
 
-async function tell(
+async function change(
   driver: LeaderDriver,
-  answering: Promise<ShardAnswer>,
   done: sendUnaryData<{ epoch: number; preview: undefined }>,
+  command: (shards: ShardCommands) => ShardAnswer,
 ): Promise<void> {
-  const answer = await answering;
+  const answer = await driver.shards(command);
   if (answer.ok) done(null, { epoch: driver.view.epoch, preview: undefined });
   else done(commandError(answer));
 }

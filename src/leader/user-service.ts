@@ -1,5 +1,3 @@
-import type { sendUnaryData, ServiceError } from '@grpc/grpc-js';
-
 import { Right, tokenIdOf, type User } from '../core/view/access.js';
 import type { ClusterSettings } from '../core/view-leader/cluster-settings.js';
 import { unchanged } from '../core/view-leader/operator-refusal.js';
@@ -14,9 +12,7 @@ import type {
   UserAccess,
 } from '../wire/gen/kvs/v1/leader.js';
 import { commandError } from './command-error.js';
-import type { LeaderDriver } from './driver.js';
-
-type Ready = (refuse: (error: Partial<ServiceError>) => void) => LeaderDriver | null;
+import type { WhenReady } from './when-ready.js';
 
 const VERSIONS_AHEAD = unchanged(
   'VERSIONS_AHEAD',
@@ -26,7 +22,7 @@ const VERSIONS_AHEAD = unchanged(
 
 /** The operations of the view leader's service on users and backups, for administrators. */
 export function userService(
-  ready: Ready,
+  whenReady: WhenReady,
 ): Pick<
   LeaderServiceServer,
   | 'grantAccess'
@@ -38,64 +34,56 @@ export function userService(
   | 'recordBackup'
   | 'listUsers'
 > {
-  /** Carries out a change, and answers with the epoch that has it. */
-  const change = async (
-    done: sendUnaryData<{ epoch: number }>,
-    command: (users: UserCommands, settings: ClusterSettings) => UserAnswer,
-    grows = false,
-  ): Promise<void> => {
-    const driver = ready(done);
-    if (driver === null) return;
-    const { clusterSettings } = driver.machine;
-    const answer = await driver.users((users) => command(users, clusterSettings), grows);
-    if (answer.ok) done(null, { epoch: driver.view.epoch });
-    else done(commandError(answer));
-  };
+  /** Returns a handler that carries out a change, and answers with the epoch that has it. */
+  const change = <Request>(
+    command: (request: Request, users: UserCommands, settings: ClusterSettings) => UserAnswer,
+    grows: (request: Request) => boolean = () => false,
+  ) =>
+    whenReady<Request, { epoch: number }>(async (driver, { request }, done) => {
+      const { clusterSettings: settings } = driver.machine;
+      const answer = await driver.users((all) => command(request, all, settings), grows(request));
+      if (answer.ok) done(null, { epoch: driver.view.epoch });
+      else done(commandError(answer));
+    });
   return {
-    grantAccess: ({ request }, done) =>
-      change(
-        done,
-        (users) => ambiguityOf(request) ?? users.grant(request.name, accessOf(request)),
-        true,
-      ),
-    revokeAccess: ({ request }, done) =>
-      change(done, (users) => {
-        const ambiguity = ambiguityOf(request);
-        if (ambiguity !== null) return ambiguity;
-        if (request.all) return users.remove(request.name);
-        return users.revoke(request.name, accessOf(request));
-      }),
-    bindUser: ({ request: { name, namespace } }, done) =>
-      change(done, (users) => users.bind(name, namespace), namespace !== ''),
-    createToken: ({ request: { name, hash, expiresMs } }, done) =>
-      change(
-        done,
-        (users) => users.createToken(name, hash.toString('hex'), expiresMs, Date.now()),
-        true,
-      ),
-    revokeToken: ({ request }, done) =>
-      change(done, (users) => users.revokeToken(request.name, request.id ?? null)),
-    restoreView: ({ request: { versionFloor, users, replace, mayBeAhead } }, done) => {
-      const restore = (all: UserCommands, settings: ClusterSettings): UserAnswer => {
+    grantAccess: change(
+      (request, users) => ambiguityOf(request) ?? users.grant(request.name, accessOf(request)),
+      () => true,
+    ),
+    revokeAccess: change((request, users) => {
+      const ambiguity = ambiguityOf(request);
+      if (ambiguity !== null) return ambiguity;
+      if (request.all) return users.remove(request.name);
+      return users.revoke(request.name, accessOf(request));
+    }),
+    bindUser: change(
+      ({ name, namespace }, users) => users.bind(name, namespace),
+      ({ namespace }) => namespace !== '',
+    ),
+    createToken: change(
+      ({ name, hash, expiresMs }, users) =>
+        users.createToken(name, hash.toString('hex'), expiresMs, Date.now()),
+      () => true,
+    ),
+    revokeToken: change(({ name, id }, users) => users.revokeToken(name, id ?? null)),
+    restoreView: change(
+      ({ versionFloor, users, replace, mayBeAhead }, all, settings) => {
         if (!mayBeAhead && settings.isAhead(versionFloor)) return VERSIONS_AHEAD;
         const answer = users.length > 0 ? all.restore(users.map(userFromWire), replace) : null;
         if (answer?.ok === false) return answer;
         settings.raiseVersions(versionFloor);
         return { ok: true };
-      };
-      return change(done, restore, true);
-    },
-    recordBackup: ({ request: { ageMs } }, done) =>
-      change(done, (_, settings) => {
-        settings.recordBackup(Math.max(1, Date.now() - ageMs));
-        return { ok: true };
-      }),
-    listUsers: (_call, done) => {
-      const driver = ready(done);
-      if (driver === null) return;
+      },
+      () => true,
+    ),
+    recordBackup: change(({ ageMs }, _users, settings) => {
+      settings.recordBackup(Math.max(1, Date.now() - ageMs));
+      return { ok: true };
+    }),
+    listUsers: whenReady((driver, _call, done) => {
       const { users, namespaces } = driver.view;
       done(null, { users: Array.from(users.values(), (user) => userToWire(user, namespaces)) });
-    },
+    }),
   };
 }
 

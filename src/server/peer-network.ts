@@ -7,6 +7,7 @@ import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
 import { ExchangeClient } from '../transport/streams/exchange-client.js';
 import type { Network } from './driver.js';
+import { getOrAdd } from '../core/common/get-or-add.js';
 
 /** Interval at which streams that have forwarded nothing in the last one are closed, ms. */
 const UNUSED_MS = 30_000;
@@ -101,11 +102,7 @@ export class PeerNetwork implements Network {
     }
     const route = this.routeFor(from, to, operation);
     const name = nameOf(operation, route.lane);
-    let own = this.forwarders.get(name);
-    if (own === undefined) {
-      own = new Map();
-      this.forwarders.set(name, own);
-    }
+    const own = getOrAdd(this.forwarders, name, () => new Map());
     let forwarder = own.get(to);
     if (forwarder?.address !== address) {
       forwarder?.frames.close();

@@ -12,6 +12,7 @@ import { Progress } from '../progress.js';
 import type { Row } from '../files/import-file.js';
 import type { Session } from '../session.js';
 import { WritePool } from '../files/write-pool.js';
+import { getOrAdd } from '../../core/common/get-or-add.js';
 
 const PROBLEMS_SHOWN = 10;
 /** Most keys that are remembered to find duplicate rows. Later rows are not compared. */
@@ -178,12 +179,7 @@ class Load {
   }
 
   private space(name: string): Promise<Keys> {
-    let space = this.spaces.get(name);
-    if (space === undefined) {
-      space = keysIn(this.client, name || undefined);
-      this.spaces.set(name, space);
-    }
-    return space;
+    return getOrAdd(this.spaces, name, () => keysIn(this.client, name || undefined));
   }
 
   private fail(line: number, problem: string): void {

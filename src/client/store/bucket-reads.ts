@@ -4,8 +4,7 @@ import { keyIn, plainKey } from '../../core/view/namespace.js';
 import type { AnsweredRecord, Result } from '../../core/common/operation.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 import { bucketOf } from '../../core/view/key-location.js';
-import type { KeyRange, OrderedRequest } from '../../core/common/ordered.js';
-import type { SnapshotRequest } from '../../core/common/snapshot.js';
+import type { KeyRange } from '../../core/common/ordered.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import { logsInPool, NO_LOG } from '../../core/view/log-layout.js';
 import type { View } from '../../core/view/view.js';
@@ -16,22 +15,7 @@ import { HashedPages, REGROUP_MS } from '../scan/hashed-pages.js';
 import { ScanPosition } from '../scan/position.js';
 import type { FoundKey } from './store.js';
 import { TokenScope } from '../token-scope.js';
-
-/** Fields of a bucket operation in addition to its kind and key. */
-export interface BucketParts {
-  readonly bucket: BucketId;
-  /** Most records that a scan returns. */
-  readonly limit?: number;
-  readonly snapshot?: SnapshotRequest;
-  /** Beginning of the stored keys that a scan returns. */
-  readonly prefix?: Key;
-  /** End of the range of a count or clear: see `Operation`. */
-  readonly end?: Key;
-  /** The scan reads backwards: see `Operation`. */
-  readonly isReverse?: boolean;
-  readonly keysOnly?: boolean;
-  readonly ordered?: OrderedRequest;
-}
+import type { BucketParts } from './operation-factory.js';
 
 /** Time for which an export waits while logs are split or merged, ms. */
 const REGROUP_WAIT_MS = 30_000;

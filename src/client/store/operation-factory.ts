@@ -20,20 +20,28 @@ export interface AllConditions extends Conditions {
   readonly ifNotNegative?: boolean | undefined;
 }
 
-/** Fields that only some kinds of operations have. */
-export interface OperationParts extends CallOptions, AllConditions, Expiry {
-  readonly writes?: readonly ConditionalWrite[];
-  readonly bucket?: BucketId;
-  readonly reads?: ReadSet;
-  readonly context?: Context | undefined;
-  readonly snapshot?: SnapshotRequest;
+/** Fields of a bucket operation in addition to its kind and key. */
+export interface BucketParts {
+  readonly bucket: BucketId;
+  /** Most records that a scan returns. */
   readonly limit?: number;
+  readonly snapshot?: SnapshotRequest;
+  /** Beginning of the stored keys that a scan returns. */
   readonly prefix?: Key;
+  /** End of the range of a count or clear: see `Operation`. */
   readonly end?: Key;
+  /** The scan reads backwards: see `Operation`. */
   readonly isReverse?: boolean;
   readonly keysOnly?: boolean;
-  readonly isQueued?: boolean;
   readonly ordered?: OrderedRequest;
+}
+
+/** Fields that only some kinds of operations have. */
+export interface OperationParts extends CallOptions, AllConditions, Expiry, Partial<BucketParts> {
+  readonly writes?: readonly ConditionalWrite[];
+  readonly reads?: ReadSet;
+  readonly context?: Context | undefined;
+  readonly isQueued?: boolean;
 }
 
 /** Makes the operations of one store. */

@@ -17,11 +17,12 @@ import { LogPositions, SnapshotFilter } from '../../core/view/log-positions.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import type { LogRow, View } from '../../core/view/view.js';
 import { asBuffer } from '../../wire/binary.js';
-import type { BucketParts, BucketReads } from '../store/bucket-reads.js';
+import type { BucketReads } from '../store/bucket-reads.js';
 import { assertNotAborted, onAbort, untilAnswered } from '../signals.js';
 import { type ChangeBatch, type FollowOptions, versionOf } from '../store/store.js';
 import type { ViewSource } from '../view-source.js';
 import { progressFor, type WatchTokens } from './watch-tokens.js';
+import type { BucketParts } from '../store/operation-factory.js';
 
 /** An answer for a log, or the reason why there is none. */
 interface Arrived {

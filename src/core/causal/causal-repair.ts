@@ -9,10 +9,10 @@ import {
 } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
 import type { HostWith } from '../protocol/server-context.js';
-import { isGivenUp, isUp } from '../view/view.js';
+import { isUp } from '../view/view.js';
 import { CausalBucket } from './bucket.js';
 import type { RecordComparison } from './record-comparison.js';
-import { holdersOf } from './gossip.js';
+import { otherHolders } from './gossip.js';
 
 /** Most lost records of a bucket that are remembered. Their reads find the others again. */
 const MOST_KEYS = 65_536;
@@ -47,7 +47,7 @@ export class CausalRepair {
       host.integrity.readAgain(storeId);
       this.miscounted.add(id);
       this.begin(id, message);
-      return this.others(id).length === 0 ? 'lost' : 'repairing';
+      return otherHolders(this.host, id).length === 0 ? 'lost' : 'repairing';
     }
     const keys = this.keys.get(id) ?? new Map<Key, boolean>();
     this.keys.set(id, keys);
@@ -67,7 +67,9 @@ export class CausalRepair {
     keys.set(key, hasFailed);
     if (!wasLost) return 'replaced';
     const asked = this.damaged.get(id)!;
-    const mayCome = this.others(id).some((one) => isUp(host.view, one) && !asked.has(one));
+    const mayCome = otherHolders(this.host, id).some(
+      (one) => isUp(host.view, one) && !asked.has(one),
+    );
     return mayCome && !hasFailed ? 'repairing' : 'lost';
   }
 
@@ -89,7 +91,7 @@ export class CausalRepair {
   get needsOthers(): boolean {
     return Array.from(this.damaged).some(([id, asked]) => {
       const isLeft = (one: Ordinal): boolean => isUp(this.host.view, one) && !asked.has(one);
-      return this.buckets.get(id)?.isDamaged === true && this.others(id).some(isLeft);
+      return this.buckets.get(id)?.isDamaged === true && otherHolders(this.host, id).some(isLeft);
     });
   }
 
@@ -128,7 +130,7 @@ export class CausalRepair {
   }
 
   private askNext(bucket: CausalBucket, asked: ReadonlySet<Ordinal>): void {
-    const left = this.others(bucket.id).filter((one) => !asked.has(one));
+    const left = otherHolders(this.host, bucket.id).filter((one) => !asked.has(one));
     const other = left.find((one) => isUp(this.host.view, one));
     if (other !== undefined) this.sync.start(bucket, other);
     // All were asked, or the last one that could have had more was given up.
@@ -137,7 +139,7 @@ export class CausalRepair {
 
   /** True if no holder is being asked, and no key is lost. Forgets the keys that were replaced. */
   private isRepaired(id: BucketId): boolean {
-    if (this.damaged.has(id) && this.others(id).length > 0) return false;
+    if (this.damaged.has(id) && otherHolders(this.host, id).length > 0) return false;
     const keys = this.keys.get(id);
     for (const key of keys?.keys() ?? []) {
       if (this.isLost(id, key)) return false;
@@ -187,14 +189,6 @@ export class CausalRepair {
     if (!this.miscounted.delete(bucket.id)) return;
     const token = host.expect(() => undefined);
     host.outbox.digest(token, [causalStore(bucket.id)], { recounts: true });
-  }
-
-  /** The other holders that are not given up. */
-  private others(id: BucketId): Ordinal[] {
-    const { self, view } = this.host;
-    const row = view.rows[id];
-    const holders = row === undefined ? [] : Array.from(holdersOf(row));
-    return holders.filter((one) => one !== self && !isGivenUp(view, one));
   }
 
   private held(id: BucketId, key: Key): StoredRecord | 'damaged' | undefined {

@@ -62,6 +62,7 @@ import {
   type Member,
   type View,
 } from '../view/view.js';
+import { getOrAdd } from '../common/get-or-add.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
 const TELL_MS = 1000;
@@ -573,12 +574,7 @@ export class CausalServer {
   }
 
   private bucket(id: BucketId): CausalBucket {
-    let bucket = this.buckets.get(id);
-    if (bucket === undefined) {
-      bucket = new CausalBucket(id, this.host.self);
-      this.buckets.set(id, bucket);
-    }
-    return bucket;
+    return getOrAdd(this.buckets, id, () => new CausalBucket(id, this.host.self));
   }
 
   /** Begins the repair of the records that writes have found damaged, and may have left lost. */

@@ -8,9 +8,9 @@ import {
 } from '../common/version-vector.js';
 import type { CausalAck } from '../protocol/causal-messages.js';
 import type { HostWith } from '../protocol/server-context.js';
-import { isGivenUp, isUp } from '../view/view.js';
+import { isUp } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
-import { holdersOf } from './gossip.js';
+import { holdersOf, otherHolders } from './gossip.js';
 
 /** Operations wait for the confirmation of their bucket at most this long after the start. */
 const WAIT_MS = 1000;
@@ -131,7 +131,7 @@ export class Confirmation {
     const { self, view, now, isKnown, parking } = this.host;
     const { known } = bucket;
     const { answers, compared } = open;
-    const others = this.others(id);
+    const others = otherHolders(this.host, id);
     // Equal vectors do not prove that two holders have the same provisional writes.
     const mustCompare = [known, ...answers.values()].some((one) => isProvisional(one, self));
     const isDone = (holder: Ordinal): boolean => {
@@ -162,7 +162,7 @@ export class Confirmation {
   private ask(id: BucketId): void {
     const bucket = this.buckets.get(id);
     if (bucket === undefined) return;
-    for (const holder of this.others(id)) {
+    for (const holder of otherHolders(this.host, id)) {
       if (this.open.get(id)?.answers.has(holder) !== true) this.callbacks.ask(bucket, holder);
     }
   }
@@ -171,13 +171,6 @@ export class Confirmation {
     this.open.delete(id);
     this.behind.delete(id);
     this.lost.delete(id);
-  }
-
-  private others(id: BucketId): Ordinal[] {
-    const { self, view } = this.host;
-    const row = view.rows[id];
-    const holders = row === undefined ? [] : Array.from(holdersOf(row));
-    return holders.filter((one) => one !== self && !isGivenUp(view, one));
   }
 }
 

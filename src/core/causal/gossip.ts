@@ -6,6 +6,7 @@ import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import { isGivenUp, isUp, type LogRow, remainingMembers } from '../view/view.js';
+import { getOrAdd } from '../common/get-or-add.js';
 
 /** Maximum number of records in one message, and of their bytes. */
 const PUSH_RECORDS = 512;
@@ -87,6 +88,13 @@ export function holdersOf(row: LogRow): ReadonlySet<Ordinal> {
   let all = holders.get(row);
   if (all === undefined) holders.set(row, (all = new Set([...row.replicas, ...row.target])));
   return all;
+}
+
+/** Returns the other holders of a bucket that are not given up. */
+export function otherHolders({ self, view }: Environment, id: BucketId): Ordinal[] {
+  const row = view.rows[id];
+  const all = row === undefined ? [] : Array.from(holdersOf(row));
+  return all.filter((one) => one !== self && !isGivenUp(view, one));
 }
 
 /**
@@ -492,11 +500,7 @@ export class CausalGossip {
   }
 
   private peer(bucket: BucketId, server: Ordinal): Peer {
-    let peers = this.peers.get(bucket);
-    if (peers === undefined) {
-      peers = new Map();
-      this.peers.set(bucket, peers);
-    }
+    const peers = getOrAdd(this.peers, bucket, () => new Map());
     let peer = peers.get(server);
     if (peer === undefined) {
       const { resendMs } = this.host.settings;

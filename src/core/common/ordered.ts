@@ -406,6 +406,10 @@ export function isInRange(key: Key, { start, end }: KeyRange): boolean {
   return key >= start && (end === '' || key < end);
 }
 
+export function meet(one: KeyRange, other: KeyRange): boolean {
+  return isInRange(one.start, other) || isInRange(other.start, one);
+}
+
 /** The range of one key. */
 export function only(key: Key): KeyRange {
   return { start: key, end: `${key}\0` };

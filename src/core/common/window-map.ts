@@ -108,7 +108,7 @@ export class WindowMap<T> {
   }
 }
 
-function newPlaces(length: number): undefined[] {
+export function newPlaces(length: number): undefined[] {
   return Array.from({ length }, () => undefined);
 }
 

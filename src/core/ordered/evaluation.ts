@@ -20,6 +20,7 @@ import {
   type Revision,
   type Step,
   type StepResult,
+  meet,
 } from '../common/ordered.js';
 import { compared, numberOf, Page, PageBudget, signOf } from './page.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
@@ -354,10 +355,6 @@ export class Evaluation {
 export function isShort(step: Step, { hasMore = false, versions }: StepResult): boolean {
   const limit = step.type === 'read' ? (step.options?.limit ?? 0) : 0;
   return hasMore && (limit === 0 || versions.length < limit);
-}
-
-function meet(one: KeyRange, other: KeyRange): boolean {
-  return isInRange(one.start, other) || isInRange(other.start, one);
 }
 
 /** True if the condition holds for a key. An absent key has the number 0, and no value. */

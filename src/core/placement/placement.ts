@@ -18,13 +18,6 @@ export interface PlacementParameters {
   readonly replicaCount: number;
 }
 
-/** Pure function for the new table; it gets the previous one, so that replicas can stay. */
-export type PlacementPolicy = (
-  servers: readonly PlacementCandidate[],
-  parameters: PlacementParameters,
-  previous: PlacementTable | null,
-) => Ordinal[][];
-
 /**
  * Splits `total` over servers by weight, in whole parts of at most `most`. What rounding leaves
  * over goes to the largest remainders, then to servers that hold more already, which moves less.

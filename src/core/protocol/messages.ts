@@ -353,14 +353,18 @@ export interface TransactionId {
   readonly clientSequence: number;
 }
 
-/** Coordinator to a participant's primary: requests a vote on these writes. */
-export interface VoteRequest {
-  readonly type: 'voteRequest';
+/** Names a transaction, and one of its participants. */
+interface TransactionPart {
   readonly client: ClientId;
   readonly clientSequence: number;
-  readonly resolvedBelow: number;
   readonly coordinatorBucket: BucketId;
   readonly bucket: BucketId;
+}
+
+/** Coordinator to a participant's primary: requests a vote on these writes. */
+export interface VoteRequest extends TransactionPart {
+  readonly type: 'voteRequest';
+  readonly resolvedBelow: number;
   /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
   readonly log: LogId;
   readonly participants: readonly BucketId[];
@@ -386,12 +390,8 @@ export interface VoteProgress extends TransactionId {
   readonly isQueued: boolean;
 }
 
-export interface Vote {
+export interface Vote extends TransactionPart {
   readonly type: 'vote';
-  readonly client: ClientId;
-  readonly clientSequence: number;
-  readonly coordinatorBucket: BucketId;
-  readonly bucket: BucketId;
   readonly yes: boolean;
   /** Least version that the commit may have; set for a yes. */
   readonly version: Version;
@@ -408,31 +408,19 @@ export interface Vote {
   readonly fingerprint: number;
 }
 
-export interface Decide {
+export interface Decide extends TransactionPart {
   readonly type: 'decide';
-  readonly client: ClientId;
-  readonly clientSequence: number;
-  readonly coordinatorBucket: BucketId;
-  readonly bucket: BucketId;
   readonly commit: boolean;
   readonly version: Version;
 }
 
-export interface DecideAck {
+export interface DecideAck extends TransactionPart {
   readonly type: 'decideAck';
-  readonly client: ClientId;
-  readonly clientSequence: number;
-  readonly coordinatorBucket: BucketId;
-  readonly bucket: BucketId;
 }
 
 /** Participant with an unresolved intent to the coordinator's bucket: requests the decision. */
-export interface DecisionQuery {
+export interface DecisionQuery extends TransactionPart {
   readonly type: 'decisionQuery';
-  readonly client: ClientId;
-  readonly clientSequence: number;
-  readonly coordinatorBucket: BucketId;
-  readonly bucket: BucketId;
   readonly participants: readonly BucketId[];
   readonly fingerprint: number;
 }

@@ -26,7 +26,7 @@ function indexOf(list: RangeList, key: Key): number {
   return low;
 }
 
-function isBefore(key: Key, end: Key): boolean {
+export function isBefore(key: Key, end: Key): boolean {
   return end === '' || key < end;
 }
 

@@ -1,6 +1,7 @@
 import { violated } from '../common/assert.js';
 import { type Entry, entryBytes } from '../protocol/entry.js';
 import type { Sequence } from '../common/ids.js';
+import { newPlaces } from '../common/window-map.js';
 
 /** Minimum number of places. Every number of places is a power of two. */
 const LEAST = 4;
@@ -13,7 +14,7 @@ const KEPT = 1024;
  * entry's sequence give its place, so a steady stream of writes allocates no memory.
  */
 export class PreparedEntries {
-  private places = newPlaces(LEAST);
+  private places: (Entry | undefined)[] = newPlaces(LEAST);
   private baseSequence: Sequence;
   private lastSequence: Sequence;
 
@@ -98,8 +99,4 @@ export class PreparedEntries {
   private placeOf(sequence: Sequence): number {
     return sequence & (this.places.length - 1);
   }
-}
-
-function newPlaces(length: number): (Entry | undefined)[] {
-  return Array.from({ length }, () => undefined);
 }

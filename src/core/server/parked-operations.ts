@@ -2,6 +2,7 @@ import type { HostWith, PlaceId } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import { isWrite, type Operation } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
+import { getOrAdd } from '../common/get-or-add.js';
 
 /** An operation that waits for a change, and the refusal that it gets if none comes. */
 interface Parked {
@@ -51,10 +52,10 @@ export class ParkedOperations {
     const sinceMs = this.sinceMs(request);
     this.since.set(request, sinceMs);
     const deadlineMs = sinceMs + operation.timeoutMs;
-    const byKey = entryOf(this.byPlace, at, () => new Map<Key | undefined, Groups>());
-    const groups = entryOf(byKey, key, () => new Map());
+    const byKey = getOrAdd(this.byPlace, at, () => new Map<Key | undefined, Groups>());
+    const groups = getOrAdd(byKey, key, () => new Map());
     const parked = { request, operation, at, deadlineMs, code, why };
-    entryOf(groups, `${code} ${why}`, () => []).push(parked);
+    getOrAdd(groups, `${code} ${why}`, () => []).push(parked);
   }
 
   remove(request: number, at: PlaceId, keys: readonly Key[]): boolean {
@@ -176,13 +177,4 @@ export class ParkedOperations {
   forget(request: number): void {
     if (this.since.size > 0) this.since.delete(request);
   }
-}
-
-function entryOf<K, V>(map: Map<K, V>, key: K, make: () => V): V {
-  let value = map.get(key);
-  if (value === undefined) {
-    value = make();
-    map.set(key, value);
-  }
-  return value;
 }

@@ -34,7 +34,6 @@ import { CacheBudget } from '../common/cache-budget.js';
 import { OperationRouter } from './operation-router.js';
 import type { OnCompleted } from '../protocol/integrity.js';
 import { Quotas } from './quotas.js';
-import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import { Replicas } from './replicas.js';
 import { CommitStalls } from './commit-stalls.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
@@ -378,12 +377,6 @@ export class StorageServer implements Environment {
   get shares(): Shares[] {
     const ofLogs = Array.from(this.primaries).flatMap(({ serving }) => serving.shares);
     return [...this.requests.open.shares, this.causal.shares, this.leaseTimers, ...ofLogs];
-  }
-
-  /** Returns what this server holds of each namespace, as a primary or not. */
-  namespaceSizes(): NamespaceSize[] {
-    const buckets = Array.from(this.replicas.all.values()).flatMap(({ state }) => state.buckets);
-    return namespaceSizes(this.view, (one) => sizeIn(this, one, buckets));
   }
 
   get running(): LogTable {

@@ -1,4 +1,3 @@
-import type { RefusalCode } from '../common/refusal-codes.js';
 import { byDomain } from '../view/failure-domains.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { BucketCount } from '../protocol/messages.js';
@@ -7,6 +6,7 @@ import { placePools } from '../placement/place-pools.js';
 import { shardFor, spreadShards } from '../placement/shards.js';
 import { mayChangeShard } from './shard-commands.js';
 import { candidates, type Member, MemberState, type View } from '../view/view.js';
+import type { OperatorRefusal } from './operator-refusal.js';
 
 /** Most new servers in a preview. */
 export const MOST_ADDED = 1000;
@@ -60,9 +60,7 @@ export interface Preview {
   readonly seconds: number;
 }
 
-export type PreviewAnswer =
-  | { readonly ok: true; readonly preview: Preview }
-  | { readonly ok: false; readonly code: RefusalCode; readonly message: string };
+export type PreviewAnswer = { readonly ok: true; readonly preview: Preview } | OperatorRefusal;
 
 /** Size of each bucket; buckets without an entry are empty, or not counted yet. */
 export type Census = ReadonlyMap<BucketId, BucketCount>;

@@ -11,6 +11,7 @@ import {
   onlyMoves,
   type ViewChange,
 } from '../view/view.js';
+import { getOrAdd } from '../common/get-or-add.js';
 
 /** Records that one server has sent and received, since this process counts. */
 export interface HandedOver {
@@ -125,12 +126,11 @@ export class RebalanceProgress {
 
   /** Records that `server` has sent and taken in this change, as far as this process saw it. */
   of(server: Ordinal): HandedOver {
-    let sum = this.handedOver.get(server);
-    if (sum === undefined) {
-      sum = { recordsSent: 0, bytesSent: 0, recordsTaken: 0 };
-      this.handedOver.set(server, sum);
-    }
-    return sum;
+    return getOrAdd(this.handedOver, server, () => ({
+      recordsSent: 0,
+      bytesSent: 0,
+      recordsTaken: 0,
+    }));
   }
 
   /** Takes a new plan into the running change, or starts a change with it. */

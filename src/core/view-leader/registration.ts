@@ -1,10 +1,10 @@
-import type { RefusalCode } from '../common/refusal-codes.js';
 import { BUILD, type Build, buildText, FIRST_PROTOCOL, protocolProblem } from '../common/build.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import type { Launch } from '../view/launch.js';
 import { LIMITS } from '../common/limits.js';
 import { candidates, type Member, stageOf, type View } from '../view/view.js';
+import { cannot, type OperatorRefusal } from './operator-refusal.js';
 
 /** Weights that a server may have. The share of a server is its weight by the sum of all. */
 export const WEIGHTS = { least: 0.001, most: 1_000_000 } as const;
@@ -40,7 +40,7 @@ export type RegisterAnswer =
       readonly clusterId: string;
       readonly view: View;
     }
-  | { readonly ok: false; readonly code: RefusalCode; readonly message: string };
+  | OperatorRefusal;
 
 export const GIVEN_UP = 'SERVER_IS_GIVEN_UP';
 export const DUPLICATE = 'DUPLICATE_SERVER';
@@ -67,7 +67,7 @@ export function refusalOf(
 ): RegisterAnswer | null {
   const bound = known?.certificate ?? '';
   if (certificate !== null && bound !== '' && certificate !== bound) {
-    return refuse(
+    return cannot(
       WRONG_CERTIFICATE,
       `server ${request.id} registered with the certificate ${bound} before, not with ` +
         `${certificate}; start it with a certificate of its first name, or with another data ` +
@@ -75,7 +75,7 @@ export function refusalOf(
     );
   }
   if (request.clusterId !== '' && request.clusterId !== clusterId) {
-    return refuse(
+    return cannot(
       'FOREIGN_CLUSTER',
       `this server belongs to cluster ${request.clusterId}, the view leader to ${clusterId}; ` +
         'its data is kept; name the view leader of its own cluster; if this one has lost its ' +
@@ -83,28 +83,28 @@ export function refusalOf(
     );
   }
   if (request.epoch > epoch) {
-    return refuse(
+    return cannot(
       'LEADER_IS_BEHIND',
       `this server knows epoch ${request.epoch}, the view leader only ${epoch}: its data ` +
         'directory is an old copy; start it with the newest one',
     );
   }
   if (known === undefined && candidates(Array.from(members.values())).length >= LIMITS.servers) {
-    return refuse(
+    return cannot(
       'TOO_MANY_SERVERS',
       `the cluster has ${LIMITS.servers} servers, the most there can be; nothing was changed; ` +
         'remove those that are gone, then start this one again',
     );
   }
   if (stageOf(known) === 'removed') {
-    return refuse(
+    return cannot(
       GIVEN_UP,
       `server ${request.id} was removed and cannot come back; its data is kept; to join ` +
         'again, as a new server, it takes another data directory',
     );
   }
   if (known !== undefined && known.incarnation > request.incarnation) {
-    return refuse(
+    return cannot(
       STALE,
       `server ${request.id} already started ${known.incarnation} times, this is start ` +
         `${request.incarnation}: another copy of its data directory was started; keep both, ` +
@@ -119,11 +119,7 @@ export function refusalOf(
 export function buildRefusal({ build }: Registrant, protocol: number): RegisterAnswer | null {
   const cluster = `the cluster, whose view leader is ${buildText(BUILD)},`;
   const problem = protocolProblem(cluster, protocol, build ?? UNSTATED);
-  return problem && refuse(problem.code, problem.text);
-}
-
-function refuse(code: RefusalCode, message: string): RegisterAnswer {
-  return { ok: false, code, message };
+  return problem && cannot(problem.code, problem.text);
 }
 
 /**

@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import type { Change, KeyRange } from '../common/ordered.js';
-import { meets } from '../records/range-lists.js';
+import { meets, isBefore } from '../records/range-lists.js';
 
 interface Ranged {
   readonly range: KeyRange;
@@ -68,10 +68,6 @@ export class RangeIndex<T extends Ranged> {
     search(this.root, 0);
     return found;
   }
-}
-
-function isBefore(key: Key, end: Key): boolean {
-  return end === '' || key < end;
 }
 
 /** Returns the index of the first key that is not before `start`, at least `from`. */

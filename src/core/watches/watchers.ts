@@ -12,6 +12,7 @@ import type { Operation } from '../common/operation.js';
 import { COMPARED_BYTES, countedBytes, type Slices } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
 import { bytesOfRanges, covers, inside, meets, type RangeList } from '../records/range-lists.js';
+import { getOrAdd } from '../common/get-or-add.js';
 
 /** Transactions of a namespace that are kept for watchers. Older ones are read from the store. */
 const KEPT_CHANGES = 4096;
@@ -275,21 +276,11 @@ export class Watchers implements Cache {
   }
 
   private recentIn(prefix: Key): RecentChanges {
-    let recent = this.recent.get(prefix);
-    if (recent === undefined) {
-      recent = new RecentChanges(this.budget);
-      this.recent.set(prefix, recent);
-    }
-    return recent;
+    return getOrAdd(this.recent, prefix, () => new RecentChanges(this.budget));
   }
 
   private watchedIn(prefix: Key): Watched {
-    let watched = this.spaces.get(prefix);
-    if (watched === undefined) {
-      watched = { byName: new Map(), byKey: new RangeIndex() };
-      this.spaces.set(prefix, watched);
-    }
-    return watched;
+    return getOrAdd(this.spaces, prefix, () => ({ byName: new Map(), byKey: new RangeIndex() }));
   }
 
   /** Returns the range of a watcher. A new one notes the transactions after `newest`. */

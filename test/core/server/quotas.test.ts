@@ -5,7 +5,11 @@ import { Code } from '../../../src/core/common/codes.js';
 import { ConditionKind, Operation } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { only, type Step } from '../../../src/core/common/ordered.js';
-import { ReportedSizes } from '../../../src/core/protocol/namespace-sizes.js';
+import {
+  namespaceSizes,
+  ReportedSizes,
+  sizeIn,
+} from '../../../src/core/protocol/namespace-sizes.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import type { View } from '../../../src/core/view/view.js';
 import { Cluster } from '../cluster.js';
@@ -46,8 +50,14 @@ function fill(cluster: Cluster): void {
   expect(codesOf(cluster, sets)).toEqual(new Set([Code.Ok, Code.QuotaExceeded]));
 }
 
+function sizesOf(cluster: Cluster) {
+  const { machine } = cluster.node(1);
+  const buckets = Array.from(machine.held().values()).flatMap(({ state }) => state.buckets);
+  return namespaceSizes(machine.view, (one) => sizeIn(machine, one, buckets));
+}
+
 function storedBytes(cluster: Cluster): number {
-  return cluster.node(1).machine.namespaceSizes()[0]!.bytes;
+  return sizesOf(cluster)[0]!.bytes;
 }
 
 describe('a hashed namespace', () => {
@@ -189,7 +199,7 @@ test('the history of an ordered namespace counts, and deletes and a compaction f
   expect(codeOf(transaction([put('leased', VALUE, 5), put('other', VALUE)]))).toBe(Code.Ok);
   const puts = KEYS.map(() => asked(transaction([put('same', VALUE)])));
   expect(codesOf(cluster, puts)).toEqual(new Set([Code.Ok, Code.QuotaExceeded]));
-  const { records, bytes } = cluster.node(1).machine.namespaceSizes()[1]!;
+  const { records, bytes } = sizesOf(cluster)[1]!;
   expect(records).toBe(3);
   expect(bytes).toBeLessThan(1.05 * QUOTA);
 

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { BUILD } from '../../../src/core/common/build.js';
-import { VIEW_FIELDS } from '../../../src/cli/backup/view-fields.js';
+import { VIEW_FIELDS } from './view-fields.js';
 import type { KvsClient, Namespace } from '../../../src/client/index.js';
 import { internals } from '../../../src/client/internal.js';
 import { FORMATS } from '../../../src/core/common/formats.js';

@@ -12,6 +12,7 @@ import { inside, NO_RANGES } from '../../../core/records/range-lists.js';
 import { serializes } from '../../../transport/methods.js';
 import { type ResponseHeader, WatchResponse } from '../../../wire/gen/etcd/rpc.js';
 import { eventBytes, writeEvent } from '../key-values.js';
+import { getOrAdd } from '../../../core/common/get-or-add.js';
 
 /** Upper bound of the encoded numbers of a key, and of a response without its events. */
 export const FIELD_BYTES = 64;
@@ -157,11 +158,9 @@ const encodings = new WeakMap<readonly KeyEvent[], Buffer>();
 export function encodeWatch(response: Response): Buffer {
   const { events, watchId } = response;
   if (events.length === 0) return encodeWhole({ ...response, events: [] });
-  let shared = encodings.get(events);
-  if (shared === undefined) {
-    shared = encodeEvents(events, encodeWhole({ ...response, watchId: '0', events: [] }));
-    encodings.set(events, shared);
-  }
+  const shared = getOrAdd(encodings, events, () =>
+    encodeEvents(events, encodeWhole({ ...response, watchId: '0', events: [] })),
+  );
   if (watchId === '0') return shared;
   const bytes = Buffer.allocUnsafe(shared.length + 11);
   bytes.set(shared);

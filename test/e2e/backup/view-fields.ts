@@ -1,6 +1,6 @@
-import type { Grant, Token, User } from '../../core/view/access.js';
-import type { HistoryLimits, Namespace } from '../../core/view/namespace.js';
-import type { View, ViewParameters } from '../../core/view/view.js';
+import type { Grant, Token, User } from '../../../src/core/view/access.js';
+import type { HistoryLimits, Namespace } from '../../../src/core/view/namespace.js';
+import type { View, ViewParameters } from '../../../src/core/view/view.js';
 
 /** restored: `Restore` brings it back · own: each cluster has its own, and a restore leaves it */
 type Fate = 'restored' | 'own';
@@ -8,7 +8,7 @@ type Fates<T> = Readonly<Record<keyof T, Fate>>;
 
 /**
  * What a restore does with each field of the view, all of which are in a backup. A new field does
- * not compile until it is listed here. `test/e2e/backup` fails until a field that is listed
+ * not compile until it is listed here. `backup.test.ts` fails until a field that is listed
  * as restored has a value of its own there, and comes back.
  */
 export const VIEW_FIELDS = {
