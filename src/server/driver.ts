@@ -1,5 +1,6 @@
 import { performance } from 'node:perf_hooks';
 
+import { Code } from '../core/common/codes.js';
 import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
@@ -18,6 +19,7 @@ import {
 import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/protocol/outbox.js';
 import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
+import { memoryOf } from '../core/server/open-operations.js';
 import { type ProcessIdentity, StorageServer } from '../core/server/storage-server.js';
 import { isOrdered, Mode, namespaceOf } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
@@ -29,6 +31,7 @@ import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { CpuLoad } from './cpu-load.js';
+import { WriteDelay } from './write-delay.js';
 
 /** Interval at which a server that stops checks whether it is still needed. */
 const LEAVE_MS = 20;
@@ -134,6 +137,7 @@ export class Driver implements Outbox {
   private atCheckpoint = false;
   private checkpointedMs = monotonicMs();
   private beatMs = monotonicMs();
+  private readonly writeDelay = new WriteDelay();
   private stopped = false;
   private readonly load = new CpuLoad();
 
@@ -359,6 +363,25 @@ export class Driver implements Outbox {
   answer(request: number, result: Result): void {
     const served = this.requests.get(request);
     if (served === undefined) return;
+    const delayMs = result.code === Code.Ok ? this.delayMsOf(served) : 0;
+    if (delayMs === 0) this.answerNow(request, served, result);
+    else this.answerAfter(delayMs, request, served, result);
+  }
+
+  private delayMsOf({ operation, forwardedTo }: ServedRequest): number {
+    if (forwardedTo !== 0 || isRead(operation.kind)) return 0;
+    const { backlog } = this.storage.store;
+    return backlog === 0 ? 0 : this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
+  }
+
+  private answerAfter(ms: number, request: number, served: ServedRequest, result: Result): void {
+    const answer = (): void => {
+      if (this.requests.get(request) === served) this.answerNow(request, served, result);
+    };
+    setTimeout(() => this.run(answer), ms);
+  }
+
+  private answerNow(request: number, served: ServedRequest, result: Result): void {
     this.requests.delete(request);
     const first = result.ordered?.changes[0];
     if (first !== undefined) {

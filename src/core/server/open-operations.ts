@@ -117,7 +117,7 @@ export function isWatch({ ordered }: Operation): boolean {
 }
 
 /** Estimates the bytes that an operation takes until it is answered. */
-function memoryOf(operation: Operation): number {
+export function memoryOf(operation: Operation): number {
   const { key, end, value, writes, reads, ordered, after, snapshot } = operation;
   let bytes = OPERATION_BYTES + key.length + end.length + (value?.length ?? 0);
   if (after !== null) bytes += 8 * after.length;

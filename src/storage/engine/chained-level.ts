@@ -25,6 +25,8 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   /** Grows when the write of a batch begins, and when it ends. */
   writeCount = 0;
   readonly held = new HeldFiles(this.location);
+  /** Number of tables in level 0 at the last `countNewTables`, which follows each batch. */
+  newTables = 0;
   /** Number of the last batch. */
   private number = 0;
   /** End of the last batch. Stays rejected after a failure. */
@@ -69,6 +71,11 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     await super.close();
   }
 
+  countNewTables(): number {
+    if (this.status !== 'open') return 0;
+    return (this.newTables = Number(this.getProperty('leveldb.num-files-at-level0')));
+  }
+
   private enqueue(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
     this.last = this.last.then(() => this.writeNext(batch));
     return this.last;
@@ -82,6 +89,7 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     this.writeCount += 1;
     await batch.put(batchKey(number), NO_BYTES).write({ sync: true });
     this.writeCount += 1;
+    this.countNewTables();
     await this.mark?.set(number);
   }
 }

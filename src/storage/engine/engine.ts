@@ -91,10 +91,16 @@ const BULK_FROM_LAYERS = 1 / 8;
 
 const TABLE_BYTES = 4 * 1024 * 1024;
 /**
- * Files that the engine keeps open. It maps the first 1,000 tables into memory, which is its only
- * cache; the kernel drops mapped pages when it needs memory.
+ * An open table has its index and its filter in memory, about `bytes`. A read of any other table
+ * must load both first. LevelDB uses at most a fifth of the file descriptors for all tables.
  */
-const OPEN_FILES = 1034;
+const OPEN_TABLES = { least: 1034, bytes: 32 * 1024 } as const;
+
+/**
+ * With 12 tables in level 0, LevelDB accepts no batch. In a large engine that lasts many seconds,
+ * because the lower levels are compacted first. Its own delay of 1 ms is too short for our batches.
+ */
+const USUAL_NEW_TABLES = 8;
 
 /** Space that a row takes in a table, beyond the key and the value of its record. */
 const ROW_BYTES = 32;
@@ -197,8 +203,11 @@ export class Engine implements StateStore {
       // Halves what the engine writes when it merges tables, which delays the log on the same disk.
       compression: true,
       maxFileSize: TABLE_BYTES,
-      maxOpenFiles: OPEN_FILES,
       verifies: settings.trustsTables !== true,
+      maxOpenFiles: Math.max(
+        OPEN_TABLES.least,
+        Math.ceil(settings.memoryBytes / OPEN_TABLES.bytes),
+      ),
       writeBufferSize: settings.writeBufferBytes,
     });
     const counts = await openDatabase(database, directory);
@@ -214,6 +223,15 @@ export class Engine implements StateStore {
   /** Approximate memory of the rows that are not in the engine yet. */
   get overlayBytes(): number {
     return this.active.bytes + this.draining.bytes;
+  }
+
+  /** How far compactions are behind, in tables of level 0; 0 while they keep up. */
+  get backlog(): number {
+    const { database } = this;
+    // Counting takes LevelDB's mutex, so the usual case does without.
+    if (database.newTables <= USUAL_NEW_TABLES) return 0;
+    const tables = database.countNewTables() - USUAL_NEW_TABLES;
+    return tables > 0 ? tables + this.overlayBytes / DEFAULT_ENGINE_SETTINGS.writeBufferBytes : 0;
   }
 
   /**

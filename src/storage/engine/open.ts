@@ -18,7 +18,6 @@ import { damaged, isDamage, remedyFor, StorageError, toError } from '../storage-
 
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
-const NEW_TABLES = 'leveldb.num-files-at-level0';
 /** LevelDB begins a compaction at this number of new tables. */
 const COMPACTED_NEW_TABLES = 4;
 /** Most tables that a compaction below level 0 merges: LevelDB's limit of 25 with 4 MiB each. */
@@ -136,7 +135,7 @@ export async function removeReplacedTables(database: Database): Promise<void> {
   // A running compaction writes tables with higher numbers.
   if (!numbers.some((number) => !used.has(number) && number < newest)) return;
   // The flush adds a new table, which must not begin a compaction.
-  if (Number(database.getProperty(NEW_TABLES)) + 1 >= COMPACTED_NEW_TABLES) return;
+  if (database.countNewTables() + 1 >= COMPACTED_NEW_TABLES) return;
   const neededBytes = 2 * (await bytesIn(location, '.log'));
   if ((await freeBytesAt(location)) > neededBytes) await flushRows(database);
 }
@@ -154,7 +153,7 @@ export async function compactRows(
 ): Promise<boolean> {
   const hasSpace = async (): Promise<boolean> => {
     await removeReplacedTables(database);
-    const tables = Number(database.getProperty(NEW_TABLES)) + 2;
+    const tables = database.countNewTables() + 2;
     const mostBytes = await compactionBytes(database);
     return (await freeBytesAt(database.location)) >= Math.min(mostBytes, tables * NEW_TABLE_BYTES);
   };
