@@ -39,7 +39,7 @@ const mayImport: Record<string, readonly string[]> = {
   demo: ['harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
   checkers: ['wire', 'core'],
   sim: ['checkers', 'client', 'transport', 'wire', 'runtime', 'core'],
-  bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
+  bench: ['chaos', 'harness', 'cli', 'client', 'storage', 'transport', 'wire', 'runtime', 'core'],
   chaos: [
     'checkers',
     'harness',

@@ -26,6 +26,7 @@ const EVENT_RATE = 1000;
 const IDLE = { row: 'idle', records: 100, warmUps: 5, turns: 2 } as const;
 /** Many client processes need more warm-up, at a high rate, because each compiles its own code. */
 const MANY_PROCESSES = { inFlight: 1024, warmUps: 3 } as const;
+const MOST_LEAD_SECONDS = 2;
 const PEERS = { etcd: startEtcd, redis: startRedis, valkey: startValkey } as const;
 
 /** Each load or event is measured on each side. */
@@ -142,7 +143,7 @@ export async function measureLoads(
     const turnOf = (side: Side) => {
       const records = recordsOf({ ...side, ...load }, settings);
       // The lead absorbs the work that the previous side has left, such as compaction.
-      return { ...load, records, seconds, leadSeconds: seconds / 2 };
+      return { ...load, records, seconds, leadSeconds: Math.min(MOST_LEAD_SECONDS, seconds / 2) };
     };
     for (const { side, system } of serving) {
       const records = Math.max(recordsOf(side, settings), turnOf(side).records);

@@ -25,6 +25,7 @@ export const FIGURES = {
   memoryMiB: 'peak memory, MiB',
   diskMiB: 'disk, MiB',
   writtenPerByte: 'bytes written per byte',
+  writtenPerWrite: 'bytes written per write',
   diskPerByte: 'disk in use per live byte',
   leftPercent: 'disk in use, % of the peak',
   probeP50Ms: 'probe p50, ms',

@@ -5,7 +5,9 @@ import { BACKUPS } from './backups.js';
 import { CACHES } from './caches.js';
 import { type Comparison, comparison } from './comparison.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
-import { LARGE } from './large-store.js';
+import { LARGE } from './large/beyond-memory.js';
+import { LARGE_ETCD } from './large/etcd-store.js';
+import { OVERWRITES } from './large/overwrites.js';
 import { ADD, MIXED, READ, SCAN, transactions, WRITE } from './mixes.js';
 import { PACKAGES } from './packages.js';
 import { PRODUCTION } from './production/measure.js';
@@ -62,6 +64,16 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
       { name: 'unary writes, 64 in flight', mix: WRITE, inFlight: 64, isUnary: true },
       ...at(transactions(64), 16),
     ],
+  },
+  millions: {
+    title: 'Two million records beside etcd',
+    sides: [
+      { name: 'kvs', records: 2_000_000 },
+      { name: ETCD, peer: 'etcd', records: 2_000_000 },
+    ],
+    // Shorter turns would end before the writes reach the storage engine.
+    seconds: 12,
+    loads: [{ ...at(READ, 64)[0]!, startsRested: true }, ...at(WRITE, 64)],
   },
   caches: {
     title: 'Cache workloads beside Valkey',
@@ -183,8 +195,10 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   ...Object.fromEntries(Object.entries(COMPARISONS).map(([name, one]) => [name, comparison(one)])),
   values: VALUES,
+  overwrites: OVERWRITES,
   production: PRODUCTION,
   large: LARGE,
+  'large-etcd': LARGE_ETCD,
   weather: WEATHER,
   outages: OUTAGES,
   busy: BUSY,

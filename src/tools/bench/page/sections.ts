@@ -30,6 +30,13 @@ operations together. Other languages make one call for each, as h2load does in t
     others: ['etcd', 'Redis'],
     compared: ['perSecond', 'p99Ms'],
   },
+  millions: {
+    notes: `The same clients use 2,000,000 records, in turns that are long enough to include the
+work of the storage engine. The files fit in memory. etcd is restarted before its reads.`,
+    table: ['perSecond'],
+    others: ['etcd'],
+    compared: ['perSecond', 'p99Ms'],
+  },
   order: {
     notes: `Calls of one client on one key [keep their order](consistency.md#the-order-of-calls), so
 a read of a hot key waits for the write before it. The skewed loads are YCSB's A and B.`,
@@ -51,6 +58,17 @@ leaves out the write-ahead log and the file \`reserve\` of kvs. The file of etcd
 an operator defragments it.`,
     table: ['serverMicroseconds', 'writtenPerByte', 'diskPerByte', 'leftPercent'],
     others: ['etcd'],
+  },
+  overwrites: {
+    notes: `One storage engine with 64 MiB of cache overwrites random records among 2,000,000. The
+bytes include its compactions, but not the write-ahead log of a server.`,
+    table: ['writtenPerWrite'],
+  },
+  large: {
+    notes: `One server has a hard memory limit, which includes the page cache. 256 callers write
+random values of 1 KiB in random order. The mixed load has 64 callers: 50 % gets, 45 % sets and 5 %
+scans of 10 records. Every answer is checked. The last two rows show the second server.`,
+    table: ['perSecond', 'seconds', 'p99Ms', 'longestMs', 'memoryMiB', 'failed'],
   },
   scans: {
     notes: '32 callers read consecutive keys among 1,000,000, which are hashed in kvs.',

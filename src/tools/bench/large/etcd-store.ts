@@ -1,21 +1,19 @@
 // A store beyond etcd's recommended size: written, listed, compacted and restarted.
 import { Buffer } from 'node:buffer';
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { parseSize } from '../../cli/options.js';
-import { count, size } from '../../cli/output.js';
-import { CallError } from '../../transport/grpc/call-error.js';
-import type { Callable } from '../../transport/grpc/channel.js';
-import { LibraryChannel } from '../../transport/grpc/library-channel.js';
-import { KVService, PutRequest, RangeRequest } from '../../wire/gen/etcd/rpc.js';
-import { type Daemon, waitFor } from '../harness/local-cluster.js';
-import { cpuMs, type Figures, quantile } from './figures.js';
-import { option, type Scenario } from './runner.js';
-import type { Surroundings } from './system.js';
-import { bytesAt } from './usage.js';
+import { parseSize } from '../../../cli/options.js';
+import { count, size } from '../../../cli/output.js';
+import { CallError } from '../../../transport/grpc/call-error.js';
+import type { Callable } from '../../../transport/grpc/channel.js';
+import { LibraryChannel } from '../../../transport/grpc/library-channel.js';
+import { KVService, PutRequest, RangeRequest } from '../../../wire/gen/etcd/rpc.js';
+import { type Daemon, waitFor } from '../../harness/local-cluster.js';
+import { type Figures, quantile } from '../figures.js';
+import { option, type Scenario } from '../runner.js';
+import type { Surroundings } from '../system.js';
+import { dataBytes, measureStep, POLL_MS, restart } from './step.js';
 
 const VALUE_BYTES = 32 * 1024;
 const CALLERS = 64;
@@ -30,7 +28,6 @@ const STRIDE = 1_000_003;
 const PREFIX = { start: '/registry/', end: '/registry0' } as const;
 const PROBE = { key: Buffer.from('probe'), pauseMs: 20 } as const;
 const DEADLINE_MS = 600_000;
-const POLL_MS = 250;
 
 interface Options {
   /** Bytes of all values. */
@@ -40,7 +37,7 @@ interface Options {
 
 type OnStep = (row: string, figures: Figures) => void;
 
-export const LARGE: Scenario<Options> = {
+export const LARGE_ETCD: Scenario<Options> = {
   title: "A large store on one server, through etcd's API",
   rounds: 1,
   options: [
@@ -115,19 +112,8 @@ class LargeStore {
   }
 
   async step(name: string, work: () => Promise<unknown>, timesMs: number[] = []): Promise<void> {
-    const { server } = this;
-    const { pid } = server;
-    const [startMs, usedMs] = [performance.now(), cpuMs([pid])];
-    let peakBytes = 0;
-    const sample = (): void => void (peakBytes = Math.max(peakBytes, residentBytes(server)));
-    const timer = setInterval(sample, POLL_MS);
-    await work().finally(() => clearInterval(timer));
-    sample();
     this.onStep(name, {
-      seconds: (performance.now() - startMs) / 1000,
-      cpuSeconds: (cpuMs([server.pid]) - (server.pid === pid ? usedMs : 0)) / 1000,
-      memoryMiB: peakBytes / 2 ** 20,
-      diskMiB: this.diskBytes / 2 ** 20,
+      ...(await measureStep(this.server, work)),
       probeP50Ms: quantile(timesMs, 0.5),
       probeP99Ms: quantile(timesMs, 0.99),
       probeLongestMs: quantile(timesMs, 1),
@@ -176,18 +162,13 @@ class LargeStore {
   }
 
   async restart(): Promise<void> {
-    const { server } = this;
-    const { listen } = server;
-    await server.kill();
-    server.spawn(['--listen', listen]);
-    await server.ready(DEADLINE_MS);
+    await restart(this.server);
     const { kvs } = await this.client.call(KVService.range, RangeRequest.create({ key: keyAt(0) }));
     if (kvs[0]?.value.equals(this.valueAt(0)) !== true) throw new Error('the first key is wrong');
   }
 
-  /** Without the write-ahead log and the reserve. */
   get diskBytes(): number {
-    return bytesAt(join(this.server.directory, 'data'));
+    return dataBytes(this.server);
   }
 
   private valueAt(at: number): Buffer {
@@ -219,9 +200,4 @@ class Client {
 
 function keyAt(at: number): Buffer {
   return Buffer.from(`${PREFIX.start}configmaps/default/${String(at).padStart(12, '0')}`);
-}
-
-function residentBytes({ alive, pid }: Daemon): number {
-  const status = alive ? readFileSync(`/proc/${pid}/status`, 'utf8') : '';
-  return Number(/^VmRSS:\s*(\d+)/m.exec(status)?.[1] ?? 0) * 1024;
 }
