@@ -369,7 +369,8 @@ export class Driver implements Outbox {
   }
 
   private delayMsOf({ operation, forwardedTo }: ServedRequest): number {
-    if (forwardedTo !== 0 || isRead(operation.kind)) return 0;
+    if (forwardedTo !== 0 || isRead(operation.kind) || operation.ordered?.type === 'renew')
+      return 0;
     const { backlog } = this.storage.store;
     return backlog === 0 ? 0 : this.writeDelay.next(memoryOf(operation), backlog, monotonicMs());
   }

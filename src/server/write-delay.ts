@@ -1,5 +1,5 @@
-/** The write rate without a backlog: 64 MiB/s. */
-const FIRST_BYTES_PER_MS = (64 * 2 ** 20) / 1000;
+/** The write rate without a backlog: 128 MiB/s. */
+const FIRST_BYTES_PER_MS = (128 * 2 ** 20) / 1000;
 /** Well below the timeouts of clients. Beyond this delay, only refusals limit the writes. */
 const MOST_MS = 1000;
 /** Answers leave together at this interval, so that the next writes still come in batches. */

@@ -15,6 +15,7 @@ import { keyIn, Mode } from '../../src/core/view/namespace.js';
 import { makeLogger } from '../../src/runtime/make-logger.js';
 import { Driver } from '../../src/server/driver.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
+import { ChainedLevel } from '../../src/storage/engine/chained-level.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../../src/storage/storage.js';
 import { rowOf, viewOf } from '../core/views.js';
 
@@ -149,3 +150,29 @@ test.each([
     await end();
   },
 );
+
+test('answers to writes wait while compactions are behind, and those to reads do not', async () => {
+  const { driver, store, end } = await driven();
+  const tables = jest.spyOn(ChainedLevel.prototype, 'getProperty').mockReturnValue('12');
+  store.put(0, { key: 'a', value: Buffer.of(1), version: 1 });
+  await store.settled();
+  jest.spyOn(driver.machine, 'submit').mockImplementation((request) => {
+    driver.answer(request, Result.of({ code: Code.Ok }));
+  });
+  // So much that the delay is the longest.
+  const set = Operation.of({ kind: OperationKind.Set, key: 'a', value: Buffer.alloc(2 ** 23) });
+  const get = Operation.of({ kind: OperationKind.Get, key: 'b' });
+  const order = (): Promise<number[]> =>
+    new Promise((resolve) => {
+      const ids: number[] = [];
+      const answer = (id: number): void => {
+        if (ids.push(id) === 2) resolve(ids);
+      };
+      driver.submit([set, get], [1, 2], { answer });
+    });
+  const whileBehind = await order();
+  tables.mockRestore();
+  expect(await order()).toEqual([1, 2]);
+  expect(whileBehind).toEqual([2, 1]);
+  await end();
+});
