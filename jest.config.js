@@ -16,7 +16,6 @@ const SUITES = {
   short: ['test/!(*.long|*.soak).test.ts', 'test/!(e2e)/**/!(*.long|*.soak).test.ts'],
   all: ['test/**/!(*.soak).test.ts'],
   soak: ['test/**/*.soak.test.ts'],
-  failing: ['test/known-failures.failing.ts'],
 };
 
 /** Needs NODE_OPTIONS=--experimental-vm-modules: `make test` or `npm test` set it. */

@@ -49,6 +49,7 @@ const mayImport: Record<string, readonly string[]> = {
     'leader',
     'server',
     'transport',
+    'storage',
     'wire',
     'runtime',
     'core',

@@ -8,6 +8,14 @@ const read = (path) => readFileSync(new URL(`../../${path}`, import.meta.url), '
 export const IN_LIBRARIES = ['@bufbuild/protobuf'];
 /** In the page of the console. */
 export const IN_CONSOLE = ['preact', 'uplot'];
+const SNAPPY = 'classic-level/deps/snappy/snappy';
+/** In the patched binary of LevelDB. */
+export const IN_LEVELDB = [
+  'classic-level',
+  'classic-level/deps/leveldb/leveldb-1.20',
+  SNAPPY,
+  'napi-macros',
+];
 
 /** Throws if a build of esbuild contains code of a package that is not in `names`. */
 export function checkBundled(metafile, names) {
@@ -25,6 +33,7 @@ export function termsOf(names) {
 }
 
 function licenseOf(name) {
+  if (name === SNAPPY) return read(`node_modules/${name}/COPYING`);
   if (name !== '@bufbuild/protobuf') return read(`node_modules/${name}/LICENSE`);
   // This package has its terms only in the comments at the top of its files.
   const headOf = (file) => /^(?:\/\/.*\n)+/.exec(read(`node_modules/${name}/dist/esm/${file}`))[0];

@@ -3,18 +3,28 @@
 //
 //   node scripts/pack/main.mjs [DIRECTORY]    default: the current directory
 import { execFileSync } from 'node:child_process';
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
-import { IN_CONSOLE, IN_LIBRARIES, termsOf } from './bundled.mjs';
+import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, termsOf } from './bundled.mjs';
 import { declarationsOf } from './declarations.mjs';
 import { writeEntry } from './entries.mjs';
 
 const ROOT = resolve(import.meta.dirname, '../..');
 const read = (path) => readFileSync(join(ROOT, path), 'utf8');
 const CLIENT = join(ROOT, 'dist/client/index.js');
+/** Has the patched binary for this platform, if it could be built. */
+const LEVELDB = 'dist/leveldb';
 const ADAPTERS = readdirSync(join(ROOT, 'src/client/adapters'))
   .filter((file) => file.endsWith('.ts'))
   .map((file) => `dist/client/adapters/${basename(file, '.ts')}`);
@@ -100,6 +110,8 @@ async function writeServer(root, declared) {
   for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
   }
+  const hasLevelDb = existsSync(join(ROOT, LEVELDB));
+  if (hasLevelDb) cpSync(join(ROOT, LEVELDB), join(root, LEVELDB), options);
   // The entries keep their place in dist, from which they find the programs.
   const entry = (path, footer) =>
     writeEntry({
@@ -114,7 +126,7 @@ async function writeServer(root, declared) {
     '.': await entry(EMBEDDED, traceOfPrograms(root)),
     './testing': await entry(TESTING),
   };
-  const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
+  const bundled = [...IN_LIBRARIES, ...IN_CONSOLE, ...(hasLevelDb ? IN_LEVELDB : [])];
   finish('server', root, entries, bundled, {
     bin,
     dependencies: { ...dependencies, ...partsOfSdk() },

@@ -113,10 +113,11 @@ export function main(argv: string[]): Promise<number> {
       setting(
         '--if-damaged <action>',
         'what a start does with a damaged data directory; replace: set it aside and copy from ' +
-          'other servers; salvage: serve damaged tables, to back up the only copy',
+          'other servers; auto: do so for a damaged table, if the cluster continues without ' +
+          'this server; salvage: serve damaged tables, to back up the only copy',
       )
-        .choices(['refuse', 'replace', 'salvage'])
-        .default('refuse'),
+        .choices(['auto', 'refuse', 'replace', 'salvage'])
+        .default('auto'),
     )
     .addOption(
       setting(

@@ -71,7 +71,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   /** With less free space on the disk, writes that need more are refused. */
   readonly minFreeBytes: number;
   /** What a start does with a damaged data directory: see docs/operating.md. Default: refuse. */
-  readonly ifDamaged?: 'refuse' | 'replace' | 'salvage';
+  readonly ifDamaged?: 'auto' | 'refuse' | 'replace' | 'salvage';
   /** See `LogSettings.checksPath`. */
   readonly checksLogPath?: boolean;
   /** See `ServerSettings.countsStops`. */

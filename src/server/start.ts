@@ -2,36 +2,48 @@ import { resolve } from 'node:path';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import { setAside } from '../storage/data-directory.js';
-import { StorageError } from '../storage/storage-error.js';
-import { openStorage, scaledSettings } from '../storage/storage.js';
+import { IS_PATCHED } from '../storage/leveldb.js';
+import { StorageError, toError, typedEngineError } from '../storage/storage-error.js';
+import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
 
 const LEADER_PORT = 7400;
+const STOCK_ENGINE =
+  'this server runs the stock LevelDB, which finds damage late (docs/deploying.md)';
 
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
   try {
     return await start(options);
-  } catch (error) {
-    const isDamaged = error instanceof StorageError && error.code === 'DAMAGED';
-    if (!isDamaged || options.ifDamaged !== 'replace') throw error;
+  } catch (thrown) {
+    const error = typedEngineError(toError(thrown));
+    if (!(await shouldReplace(error, options))) throw error;
     const aside = await setAside(options.dataDir);
     options.log.error(`the data is damaged, and was moved to ${aside}. Cause: ${error.message}`);
     return start(options);
   }
 }
 
+async function shouldReplace(error: Error, options: ServerOptions): Promise<boolean> {
+  if (!(error instanceof StorageError) || error.code !== 'DAMAGED') return false;
+  if (options.ifDamaged === 'replace') return true;
+  if (options.ifDamaged !== 'auto' || !(error instanceof DamagedTable)) return false;
+  const { isReplaceable } = await import('./replaceable.js');
+  return isReplaceable(error.identity, parseAddresses(options.leader, LEADER_PORT), options);
+}
+
 async function start(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
-  const { promise: failed, resolve: fail } = deferred<Error>();
-  const { rowBytes } = divideMemory(options.memoryBytes);
+  const { promise: failed, resolve: end } = deferred<Error>();
+  const fail = (error: Error): void => end(typedEngineError(error));
+  const { rowBytes, blockBytes } = divideMemory(options.memoryBytes);
   const sized = scaledSettings(options.diskScale ?? 1);
   const settings = {
     ...sized,
     log: { ...sized.log, checksPath: options.checksLogPath === true },
-    engine: { ...sized.engine, memoryBytes: rowBytes },
+    engine: { ...sized.engine, memoryBytes: rowBytes, blockBytes },
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
     trustsTables: options.ifDamaged === 'salvage',
@@ -47,6 +59,7 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   if (clusterId === '') options.log.info(`${directory} has no data: this is the new server ${id}`);
   else
     options.log.info(`server ${id} of cluster ${clusterId} starts with the data in ${directory}`);
+  if (!IS_PATCHED) options.log.info(STOCK_ENGINE);
   if (settings.trustsTables)
     options.log.warn('tables are not checked: values may be old or absent');
   const process = new ServerProcess(options, leaders, storage, fail);

@@ -9,6 +9,7 @@ export { ClassicLevel } from 'classic-level';
 
 interface PatchedBinding {
   corrected_blocks(): number;
+  readonly crc32c: (bytes: Uint8Array) => number;
 }
 
 /** Replaces the functions that classic-level's JavaScript calls. Returns null if they stay. */
@@ -31,6 +32,9 @@ const patched = loadPatched();
 
 /** False with the stock binary, which does not verify the blocks that it reads. */
 export const IS_PATCHED = patched !== null;
+
+/** LevelDB's CRC-32C, which uses the CPU's instruction on x64. The stock binary exports none. */
+export const nativeCrc = patched?.crc32c;
 
 /** Returns how many reads of this process have corrected a bit. It stays flipped in its file. */
 export function correctedBlocks(): number {

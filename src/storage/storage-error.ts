@@ -48,6 +48,24 @@ export function typed(error: unknown, path: string): unknown {
   return new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
 }
 
+/**
+ * Returns a failure of the open engine as a StorageError; other errors as is. It is not noted on
+ * the disk, because it may pass, and the next start verifies all tables.
+ */
+export function typedEngineError(error: Error): Error {
+  const cause = systemCode(error) === 'FAILED' ? toError(error.cause ?? error) : error;
+  if (systemCode(cause) === 'LEVEL_CORRUPTION') {
+    const message =
+      `The state engine has read a damaged block, which was not served: ${cause.message}. ` +
+      'Check the disk. The next start verifies all tables, and acts as --if-damaged says.';
+    return new StorageError('DAMAGED', message, { cause });
+  }
+  // A synchronous read has no code for it.
+  if (!error.message.startsWith('IO error: ')) return error;
+  const message = `The state engine has failed: ${error.message}. ${remedyFor(error)}`;
+  return new StorageError('FAILED', message, { cause: error });
+}
+
 /** Returns the error text for a stored row that does not match its checksum (D7). */
 export function damageOf(what: string): string {
   return `${what} does not match its checksum; it was not served and nothing was changed`;

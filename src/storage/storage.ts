@@ -88,6 +88,16 @@ export function scaledSettings(scale: number): StorageSettings {
   };
 }
 
+/** A table has failed its checksums. Unlike an error of a read, that does not pass. */
+export class DamagedTable extends StorageError {
+  constructor(
+    { message }: StorageError,
+    readonly identity: DirectoryIdentity,
+  ) {
+    super('DAMAGED', message);
+  }
+}
+
 /** Opens the storage of a server. Throws StorageError, UnknownFormat or IncompatibleBuild. */
 export async function openStorage(
   path: string,
@@ -108,7 +118,11 @@ export async function openStorage(
     const mark = await BatchMark.open(join(path, ENGINE));
     opened.push(mark);
     const scrub = new TableScrub(join(path, ENGINE), mark, { ...ports, onFatal });
-    if (!trustsTables) await scrub.checkAll();
+    try {
+      if (!trustsTables) await scrub.checkAll();
+    } catch (error) {
+      throw error instanceof StorageError ? new DamagedTable(error, directory.identity) : error;
+    }
     const engineSettings = { ...settings.engine, trustsTables };
     const store = await Engine.open(join(path, ENGINE), engineSettings, { onFatal, mark });
     opened.push(store);

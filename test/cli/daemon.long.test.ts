@@ -225,7 +225,7 @@ describe('the real daemons check their settings', () => {
       scrubIntervalMs: 10_000,
       memoryBytes: expect.any(Number),
       minFreeBytes: 256 * 2 ** 20,
-      ifDamaged: 'refuse',
+      ifDamaged: 'auto',
       etcd: { jsonCalls: 0, progressMs: 600_000, requestBytes: 1.5 * 2 ** 20 },
     });
   });

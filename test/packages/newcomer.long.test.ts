@@ -19,6 +19,7 @@ import { promisify } from 'node:util';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
+import { IS_PATCHED } from '../../src/storage/leveldb.js';
 import { examplesIn, patient, shellLinesIn } from '../e2e/example-project.js';
 import { tarballs } from '../support/packages.js';
 
@@ -186,6 +187,14 @@ test.each(['proto', 'deploy', 'docs'])('the server package has all files of %s',
     readdirSync(join(root, folder), { recursive: true }).toSorted(),
   );
   expect(packed).toEqual(own);
+});
+
+(IS_PATCHED ? test : test.skip)('the server package has the patched LevelDB', () => {
+  const root = join(cwd, 'node_modules/@kvsdb/server');
+  expect(readdirSync(join(root, 'dist/leveldb'))).toContain(
+    `${process.platform}-${process.arch}.node`,
+  );
+  expect(read(root, 'NOTICE')).toContain('The LevelDB Authors. All rights reserved');
 });
 
 test('the parts of the AWS SDK have the tested versions', () => {

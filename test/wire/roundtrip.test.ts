@@ -83,7 +83,14 @@ describe('to the view leader', () => {
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),
-          disk: fc.option(fc.record({ dataBytes: whole, logBytes: whole, freeBytes: whole })),
+          disk: fc.option(
+            fc.record({
+              dataBytes: whole,
+              logBytes: whole,
+              freeBytes: whole,
+              stockEngine: fc.boolean(),
+            }),
+          ),
           stall: fc.option(fc.record({ buckets: some(small), awaited: some(small), ms: whole })),
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),

@@ -4,7 +4,6 @@ import type { ChainedBatch, DatabaseOptions } from 'classic-level';
 
 import { ClassicLevel } from '../leveldb.js';
 import type { BatchMark } from './batch-mark.js';
-import { HeldFiles } from './held-files.js';
 import { ALL_BATCHES, batchKey, batchOf, CHAIN_KEY } from './rows.js';
 
 const NO_BYTES = Buffer.alloc(0);
@@ -24,7 +23,6 @@ const NO_BYTES = Buffer.alloc(0);
 export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
   /** Grows when the write of a batch begins, and when it ends. */
   writeCount = 0;
-  readonly held = new HeldFiles(this.location);
   /** Number of tables in level 0 at the last `countNewTables`, which follows each batch. */
   newTables = 0;
   /** Number of the last batch. */
@@ -66,11 +64,6 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
     return this.enqueue(this.batch());
   }
 
-  override async close(): Promise<void> {
-    await this.held.close();
-    await super.close();
-  }
-
   countNewTables(): number {
     if (this.status !== 'open') return 0;
     return (this.newTables = Number(this.getProperty('leveldb.num-files-at-level0')));
@@ -83,7 +76,6 @@ export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
 
   private async writeNext(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
     const number = ++this.number;
-    this.held.onWrite();
     if (number === 1) batch.put(CHAIN_KEY, NO_BYTES);
     else batch.del(batchKey(number - 1));
     this.writeCount += 1;

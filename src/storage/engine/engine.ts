@@ -44,6 +44,7 @@ import type { BatchMark } from './batch-mark.js';
 import { ChainedLevel } from './chained-level.js';
 import { Checkpoint } from './checkpoint.js';
 import { Snapshots, type State } from './snapshots.js';
+import { IS_PATCHED } from '../leveldb.js';
 import { remedyFor, StorageError, toError } from '../storage-error.js';
 
 export interface EngineSettings {
@@ -53,12 +54,15 @@ export interface EngineSettings {
   readonly writeBufferBytes: number;
   /** A value file is complete when its values have this size before compression. */
   readonly valueFileBytes: number;
+  /** Memory for verified blocks of tables, in bytes. */
+  readonly blockBytes: number;
   /** See `StorageSettings`. */
   readonly trustsTables?: boolean;
 }
 
 export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
   memoryBytes: 64 * 1024 * 1024,
+  blockBytes: 8 * 1024 * 1024,
   writeBufferBytes: 16 * 1024 * 1024,
   valueFileBytes: 8 * 1024 * 1024,
 };
@@ -202,6 +206,8 @@ export class Engine implements StateStore {
     const database: Database = new ChainedLevel(directory, ports.mark, {
       // Halves what the engine writes when it merges tables, which delays the log on the same disk.
       compression: true,
+      // The stock binary maps tables into memory, and a larger cache would raise `growthBytes`.
+      ...(IS_PATCHED && { cacheSize: settings.blockBytes }),
       maxFileSize: TABLE_BYTES,
       verifies: settings.trustsTables !== true,
       maxOpenFiles: Math.max(

@@ -1,6 +1,8 @@
 // Reads the files of LevelDB 1.20 without LevelDB. See its doc/table_format.md and log_format.md.
 import { Buffer } from 'node:buffer';
 
+import { nativeCrc } from '../leveldb.js';
+
 const FOOTER_BYTES = 48;
 const MAGIC = 0xdb4775248b80fb57n;
 /** The compression type and the checksum that follow a block. */
@@ -184,6 +186,7 @@ function shifted(sum: number): number {
 
 /** Returns the CRC-32C. Node.js has only the CRC-32 of another polynomial. */
 function crc(bytes: Buffer): number {
+  if (nativeCrc !== undefined) return nativeCrc(bytes);
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   let [sum, at] = [~0, 0];
   for (const last = bytes.length - 16; at <= last; at += 16) {

@@ -1,4 +1,5 @@
 import { ScrubRest } from '../../core/common/scrub-rest.js';
+import { correctedBlocks } from '../leveldb.js';
 import { damaged, remedyFor, StorageError, systemCode, toError } from '../storage-error.js';
 import type { BatchMark } from './batch-mark.js';
 import { Pace, type PauseAfter } from './pace.js';
@@ -16,6 +17,7 @@ interface ScrubCallbacks {
 export class TableScrub {
   private readonly tables: TableCheck;
   private readonly rest = new ScrubRest();
+  private corrected = correctedBlocks();
   private timer: NodeJS.Timeout | undefined;
   private step: Promise<void> | null = null;
 
@@ -42,6 +44,7 @@ export class TableScrub {
    */
   start(live: () => Table[], uses: () => number, pauseAfter: PauseAfter): void {
     const begin = (): void => {
+      this.reportCorrections();
       if (this.rest.isResting(performance.now(), uses())) return;
       this.step ??= this.checkNext(live, new Pace(pauseAfter)).finally(() => (this.step = null));
     };
@@ -51,6 +54,14 @@ export class TableScrub {
   async stop(): Promise<void> {
     clearInterval(this.timer);
     await this.step;
+  }
+
+  /** A compaction may replace such a table before it is checked here. */
+  private reportCorrections(): void {
+    if (this.corrected === correctedBlocks()) return;
+    this.corrected = correctedBlocks();
+    const message = `A read in ${this.directory} has corrected a flipped bit. Check the disk.`;
+    this.callbacks.onDamage?.(new StorageError('DAMAGED', message));
   }
 
   private async checkNext(live: () => Table[], pace: Pace): Promise<void> {

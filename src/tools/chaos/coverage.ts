@@ -31,6 +31,7 @@ export const FAULTS = {
   // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
   fuzz: [],
   cut: ['cut link'],
+  bits: ['flipped bit', 'two bits in a block'],
   files: [
     'flipped bit',
     'zeroed block',

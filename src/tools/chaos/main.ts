@@ -4,6 +4,7 @@ import process from 'node:process';
 
 import { Command, Option } from 'commander';
 
+import { IS_PATCHED } from '../../storage/leveldb.js';
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { makeCertificates } from '../harness/certificates.js';
 import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
@@ -12,6 +13,7 @@ import { backUpBanks, type BankOptions } from './bank.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
 import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history.js';
+import { flipBits } from './files/flipped-bits.js';
 import { faultMatrix, type MatrixOptions } from './files/matrix.js';
 import { fuzz, type FuzzOptions, MemoryCells, PROTOCOL } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
@@ -257,6 +259,15 @@ program
     // Fewer placements cannot have every fault.
     if (options.placements < 2 * FAULTS.files.length) coverage.counts.clear();
     await withClusters((_, directory) => faultMatrix(directory, options, say), sayKept);
+  });
+program
+  .command('bits')
+  .description('bits flip in the tables of running servers; needs the patched LevelDB')
+  .option('--bits <n>', 'how many; at least 20', Number, 300)
+  .option('--tls', 'the cluster has certificates', false)
+  .action(async ({ bits, tls }: { bits: number; tls: boolean }) => {
+    if (IS_PATCHED) await run((cluster) => flipBits(cluster, bits, say), [], undefined, tls);
+    else skip('the patched LevelDB is not built');
   });
 for (const [name, faults] of Object.entries(FAULTS)) {
   const command = program.commands.find((known) => known.name() === name);

@@ -15,10 +15,10 @@ const KEYS = Array.from({ length: 40 }, (_, at) => `key ${at}`);
 
 test('the shares of the caches add up to the memory of the server', () => {
   const shares = [64, 1000, 8192].map((memory) => divideMemory(memory * MIB));
-  expect(shares.map(({ rowBytes, cacheBytes }) => [rowBytes / MIB, cacheBytes / MIB])).toEqual([
-    [48, 16],
-    [750, 250],
-    [7936, 256],
+  expect(shares.map((parts) => Object.values(parts).map((bytes) => bytes / MIB))).toEqual([
+    [44, 4, 16],
+    [718, 32, 250],
+    [7904, 32, 256],
   ]);
 });
 

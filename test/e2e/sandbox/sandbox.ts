@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
@@ -42,11 +42,13 @@ export class Sandbox {
     return output(SCRIPT, ['run', this.directory, script]);
   }
 
-  /** Gives Podman the base image of `.ci/install`, and its builds the packages in npm's cache. */
+  /** Gives Podman the base image of `.ci/install`, and its builds the caches of npm and kvs. */
   async preparePodman(): Promise<void> {
     const npm = async (name: string): Promise<string> =>
       (await output('npm', ['config', 'get', name])).trim();
+    const built = join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'kvs');
     await this.run(`
+mkdir -p "${built}"
 cat >npmrc <<END
 offline=true
 registry=${await npm('registry')}
@@ -62,7 +64,7 @@ cat >containers.conf <<END
 default_sysctls = []
 default_ulimits = ["nofile=$(ulimit -Hn)", "nproc=$(ulimit -Hu | sed s/unlimited/-1/)"]
 netns = "host"
-volumes = ["${await npm('cache')}:/root/.npm:O", "$PWD/npmrc:/root/.npmrc:ro"]
+volumes = ["${await npm('cache')}:/root/.npm:O", "$PWD/npmrc:/root/.npmrc:ro", "${built}:/root/.cache/kvs:ro"]
 [engine]
 runtime = "runc"
 cgroup_manager = "cgroupfs"

@@ -1,0 +1,122 @@
+// What scripts/leveldb/classic-level.patch changes. Torn batches and the salvage are in
+// engine-files.long.test.ts.
+import { execFileSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import process from 'node:process';
+
+import { describe, expect, test } from '@jest/globals';
+
+import { ClassicLevel, correctedBlocks, IS_PATCHED } from '../../src/storage/leveldb.js';
+import { typedEngineError } from '../../src/storage/storage-error.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
+import { temporaryDirectory } from './support.js';
+
+type Rows = ClassicLevel<string, Buffer>;
+
+const KEYS = Array.from({ length: 200 }, (_, at) => `key ${1000 + at}`);
+const CORRUPTION = { code: 'LEVEL_CORRUPTION' };
+
+const valueOf = (key: string, version: number): Buffer =>
+  createHash('shake128', { outputLength: 100 }).update(`${key}/${version}`).digest();
+const NEWER = Buffer.concat(KEYS.map((key) => valueOf(key, 2)));
+const tablesOf = (rows: Rows): string => rows.getProperty('leveldb.sstables');
+
+async function writeTable(rows: Rows, keys: readonly string[], version: number): Promise<void> {
+  await rows.batch(keys.map((key) => ({ type: 'put', key, value: valueOf(key, version) })));
+  await rows.compactRange('z', 'z');
+}
+
+/** Runs `use` on an open database, in which a newer table hides the rows of an older one. */
+async function withTables(
+  use: (rows: Rows, flip: (at: number, mask: number) => void, table: Buffer) => Promise<void>,
+): Promise<void> {
+  const path = await temporaryDirectory();
+  const rows: Rows = new ClassicLevel(path, { valueEncoding: 'buffer', cacheSize: 0 });
+  for (const version of [1, 2]) await writeTable(rows, KEYS, version);
+  const names = readdirSync(path).filter((name) => name.endsWith('.ldb'));
+  const newest = join(path, names.toSorted().at(-1)!);
+  const table = readFileSync(newest);
+  const flip = (at: number, mask: number): void => {
+    table[at]! ^= mask;
+    writeFileSync(newest, table, { flag: 'r+' });
+  };
+  await use(rows, flip, table).finally(() => rows.close());
+}
+
+const areGetsRight = (rows: Rows): boolean =>
+  NEWER.equals(Buffer.concat(KEYS.map((key) => rows.getSync(key)!)));
+
+(IS_PATCHED || process.env['CI'] ? describe : describe.skip)('the patched LevelDB', () => {
+  test('D7: a flipped bit anywhere in an open table changes no answer', () =>
+    withTables(async (rows, flip, table) => {
+      const before = correctedBlocks();
+      for (let at = 0; at < table.length; at += 101) {
+        flip(at, 1 << (at % 8));
+        expect([at, areGetsRight(rows)]).toEqual([at, true]);
+        flip(at, 1 << (at % 8));
+      }
+      expect(correctedBlocks()).toBeGreaterThan(before);
+      flip(5, 1);
+      expect(Buffer.concat(await rows.values().all())).toEqual(NEWER);
+      await rows.compactRange('a', 'z');
+      await rows.put('other', NEWER);
+      expect(areGetsRight(rows)).toBe(true);
+    }));
+
+  test('D7: more damage fails gets, each page, and the write after a compaction', () =>
+    withTables(async (rows, flip, table) => {
+      flip(table.indexOf(valueOf(KEYS[100]!, 2)), 0b11);
+      expect(() => rows.getSync(KEYS[100]!)).toThrow(/^Corruption/);
+      await expect(rows.getMany(KEYS)).rejects.toMatchObject(CORRUPTION);
+      for (const options of [{ reverse: false }, { reverse: true, packed: true }]) {
+        await expect(rows.iterator(options).nextv(110)).rejects.toMatchObject(CORRUPTION);
+      }
+      const tables = tablesOf(rows);
+      await rows.compactRange('a', 'z');
+      expect(tablesOf(rows)).toBe(tables);
+      const failure = await rows.put('other', NEWER).catch(typedEngineError);
+      expect(failure).toMatchObject({ code: 'DAMAGED' });
+    }));
+
+  test('a huge size in a footer does not abort the process', () =>
+    withTables(async (rows, flip, table) => {
+      await rows.close();
+      const handles = [0, 0, 0, ...Buffer.alloc(7, 0xff), 1];
+      table.set(handles, table.length - 48);
+      flip(0, 0);
+      await rows.open();
+      expect(() => areGetsRight(rows)).toThrow(/^Corruption/);
+    }));
+
+  test('gets that pass a table start no compaction, but iterators do', () =>
+    withTables(async (rows) => {
+      await writeTable(rows, [KEYS[0]!, KEYS.at(-1)!], 3);
+      const tables = tablesOf(rows);
+      for (let round = 0; round < 20; round += 1) await rows.getMany(KEYS);
+      await rows.compactRange('z', 'z');
+      expect(tablesOf(rows)).toBe(tables);
+      // An iterator counts one pass for each MiB.
+      await rows.put(KEYS[1]!, Buffer.alloc(2 ** 21));
+      await waitFor('a compaction', 50_000, async () => {
+        for (let round = 0; round < 100; round += 1) await rows.keys().all();
+        return tablesOf(rows) !== tables;
+      });
+    }));
+
+  test('the stock binary and the patched one open the files of each other', () =>
+    withTables(async (rows) => {
+      await rows.put('logged', Buffer.from('patched'));
+      await rows.close();
+      const script = `
+        const { ClassicLevel } = await import('classic-level');
+        const rows = new ClassicLevel(process.argv[1]);
+        await rows.compactRange('a', 'z');
+        await rows.put('logged', (await rows.get('logged')) + ', stock');`;
+      execFileSync(process.execPath, ['--input-type=module', '-e', script, rows.location]);
+      await rows.open();
+      expect(areGetsRight(rows)).toBe(true);
+      expect(String(rows.getSync('logged'))).toBe('patched, stock');
+    }));
+});
