@@ -5,6 +5,7 @@ import type { BucketCounts } from './bucket-counts.js';
 import type { Database } from './open.js';
 import type { PauseAfter } from './pace.js';
 import { RowBatch } from './row-batch.js';
+import { RowPages } from './row-pages.js';
 import { ALL_RECORDS, ALL_VOID, bucketOf, editionOf } from './rows.js';
 import type { ValueFiles } from './value-files.js';
 
@@ -93,7 +94,7 @@ export class ClearedBuckets {
 
   private async deleteSome(): Promise<void> {
     const batch = new RowBatch(this.database, this.values);
-    const rows = this.database.iterator({
+    const rows = new RowPages(this.database, {
       gt: this.after,
       lt: ALL_RECORDS.lt,
       highWaterMarkBytes: BYTES_AT_ONCE,

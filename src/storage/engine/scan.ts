@@ -18,7 +18,8 @@ import type { Database } from './open.js';
 import { Pace, type PauseAfter } from './pace.js';
 import { BucketCounts } from './bucket-counts.js';
 import { bucketOf, damagedKey, editionOf, keyOf, rowRange } from './rows.js';
-import type { KeyedRow, RowIterator, SharedReads } from './shared-reads.js';
+import { type KeyedRow, RowPages } from './row-pages.js';
+import type { RowIterator, SharedReads } from './shared-reads.js';
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
@@ -75,7 +76,7 @@ export class Merge {
     const open = (after?: Buffer): RowIterator => {
       const { gte, lt } = rowRange(bucket!, request);
       if (shared !== undefined) return shared.open({ gte, lt, ...options });
-      return database.iterator({ ...(after ? { gt: after } : { gte }), lt, ...options });
+      return new RowPages(database, { ...(after ? { gt: after } : { gte }), lt, ...options });
     };
     this.iterator = bucket === undefined ? null : source.isLong === true ? inSteps(open) : open();
     this.isRead = this.iterator === null;

@@ -1,8 +1,7 @@
 import type { Buffer } from 'node:buffer';
 
 import type { Database } from './open.js';
-
-export type KeyedRow = readonly [rowKey: Buffer, row: Buffer];
+import { type KeyedRow, RowPages } from './row-pages.js';
 
 export interface RowIterator {
   nextv(size: number): Promise<KeyedRow[]>;
@@ -54,7 +53,7 @@ export class SharedReads {
     const [first, end] = reverse ? [walk.lt, walk.gte] : [walk.gte, walk.lt];
     const isBefore = (one: Buffer, other: Buffer): boolean =>
       one.compare(other) === (reverse ? 1 : -1);
-    const own = database.iterator(walk);
+    const own = new RowPages(database, walk);
     let [after, ownAfter] = [first, first];
     // A damaged key may be out of order, and must not lead back to an earlier run.
     const used = new WeakSet<Run>();
@@ -69,7 +68,7 @@ export class SharedReads {
       if (ownAfter !== after) {
         // The iterator has the row with this key, unless that came with the batch named above.
         own.seek(after);
-        const row = await own.next();
+        const [row] = await own.nextv(1);
         if (row?.[0].equals(after) !== true) own.seek(after);
       }
       const rows = await own.nextv(size);
