@@ -2,6 +2,7 @@ import type { CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import { type Change, type KeyRange, type KeyVersion, type Space } from '../common/ordered.js';
 import { Damage } from '../protocol/integrity.js';
+import { detached } from '../protocol/outbox.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { OnPage, RangeReader } from './range-reader.js';
 import { APART, beforeNewest, isHidden, isUnused, keyOfNewest, unpackVersion } from './rows.js';
@@ -80,7 +81,7 @@ export class NewestReader {
           end = key;
           break;
         }
-        versions.set(key, version);
+        versions.set(key, detached(version));
       }
       if (end !== '' && end <= start) return done(false);
       for (const key of load.changed) {

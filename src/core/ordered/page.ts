@@ -7,6 +7,7 @@ import {
   type RevisionFilter,
   type StepResult,
 } from '../common/ordered.js';
+import { detached } from '../protocol/outbox.js';
 import { deletionOf } from '../records/range-lists.js';
 import { valueBytesOf } from './rows.js';
 
@@ -82,7 +83,7 @@ export class Ranking {
 
   add(version: KeyVersion): void {
     if (this.dropped !== null && this.order(version, this.dropped) > 0) return;
-    this.kept.push(version);
+    this.kept.push(detached(version));
     this.bytes += this.sizeOf(version);
     if (this.kept.length > 2 * this.most + SPARE_KEYS || this.bytes > 2 * LIMITS.getrBytes) {
       this.cut();

@@ -10,6 +10,7 @@ import {
   type Revision,
   type StepResult,
 } from '../common/ordered.js';
+import { detached } from '../protocol/outbox.js';
 import { COMPARED_BYTES } from '../protocol/slices.js';
 import { restOf } from '../records/scan-pages.js';
 import { mostOf, orderOf, Page, passes, Ranking, type PageBudget } from './page.js';
@@ -173,7 +174,8 @@ function* inKeyOrder(
   let seen = 0;
   const visit = (version: KeyVersion): boolean => {
     seen += 1;
-    return (filter !== undefined && !passes(version, filter)) || page.take(version);
+    if (filter === undefined) return page.take(version);
+    return !passes(version, filter) || page.take(detached(version));
   };
   yield* keys.walk(after === undefined ? range : restOf(range, after, isReverse), visit, isReverse);
   return after === undefined && !page.hasMore ? seen : undefined;

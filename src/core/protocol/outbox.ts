@@ -169,8 +169,18 @@ export interface PageRequest extends KeyRange {
   readonly passesDamage?: boolean;
 }
 
+/** Longer values of a `ScanPage` have their own memory. */
+const SHARED_BYTES = 4096;
+
+/** Returns a record or version whose value does not keep its whole `ScanPage` in memory. */
+export function detached<T extends { readonly value: Uint8Array | null }>(one: T): T {
+  const length = one.value?.length ?? 0;
+  return length === 0 || length > SHARED_BYTES ? one : { ...one, value: new Uint8Array(one.value!) };
+}
+
 /** Records in the order of a scan. `more`: there may be records after the last one. */
 export interface ScanPage {
+  /** Short values share their memory. To keep a few of them for long, use `detached`. */
   readonly records: readonly StoredRecord[];
   readonly more: boolean;
   /** Set if `PageRequest.rows` ended the page: it has all records before this key. */

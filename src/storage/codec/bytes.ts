@@ -10,6 +10,10 @@ export function readNumber(bytes: Buffer, offset = 0): number {
   return small === value ? small : value;
 }
 
+/** Makes a Buffer on existing memory in a third of the time of `subarray`. */
+export const BufferView: new (memory: ArrayBufferLike, offset: number, length: number) => Buffer =
+  Reflect.get(Buffer, Symbol.species);
+
 /** A growing buffer that is filled from the front. Numbers are big-endian. */
 export class ByteWriter {
   buffer: Buffer;

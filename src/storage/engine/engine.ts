@@ -271,7 +271,7 @@ export class Engine implements StateStore {
   private load(bucket: BucketId, key: Key, isHead: boolean): StoredRecord | undefined {
     const { memory } = this;
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
-    const row = this.storedRow(bucket, rowKey);
+    const row = this.storedRow(bucket, key, rowKey);
     const record = row === undefined ? undefined : this.values.decode(rowKey, row, isHead);
     // A head must not be taken for the whole value.
     if (isHead && row !== undefined && linkIn(rowKey, row) !== null) return record;
@@ -315,7 +315,7 @@ export class Engine implements StateStore {
   fingerprint(bucket: BucketId, key: Key): number {
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const place = this.memory.find(bucket, key);
-    if (place === NOWHERE) return fingerprintOfRow(rowKey, this.storedRow(bucket, rowKey));
+    if (place === NOWHERE) return fingerprintOfRow(rowKey, this.storedRow(bucket, key, rowKey));
     return fingerprintOf(rowKey, this.memory.peek(place, key));
   }
 
@@ -609,14 +609,15 @@ export class Engine implements StateStore {
 
   /** Returns what the engine has of a key that is not in memory. */
   private below(bucket: BucketId, key: Key): Below {
+    if (!this.memory.mayLack(bucket, key)) return NOTHING;
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
-    const row = this.storedRow(bucket, rowKey);
+    const row = this.storedRow(bucket, key, rowKey);
     if (row === undefined) return NOTHING;
     return { size: recordBytes(rowKey, row), version: recordVersion(rowKey, row) };
   }
 
-  private storedRow(bucket: BucketId, rowKey: Buffer): Buffer | undefined {
-    return this.memory.isWhole(bucket) ? undefined : this.database.getSync(rowKey);
+  private storedRow(bucket: BucketId, key: Key, rowKey: Buffer): Buffer | undefined {
+    return this.memory.mayLack(bucket, key) ? this.database.getSync(rowKey) : undefined;
   }
 
   /** Starts writing a layer. Larger batches cost less, as each has the counts of its buckets. */

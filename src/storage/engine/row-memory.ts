@@ -6,6 +6,7 @@ import type { StoredRecord } from '../../core/common/operation.js';
 import { BLOCK_BYTES } from '../../core/records/history-block.js';
 import { headOfValue } from '../../core/records/value-head.js';
 import { type KeptWrite, PREFETCHED } from '../../core/protocol/outbox.js';
+import { BufferView } from '../codec/bytes.js';
 import { KeyHash } from './key-hash.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';
 import { BUCKETS } from './rows.js';
@@ -62,6 +63,11 @@ const ROUND_PART = 1 / 4;
 /** Below the limit, a search leaves a segment after its share of these rows, to stay short. */
 const MOST_VISITED = 2 ** 18;
 
+/** Which records of a bucket the engine may have that are not in memory. */
+const Missing = { None: 0, Evicted: 1, Any: 2 } as const;
+/** Size of the filter of evicted records, as a part of the limit. */
+const FILTER_PART = 1 / 64;
+
 /** Up to this number of words, a loop copies faster than a call. */
 const MOST_LOOPED_WORDS = 64;
 
@@ -117,13 +123,18 @@ export class RowMemory {
   private storedBefore = 1;
   /** Moment when each bucket was last cleared. Its older rows are void. */
   private readonly cleared = new Int32Array(BUCKETS);
-  /** 1 for each bucket of which the engine may have records that are not here. */
-  private readonly partial = new Uint8Array(BUCKETS);
+  /** `Missing` of each bucket. */
+  private readonly missing = new Uint8Array(BUCKETS);
+  /**
+   * One bit for the hash of each record that was ever evicted (a Bloom filter), so that a load or a
+   * move does not search the engine for each new key. A full filter only saves nothing.
+   */
+  private readonly evicted: Uint8Array;
   /** Keys of the last `prefetch` with their hashes, and the one that is probably used next. */
   private needed: readonly { readonly key: Key }[] = [];
   private readonly hashes = new Int32Array(PREFETCHED);
   private next = PREFETCHED;
-  /** The last other key with its hash, because many appends in a row go to one block. */
+  /** The last other key with its hash, because a write needs it several times. */
   private lastKey: Key | null = null;
   private lastHash = 0;
   /** Unused result of `prefetch`, because the compiler removes reads without effect. */
@@ -134,6 +145,7 @@ export class RowMemory {
     private readonly limitBytes: number,
     private readonly segmentCells = SEGMENT_CELLS,
   ) {
+    this.evicted = new Uint8Array(1 + Math.floor(limitBytes * FILTER_PART));
     this.addSegment(1);
   }
 
@@ -165,7 +177,7 @@ export class RowMemory {
     const place = this.allocateRow(HEADER_BYTES + length + (value?.length ?? 0) + spareBytes);
     const { words, bytes } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
-    const hash = this.hash.of(key);
+    const hash = this.hashOf(key);
     words[word + HASH] = hash;
     words[word + OWNER] = (bucket << 16) | length;
     words[word + CHANGED] = this.moment;
@@ -257,17 +269,20 @@ export class RowMemory {
   clear(bucket: BucketId): void {
     this.moment += 1;
     this.cleared[bucket] = this.moment;
-    this.partial[bucket] = 0;
+    this.missing[bucket] = Missing.None;
   }
 
-  /** True if all records of the bucket are here. */
-  isWhole(bucket: BucketId): boolean {
-    return this.partial[bucket] === 0;
+  /** False if the key has no record unless its row is here. */
+  mayLack(bucket: BucketId, key: Key): boolean {
+    const missing = this.missing[bucket];
+    if (missing !== Missing.Evicted) return missing === Missing.Any;
+    const hash = this.hashOf(key);
+    return (this.evicted[(hash >>> 3) % this.evicted.length]! & (1 << (hash & 7))) !== 0;
   }
 
   /** Notes that the engine has records of the bucket that are not here. */
   lacks(bucket: BucketId): void {
-    this.partial[bucket] = 1;
+    this.missing[bucket] = Missing.Any;
   }
 
   /** Memory that the row takes, in bytes. */
@@ -305,18 +320,17 @@ export class RowMemory {
 
   /** Returns the bytes of the key, as long as the row is not replaced. */
   keyBytes(place: RowPlace): Buffer {
-    const { bytes } = this.segments[place >>> CELL_BITS]!;
-    const start = wordOf(place) * 4 + HEADER_BYTES;
-    return bytes.subarray(start, start + this.keyLength(place));
+    const { memory } = this.segments[place >>> CELL_BITS]!;
+    return new BufferView(memory, wordOf(place) * 4 + HEADER_BYTES, this.keyLength(place));
   }
 
   /** Returns the bytes of the value, until the row changes; null if the key has no record. */
   valueBytes(place: RowPlace): Buffer | null {
     const length = this.wordAt(place, LENGTH);
     if (length === ABSENT) return null;
-    const { bytes } = this.segments[place >>> CELL_BITS]!;
+    const { memory } = this.segments[place >>> CELL_BITS]!;
     const start = wordOf(place) * 4 + HEADER_BYTES + this.keyLength(place);
-    return bytes.subarray(start, start + length);
+    return new BufferView(memory, start, length);
   }
 
   key(place: RowPlace): Key {
@@ -507,7 +521,11 @@ export class RowMemory {
     if (hasRecord && !isFull) return false;
     const hash = this.wordAt(place, HASH);
     this.tableOf(hash).remove(hash, place);
-    if (hasRecord) this.lacks(this.wordAt(place, OWNER) >>> 16);
+    if (hasRecord) {
+      const bucket = this.wordAt(place, OWNER) >>> 16;
+      if (this.missing[bucket] === Missing.None) this.missing[bucket] = Missing.Evicted;
+      this.evicted[(hash >>> 3) % this.evicted.length]! |= 1 << (hash & 7);
+    }
     return true;
   }
 

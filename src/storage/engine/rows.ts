@@ -6,7 +6,7 @@ import type { KeyRange } from '../../core/common/ordered.js';
 import { isCausalStore } from '../../core/protocol/causal-record.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js';
-import { readNumber } from '../codec/bytes.js';
+import { BufferView, readNumber } from '../codec/bytes.js';
 import { checksum } from '../codec/checksum.js';
 import type { BucketCounts } from './bucket-counts.js';
 import { damaged, damageOf } from '../storage-error.js';
@@ -203,13 +203,14 @@ export function recordVersion(rowKey: Buffer, row: Buffer): Version {
   return isIntact(rowKey, row) ? Math.abs(readNumber(row, 4)) : 0;
 }
 
+const ENCODED_BYTES = 64 * 1024;
 /** Reused, because V8 starts a major collection after some tens of megabytes of new buffers. */
-const encoded = Buffer.allocUnsafeSlow(64 * 1024);
+const encoded = new ArrayBuffer(ENCODED_BYTES);
 
 /** Returns a row that is valid until the next call. A chained batch of the engine copies it. */
 export function encodeRecord(rowKey: Buffer, value: Uint8Array, version: Version): Buffer {
   const size = RECORD_VALUE_HEADER + value.length;
-  const row = size <= encoded.length ? encoded.subarray(0, size) : Buffer.allocUnsafe(size);
+  const row = size <= ENCODED_BYTES ? new BufferView(encoded, 0, size) : Buffer.allocUnsafe(size);
   row.writeDoubleBE(version, 4);
   row.set(value, RECORD_VALUE_HEADER);
   return sealed(rowKey, row);
@@ -351,7 +352,7 @@ function verify(rowKey: Buffer, row: Buffer): void {
 }
 
 function rowChecksum(rowKey: Buffer, row: Buffer): number {
-  return checksum(row.subarray(4), checksum(rowKey));
+  return checksum(row, checksum(rowKey), 4);
 }
 
 function describe(rowKey: Buffer): string {

@@ -43,6 +43,8 @@ const ROWS_AT_ONCE = 512;
 const FIRST_BULK_RECORDS = 64;
 /** An iterator stops reading ahead when it has this many bytes. */
 const BYTES_AT_ONCE = 128 * 1024;
+/** A smaller part of the rows of a read is copied, so that it does not keep all in memory. */
+const SPARSE = 1 / 5;
 
 /** Merges the rows of a source with its newer writes. It skips the rows of other buckets. */
 export class Merge {
@@ -124,6 +126,9 @@ export class Merge {
     const rows = await this.iterator!.nextv(count);
     const { editions } = this.source;
     this.rows = rows.filter(([key]) => editions.get(bucketOf(key)) === editionOf(key));
+    if (this.rows.length < rows.length * SPARSE) {
+      this.rows = this.rows.map(([key, row]) => [key, Buffer.from(row)]);
+    }
     this.nextRow = 0;
     this.isRead = rows.length === 0;
     if (rows.length > 0 && !this.isReverse) this.passed = keyOf(rows.at(-1)![0]);

@@ -19,8 +19,8 @@ export interface RowWalk {
 /** The rows that follow `after` in the direction of a walk; none if the walk ends there. */
 interface Run {
   readonly after: Buffer;
-  readonly end: Buffer;
-  readonly reverse: boolean;
+  /** The direction and the end of the walk. Strings compare many times faster than buffers. */
+  readonly goal: string;
   readonly reading: Promise<KeyedRow[]>;
   /** Null until they are read. */
   rows: KeyedRow[] | null;
@@ -51,6 +51,7 @@ export class SharedReads {
     const { runs } = this;
     const { reverse } = walk;
     const [first, end] = reverse ? [walk.lt, walk.gte] : [walk.gte, walk.lt];
+    const goal = `${reverse}${end.toString('latin1')}`;
     const isBefore = (one: Buffer, other: Buffer): boolean =>
       one.compare(other) === (reverse ? 1 : -1);
     const own = new RowPages(database, walk);
@@ -59,10 +60,9 @@ export class SharedReads {
     const used = new WeakSet<Run>();
 
     const hasNext = (run: Run): boolean => {
-      if (run.reverse !== reverse || used.has(run) || isBefore(after, run.after)) return false;
+      if (run.goal !== goal || used.has(run) || isBefore(after, run.after)) return false;
       const last = run.rows?.at(-1)?.[0];
-      const isInside = last === undefined ? after.equals(run.after) : isBefore(after, last);
-      return isInside && end.equals(run.end);
+      return last === undefined ? after.equals(run.after) : isBefore(after, last);
     };
     const readOwn = async (size: number): Promise<KeyedRow[]> => {
       if (ownAfter !== after) {
@@ -76,7 +76,7 @@ export class SharedReads {
       return rows;
     };
     const begin = (size: number): Run => {
-      const run: Run = { after, end, reverse, reading: readOwn(size), rows: null };
+      const run: Run = { after, goal, reading: readOwn(size), rows: null };
       if (runs.push(run) > MOST_RUNS) runs.shift();
       return run;
     };

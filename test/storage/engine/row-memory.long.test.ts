@@ -121,7 +121,7 @@ describe('rows in memory', () => {
             if (known !== undefined) expect(known).toBe(newest.get(`${id} ${name}`));
             else {
               expect(unwritten).not.toContain(`${id} ${name}`);
-              if (memory.isWhole(id)) expect(newest.get(`${id} ${name}`) ?? null).toBeNull();
+              if (!memory.mayLack(id, name)) expect(newest.get(`${id} ${name}`) ?? null).toBeNull();
             }
           }
         }
@@ -216,7 +216,23 @@ describe('rows far below the limit', () => {
       expect(found(memory, 0, name)).toBe(at % 10 === 0 ? `${at}: 07` : undefined);
       expect(found(memory, 1, name) ?? null).toBeNull();
     }
-    expect([0, 1, 2].map((id) => memory.isWhole(id))).toEqual([true, true, true]);
+    expect(names.filter((name) => [0, 1, 2].some((id) => memory.mayLack(id, name)))).toEqual([]);
+  });
+
+  test('may lack each evicted record, but few keys that were never written', () => {
+    const memory = new RowMemory(MiB);
+    const names = Array.from({ length: 5000 }, (_, at) => `key${at}`);
+    for (const name of names) {
+      write(memory, 0, name, new Uint8Array(1000), 1);
+      memory.beginLayer();
+      memory.release();
+    }
+    const gone = names.filter((name) => memory.find(0, name) === NOWHERE);
+    expect(gone.length).toBeGreaterThan(3000);
+    expect(gone.every((name) => memory.mayLack(0, name))).toBe(true);
+    expect(names.filter((name) => memory.mayLack(0, `new ${name}`)).length).toBeLessThan(500);
+    memory.clear(0);
+    expect(names.some((name) => memory.mayLack(0, name))).toBe(false);
   });
 
   test('keep a delete that the engine lacks', () => {

@@ -12,6 +12,7 @@ import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/eng
 import { inKeyOrder } from '../../../src/storage/engine/layer.js';
 import { Pace } from '../../../src/storage/engine/pace.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
+import { RowPages } from '../../../src/storage/engine/row-pages.js';
 import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
@@ -118,14 +119,34 @@ async function keysIn(engine: Engine, request: Partial<PageRequest>): Promise<st
   return (await engine.scan({ ...ALL, ...request })).records.map((one) => one.key);
 }
 
-test('a page of all buckets needs one iterator, which reads one row more than the page', async () => {
+/** Returns a function that resolves to the number of rows of each read from LevelDB until then. */
+function countRows(): () => Promise<number[]> {
+  const reads = jest.spyOn(RowPages.prototype, 'nextv');
+  return () => {
+    const pages = reads.mock.results.map(({ value }) => value as Promise<unknown[]>);
+    reads.mockRestore();
+    return Promise.all(pages.map(async (page) => (await page).length));
+  };
+}
+
+test('the few records of one bucket do not keep the rows of all others in memory', async () => {
   const engine = await filled(await temporaryDirectory());
-  const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
+  const rare = MANY.filter((_, at) => at % 200 === 0).map((name) => `${name}+`);
+  for (const name of rare) engine.put(7, record(name));
+  await engine.settled();
+  const { records } = await engine.scan({ ...ALL, buckets: [7] });
+  await engine.close();
+  expect(records.map((one) => one.key)).toEqual(rare);
+  const blocks = Array.from(new Set(records.map(({ value }) => value.buffer)));
+  const heldBytes = blocks.reduce((sum, { byteLength }) => sum + byteLength, 0);
+  expect(heldBytes).toBeLessThanOrEqual(2 * Buffer.poolSize);
+});
+
+test('a page of all buckets needs one read, of one row more than the page', async () => {
+  const engine = await filled(await temporaryDirectory());
+  const counted = countRows();
   expect(await keysIn(engine, { start: MANY[2000]! })).toEqual(MANY.slice(2000, 2100));
-  expect(iterators.mock.results.map(({ value }) => (value as { count: number }).count)).toEqual([
-    101,
-  ]);
-  iterators.mockRestore();
+  expect(await counted()).toEqual([101]);
   await engine.close();
 });
 
@@ -136,7 +157,7 @@ test.each([
   ['reverse scan', { records: 35, isReverse: true }],
 ])('a %s of three logs reads the rows from LevelDB about once', async (_, size) => {
   const engine = await filled(await temporaryDirectory());
-  const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
+  const counted = countRows();
   const isReverse = 'isReverse' in size;
   const walks = [[0, 1], [2], [300]].map((own) => {
     return { own, keys: [] as string[], range: { start: '', end: '' }, more: true };
@@ -157,8 +178,7 @@ test.each([
     const nearest = isReverse ? places.at(-1) : places[0];
     await Promise.all(left.filter(({ keys }) => (keys.at(-1) ?? '') === nearest).map(read));
   }
-  const rows = iterators.mock.results.map(({ value }) => (value as { count: number }).count);
-  iterators.mockRestore();
+  const rows = await counted();
   await engine.close();
   for (const { own, keys } of walks) {
     const expected = MANY.filter((name) => own.includes(bucketFor(name)));
