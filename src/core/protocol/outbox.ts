@@ -175,7 +175,9 @@ const SHARED_BYTES = 4096;
 /** Returns a record or version whose value does not keep its whole `ScanPage` in memory. */
 export function detached<T extends { readonly value: Uint8Array | null }>(one: T): T {
   const length = one.value?.length ?? 0;
-  return length === 0 || length > SHARED_BYTES ? one : { ...one, value: new Uint8Array(one.value!) };
+  return length === 0 || length > SHARED_BYTES
+    ? one
+    : { ...one, value: new Uint8Array(one.value!) };
 }
 
 /** Records in the order of a scan. `more`: there may be records after the last one. */

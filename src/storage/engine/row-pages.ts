@@ -38,7 +38,8 @@ export class RowPages {
 /** Each key and each row follows its length: 32 bits, little-endian. */
 function rowsIn(page: Buffer): KeyedRow[] {
   const { buffer, byteOffset } = page;
-  const part = (from: number, to: number): Buffer => new BufferView(buffer, byteOffset + from, to - from);
+  const part = (from: number, to: number): Buffer =>
+    new BufferView(buffer, byteOffset + from, to - from);
   const rows: KeyedRow[] = [];
   for (let at = 0; at < page.length;) {
     const keyEnd = at + 4 + page.readUInt32LE(at);

@@ -6,6 +6,7 @@ import { type LatencyCounts, Latencies } from '../../cli/workload/latencies.js';
 /** The name and the heading of each figure, in the order of a table's columns. */
 export const FIGURES = {
   perSecond: 'ops/s',
+  cpuMsPerMegabyte: 'CPU, ms/MB',
   seconds: 'duration, s',
   megabytesPerSecond: 'MB/s',
   p50Ms: 'p50, ms',
@@ -102,9 +103,10 @@ const TICK_MS = 10;
 /** Positions of user time in `/proc/PID/stat` after the name. System time follows each. */
 const FIELD = { own: 11, children: 13 } as const;
 
-/** Returns the CPU time that these processes have used so far, without children, in ms. */
-export function cpuMs(pids: readonly number[]): number {
-  return pids.reduce((sum, pid) => sum + statMs(pid, FIELD.own), 0);
+/** Returns the CPU time that these processes have used so far, in ms. */
+export function cpuMs(pids: readonly number[], { withChildren = false } = {}): number {
+  const ofChildren = (pid: number): number => (withChildren ? statMs(pid, FIELD.children) : 0);
+  return pids.reduce((sum, pid) => sum + statMs(pid, FIELD.own) + ofChildren(pid), 0);
 }
 
 /** Like `cpuMs`, but exact to the nanosecond, and without the threads that have ended. */

@@ -192,7 +192,7 @@ function peerLoad(flags: Flags): Promise<string> {
 }
 
 /** Returns the first part of the answer; empty if there is none. */
-async function askRedis(port: number, command: string): Promise<string> {
+export async function askRedis(port: number, command: string): Promise<string> {
   const socket = connect(port, '127.0.0.1');
   try {
     socket.end(`${command}\r\n`);

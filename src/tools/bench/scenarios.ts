@@ -7,6 +7,7 @@ import { type Comparison, comparison } from './comparison.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
 import { LARGE } from './large/beyond-memory.js';
 import { LARGE_ETCD } from './large/etcd-store.js';
+import { MOVES } from './large/moves.js';
 import { OVERWRITES } from './large/overwrites.js';
 import { ADD, MIXED, READ, SCAN, transactions, WRITE } from './mixes.js';
 import { PACKAGES } from './packages.js';
@@ -202,6 +203,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   weather: WEATHER,
   outages: OUTAGES,
   busy: BUSY,
+  moves: MOVES,
   backups: BACKUPS,
   packages: PACKAGES,
 };

@@ -9,10 +9,14 @@ import { sweep } from '../../support/suite.js';
 
 test('a checksum is the CRC-32 of the runtime, however many bytes and whatever went before', () => {
   fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 300, size: 'max' }), fc.nat(2 ** 32 - 1), (bytes, seed) => {
-      expect(checksum(bytes, seed)).toBe(crc32(bytes, seed));
-      if (bytes.length > 4) expect(checksum(bytes, seed, 4)).toBe(crc32(bytes.slice(4), seed));
-    }),
+    fc.property(
+      fc.uint8Array({ maxLength: 300, size: 'max' }),
+      fc.nat(2 ** 32 - 1),
+      (bytes, seed) => {
+        expect(checksum(bytes, seed)).toBe(crc32(bytes, seed));
+        if (bytes.length > 4) expect(checksum(bytes, seed, 4)).toBe(crc32(bytes.slice(4), seed));
+      },
+    ),
     { numRuns: sweep(1000) },
   );
 });

@@ -82,6 +82,13 @@ the same cores, so the table shows CPU time. Most rows have 100,000 keys and 64 
     table: ['serverMicroseconds', 'idleMsPerSecond'],
     others: ['etcd', '3 servers'],
   },
+  moves: {
+    notes: `A fourth server joins three with 2,000,000 records, and writes its share durably into
+its engine. A new replica of Valkey gets all records as one file, and loads it into memory. CPU time
+is that of all servers, for the keys and values that move.`,
+    table: ['cpuMsPerMegabyte', 'megabytesPerSecond'],
+    others: ['Valkey'],
+  },
   production: {
     notes: `Both systems hold 100,000 pods of 1 to 4 KiB, and are called through etcd's API with
 TLS. A server of kvs may use 2 GiB; etcd has no limit. Meanwhile a probe sends small requests every
