@@ -125,7 +125,7 @@ function countRows(): () => Promise<number[]> {
   return () => {
     const pages = reads.mock.results.map(({ value }) => value as Promise<unknown[]>);
     reads.mockRestore();
-    return Promise.all(pages.map(async (page) => (await page).length));
+    return Promise.all(pages.map(async (rows) => (await rows).length));
   };
 }
 
