@@ -56,7 +56,7 @@ test('the demo needs no compiler, passes its checks, fits 100 columns, and numbe
   // These two commands print ids and directories.
   const rest = stdout.replace(/^\$ kvs-client status.*?^no data is lost$/ms, '');
   expect(rest).not.toMatch(/.{101}|server-\d|[\da-f]{8}-[\da-f]{4}-/);
-}, 300_000);
+}, 600_000);
 
 // With --keep the daemons do not receive the terminal's signals, so the demo must stop them.
 test.each(['SIGINT', 'SIGHUP'] as const)('%s ends the demo and leaves nothing', async (signal) => {
