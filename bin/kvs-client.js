@@ -1,4 +1,2 @@
 #!/usr/bin/env node
-import { launch } from './launch.js';
-
-await launch('kvs-client', 'client-main.js');
+import('./launch.mjs').then(({ launch }) => launch('kvs-client', 'client-main.js'));

@@ -1,4 +1,2 @@
 #!/usr/bin/env node
-import { launch } from './launch.js';
-
-await launch('kvs-viewleader', 'viewleader-main.js');
+import('./launch.mjs').then(({ launch }) => launch('kvs-viewleader', 'viewleader-main.js'));

@@ -13,6 +13,7 @@ import {
   type DigestOptions,
   type KeptPageRequest,
   type KeptWrite,
+  type NeededRow,
   type PageRequest,
   type ScanPage,
 } from '../core/protocol/outbox.js';
@@ -411,6 +412,13 @@ export class Driver implements Outbox {
     this.completes<ScanPage | null>(token, page, (read) =>
       read === null ? { type: 'released', token } : { type: 'scanned', token, ...read },
     );
+  }
+
+  fetch(token: number, rows: readonly NeededRow[], isUrgent: boolean): void {
+    this.completes(token, this.storage.store.fetch(rows, isUrgent), () => ({
+      type: 'fetched',
+      token,
+    }));
   }
 
   keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void {

@@ -30,6 +30,7 @@ import type {
   KeptWrite,
   LogRecord,
   Outbox,
+  NeededRow,
   PageRequest,
   RecordCounts,
   SelfMessage,
@@ -56,11 +57,29 @@ export class MapStore implements StateStore {
   /** Keys whose record fails its checksum. */
   readonly damaged = new Set<Key>();
 
-  peek(bucket: number, key: string): StoredRecord | undefined {
-    return this.get(bucket, key);
+  /** The keys in memory, with true if only the head is there. Null: all are. */
+  memory: Map<Key, boolean> | null = null;
+  /** Keys that were used although they were not in memory. */
+  readonly blocked: Key[] = [];
+
+  get isSlow(): boolean {
+    return this.memory !== null;
   }
 
-  get(bucket: BucketId, key: Key): StoredRecord | undefined {
+  warm({ key, isHead }: Omit<NeededRow, 'bucket'>): boolean {
+    return this.memory === null || (isHead ? this.memory.has(key) : this.memory.get(key) === false);
+  }
+
+  private use(key: Key, isHead: boolean): void {
+    if (!this.warm({ key, isHead })) this.blocked.push(key);
+  }
+
+  peek(bucket: number, key: string, isHead = false): StoredRecord | undefined {
+    return this.get(bucket, key, isHead);
+  }
+
+  get(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
+    this.use(key, isHead);
     const record = this.buckets.get(bucket)?.get(key);
     if (this.damaged.has(key) || (record !== undefined && isDamageMark(record))) {
       throw new DamagedBucket(bucket, `${key} is damaged`, key);
@@ -69,6 +88,8 @@ export class MapStore implements StateStore {
   }
 
   put(bucket: BucketId, record: StoredRecord): Version {
+    this.use(record.key, true);
+    this.memory?.set(record.key, false);
     this.damaged.delete(record.key);
     const rows = this.buckets.get(bucket) ?? new Map<Key, StoredRecord>();
     const { version = 0 } = rows.get(record.key) ?? {};
@@ -84,6 +105,8 @@ export class MapStore implements StateStore {
   }
 
   remove(bucket: BucketId, key: Key): void {
+    this.use(key, true);
+    this.memory?.set(key, false);
     this.damaged.delete(key);
     this.buckets.get(bucket)?.delete(key);
   }
@@ -125,7 +148,11 @@ export class MapStore implements StateStore {
       )
       .filter(({ key }) => key >= start && (end === '' || key < end))
       .toSorted((a, b) => (a.key < b.key !== isReverse ? -1 : 1));
-    return pageOf(this, places, { ...request, isHead: false });
+    // A scan reads beside the event loop.
+    const { length } = this.blocked;
+    const page = pageOf(this, places, { ...request, isHead: false });
+    this.blocked.length = length;
+    return page;
   }
 }
 
@@ -269,6 +296,14 @@ export class Node implements Outbox {
   release(snapshot: string): void {
     for (const name of this.kept.keys())
       if (name.startsWith(`${snapshot} `)) this.kept.delete(name);
+  }
+
+  fetch(token: number, rows: readonly NeededRow[]): void {
+    this.completes(() => {
+      for (const row of rows)
+        if (!this.store.warm(row)) this.store.memory?.set(row.key, row.isHead);
+      return { type: 'fetched', token };
+    });
   }
 
   writeBack(token: number): void {

@@ -1,5 +1,6 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange } from '../protocol/causal-change.js';
+import { causalStore } from '../protocol/causal-record.js';
 import type { CausalClock } from './clock.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
@@ -11,7 +12,7 @@ import { CausalWrites } from './writes.js';
 import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation.js';
-import { OperationKind } from '../common/operation-kinds.js';
+import { isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { hasCausal } from '../view/namespace.js';
@@ -143,6 +144,7 @@ export class CausalOperations {
       host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
+    if (this.awaitsRow(request, operation, bucket)) return;
     this.skipNumbers();
     const excess = this.clock.objectionTo(context);
     // A signed clock is that of a stored write, which may never reach this server's buckets.
@@ -155,6 +157,16 @@ export class CausalOperations {
     } else if (isWrite(operation)) {
       this.writes.take(request, operation, this.buckets.bucket(bucket));
     } else this.reads.submit(request, operation, bucket);
+  }
+
+  /** Like the gate `coldRows` of `Admission`, which only operations of logs pass. */
+  private awaitsRow(request: number, operation: Operation, id: BucketId): boolean {
+    const { store, fetches } = this.host;
+    if (!store.isSlow || isOfBucket(operation.kind)) return false;
+    const row = { bucket: causalStore(id), key: operation.key, isHead: false };
+    if (store.warm(row) || !fetches.delays(operation, [row])) return false;
+    fetches.wait(request, operation, id, [row]);
+    return true;
   }
 
   private isDeleteWithoutSpace({ kind, key }: Operation, id: BucketId): boolean {

@@ -59,9 +59,12 @@ export class Clears {
     const { buckets } = this.primary.state;
     const token = host.expect((page) => {
       if (page.type !== 'scanned') return;
-      this.found.set(request, { keys: page.records.map(({ key }) => key), hasMore: page.more });
-      // The role, the permission and the request's number are checked again.
-      host.requests.route(request, operation);
+      const cold = () => this.records.coldForWrites(page.records);
+      host.fetches.before(operation.identity, cold, () => {
+        this.found.set(request, { keys: page.records.map(({ key }) => key), hasMore: page.more });
+        // The role, the permission and the request's number are checked again.
+        host.requests.route(request, operation);
+      });
     });
     const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES };
     const isHead = !logsPrevious(operation.key, host.view);

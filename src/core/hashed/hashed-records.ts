@@ -1,6 +1,6 @@
 import type { Current } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
-import { OperationKind, Gate } from '../common/operation-kinds.js';
+import { isOfBucket, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   type ConditionalWrite,
   ConditionKind,
@@ -14,6 +14,10 @@ import { type Entry, EntryKind, NO_REQUEST, type EntryWrite } from '../protocol/
 import { bare, expiryOf, withExpiry } from '../records/stored-value.js';
 import type { Primary } from '../replication/primary.js';
 import type { HostWith } from '../protocol/server-context.js';
+import { FETCH_BYTES, type NeededRow } from '../protocol/outbox.js';
+import { hasBucket } from '../view/bucket-spans.js';
+import { bucketOf } from '../view/key-location.js';
+import { logsPrevious } from './replaced-values.js';
 import { Expiry } from './expiry.js';
 import type { HashedLog } from './hashed-log.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
@@ -65,6 +69,44 @@ export class HashedRecords {
   /** Returns undefined if no prepared entry writes the key. */
   private preparedOf(key: Key): PreparedKey | undefined {
     return this.prepared.get(key, this.primary.state.prepared);
+  }
+
+  /** Returns the rows of this log that must be fetched for an operation. */
+  coldRows(operation: Operation): NeededRow[] {
+    const { kind, key, reads, writes } = operation;
+    if (isOfBucket(kind)) return [];
+    if (writes !== null) return this.coldForWrites(writes);
+    if (kind === OperationKind.Set || kind === OperationKind.Delete)
+      return this.coldForWrites([operation]);
+    const { store } = this.host;
+    const cold: NeededRow[] = [];
+    let bytes = 0;
+    for (const one of reads?.keys ?? [key]) {
+      const row = { bucket: this.primary.state.bucketOf(one), key: one, isHead: false };
+      if (!store.warm(row)) cold.push(row);
+      else if (reads !== null) {
+        this.host.integrity.guarded(
+          () => (bytes += store.peek(row.bucket, one)?.value.length ?? 0),
+        );
+      }
+      // Such a getr is refused before it reads the rest.
+      if (bytes > FETCH_BYTES) break;
+    }
+    return cold;
+  }
+
+  /** Like `coldRows`. Ignores the keys of other logs. */
+  coldForWrites(writes: readonly (Partial<ConditionalWrite> & { key: Key })[]): NeededRow[] {
+    const { store, view } = this.host;
+    const cold: NeededRow[] = [];
+    for (const { key, condition, ttlMs } of writes) {
+      const bucket = bucketOf(key, view);
+      const isKept = condition === ConditionKind.KeepsValue || ttlMs === KEPT_TTL;
+      const readsValue = isKept || condition === ConditionKind.IfMissing || logsPrevious(key, view);
+      const row = { bucket, key, isHead: !(readsValue && store.isSlow) };
+      if (hasBucket(this.primary.state.buckets, bucket) && !store.warm(row)) cold.push(row);
+    }
+    return cold;
   }
 
   /** Returns what the log stores for the writes of a transaction. */

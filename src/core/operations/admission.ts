@@ -4,9 +4,11 @@ import { LIMITS } from '../common/limits.js';
 import { OperationKind, Gate, isRead, TRAITS } from '../common/operation-kinds.js';
 import { changesOf, keepsValue, type Operation, OUT_OF_ORDER } from '../common/operation.js';
 import { putsOf, type Space } from '../common/ordered.js';
+import type { HashedRecords } from '../hashed/hashed-records.js';
 import type { ReplacedValues } from '../hashed/replaced-values.js';
 import { isForOrdered, type OrderedSpaces } from '../ordered/ordered-spaces.js';
 import { Entry, entryBytes } from '../protocol/entry.js';
+import { MANY_ROWS } from '../protocol/fetches.js';
 import type { DedupResult } from '../protocol/messages.js';
 import {
   BEFORE_LOSS,
@@ -35,6 +37,7 @@ const { Arrival, Turn, Confirm, Open, Write, Ending, Lock, Pause, Resolved, Leas
 interface AdmissionCallbacks {
   readonly participant: Participant;
   readonly ordered: OrderedSpaces;
+  readonly records: HashedRecords;
   readonly replaced: ReplacedValues;
   readonly newClients: NewClients;
   readonly pending: UncommittedRequests;
@@ -90,6 +93,7 @@ export class Admission implements Gates {
   passes(gates: number, request: number, operation: Operation, key?: Key, space?: Space): boolean {
     let verdict: Verdict = PROCEED;
     if (gates & Arrival) verdict ??= this.ready();
+    if (gates & Arrival) verdict ??= this.coldRows(operation, space);
     if (gates & Turn) verdict ??= this.callOrder(operation);
     if (gates & Turn) verdict ??= this.updateTurn(request, operation);
     if (gates & Confirm) verdict ??= this.confirmation(request);
@@ -125,6 +129,7 @@ export class Admission implements Gates {
     }
     if (stop.type === 'awaitCommit')
       serving.waits.add(stop.sequence, request, operation, stop.next);
+    else if (stop.type === 'fetch') host.fetches.wait(request, operation, id, stop.rows);
     else if (stop.type === 'repeat') serving.answerAgain(request, operation, stop.first);
     else host.requests.refuse(request, stop.at ?? id, stop.code, stop.why);
     waiting.deleteOperation(request);
@@ -133,6 +138,24 @@ export class Admission implements Gates {
   /** A new primary first commits the entries that it inherited, and outwaits the former lease. */
   private ready(): Verdict {
     return this.primary.ready ? PROCEED : wait('the primary is taking over');
+  }
+
+  /**
+   * Waits for rows from a slow disk, before any gate gives a turn or reserves space. A blind write
+   * waits here, too, because in the log it would delay the commit of all later ones.
+   */
+  private coldRows(operation: Operation, space?: Space): Verdict {
+    const { store, fetches } = this.host;
+    const { reads, writes, after } = operation;
+    const mayMiss = store.isSlow || ((reads?.keys ?? writes)?.length ?? 0) > MANY_ROWS;
+    if (!mayMiss && after === null) return PROCEED;
+    const { ordered, records } = this.serving;
+    const rows = !mayMiss
+      ? []
+      : space
+        ? ordered.coldRows(operation, space)
+        : records.coldRows(operation);
+    return fetches.delays(operation, rows) ? { type: 'fetch', rows } : PROCEED;
   }
 
   /**

@@ -174,7 +174,8 @@ export class Evaluation {
         );
         return isMet;
       };
-      yield* this.before.walk(condition.range, visit);
+      const values = () => (condition.field === Field.Value ? Infinity : 0);
+      yield* this.before.walk(condition.range, visit, false, values);
       if (isEmpty) isMet = holds(condition, undefined);
       if (!isMet) break;
     }
@@ -264,6 +265,8 @@ export class Evaluation {
       return yield* this.deleteLarge(step);
     }
     this.listed = listed;
+    const readsValues = !this.isBare(step) && !('countOnly' in step && step.countOnly);
+    if (one === null) yield { versions, readsValues, isWritten: true };
     for (const { key } of versions) {
       const deletion = deletionOf(key, this.base.revision + 1);
       this.written.push(deletion);
@@ -291,7 +294,12 @@ export class Evaluation {
     if (countOnly !== true) {
       const isTooMany = count > LIMITS.orderedKeys && this.transaction.isPaged !== true;
       if (isTooMany) return this.refuse(Code.TooLarge, RETURNS_TOO_MANY);
-      yield* now.walk(range, (version) => page.take(version));
+      yield* now.walk(
+        range,
+        (version) => page.take(version),
+        false,
+        () => page.valuesLeft,
+      );
     }
     for (const key of changed.keys()) {
       if (isInRange(key, range) && changed.delete(key)) grown.delete(key);

@@ -25,6 +25,7 @@ import {
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { namesOf } from './transaction-writes.js';
+import type { NeededRow } from '../protocol/outbox.js';
 
 /** Interval at which a namespace is looked at that has nothing to remove, ms. */
 const LOOK_MS = 1000;
@@ -35,6 +36,8 @@ const LOOK_MS = 1000;
 const ENOUGH = { rows: 512, bytes: 1024 * 1024 } as const;
 /** Entries in one tick while the history is too large, because writes may outrun a single one. */
 const MOST_ENTRIES = 16;
+/** Fetches before one entry: as many as it removes complete blocks, twice. */
+const MOST_FETCHES = 64;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
 /**
@@ -64,6 +67,8 @@ export class HistoryTrimmer {
   private readonly holds = new Map<Key, { sinceMs: number; lowest: Revision; earlier: Revision }>();
   /** For each namespace, the last part that is known to have no values. */
   private readonly stripped = new Map<Key, number>();
+  /** For each namespace whose next blocks were looked for on a slow disk. */
+  private readonly fetches = new Map<Key, 'fetching' | 'fetched'>();
   /** Until then, reads may not have renewed the holds that they had at a former primary. */
   private knowsHoldsMs: number;
 
@@ -126,12 +131,48 @@ export class HistoryTrimmer {
     const isUrgent =
       this.isSpaceShort(space.prefix) && (this.isTooLarge(space) || this.delaysSweep(space));
     if (!isUrgent && now < (this.nextMs.get(space.prefix) ?? 0)) return;
+    if (this.host.store.isSlow && !this.fetches.has(space.prefix)) this.fetchBlocks(space);
+    if (this.fetches.get(space.prefix) === 'fetching') return;
+    this.fetches.delete(space.prefix);
     let hasMore = this.trim(space);
     for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
       hasMore = this.trim(space);
     }
     hasMore = this.trimPart(space) || hasMore;
     this.nextMs.set(space.prefix, hasMore ? now : now + LOOK_MS);
+  }
+
+  /** Fetches what the next `trim` may read, a block at a time, because each names the next one. */
+  private fetchBlocks(space: KeptSpace): void {
+    const { rows } = this.spaces;
+    const state = rows.stateOf(space, false);
+    const isTooLarge = this.isTooLarge(space, state);
+    const read = (name: string) => rows.peekCommitted(space, name);
+    let [last, bytes, blocks] = [state.trimmed, 0, 0];
+    const cold = (): NeededRow[] => {
+      const names = [blockRow(state.block)];
+      const next = rows.coldIn([space], () => {
+        for (; bytes < ENOUGH.bytes && blocks < ENOUGH.rows; blocks += 1) {
+          const first = beyondGaps(state, last) + 1;
+          const block = read(blockRow(first));
+          if (block === null) return;
+          const { count, lastMs } = summaryOf(block);
+          const isOld = lastMs < this.host.wallMs - space.historyMs;
+          if (first > state.compacted && !isOld && !isTooLarge) return;
+          for (const { name } of changesWith(block, Effect.Deletes)) names.push(deletedRow(name));
+          last = first - 1 + count;
+          bytes += block.length;
+        }
+      });
+      return [...next, ...rows.coldIn(names, read)];
+    };
+    this.fetches.set(space.prefix, 'fetching');
+    this.host.fetches.before(
+      '',
+      cold,
+      () => this.fetches.set(space.prefix, 'fetched'),
+      MOST_FETCHES,
+    );
   }
 
   /** Call when a part of that size was logged. */

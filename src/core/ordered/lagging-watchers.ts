@@ -23,6 +23,7 @@ import {
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import type { Watcher } from '../watches/watchers.js';
+import type { NeededRow } from '../protocol/outbox.js';
 
 /** Blocks of the history that are read in one turn of the event loop. */
 const BLOCKS_AT_ONCE = 8;
@@ -102,11 +103,23 @@ export class LaggingWatchers {
       if (!name.startsWith(Row.block)) this.onBlocks(read, found);
       else {
         const from = blockRow(firstIn(name) - 1);
-        this.reader.page(space, from, (rows) => this.onBlocks(read, rows), BLOCKS_AT_ONCE);
+        const onPage = (rows: Rows): void => this.onBlocks(read, rows);
+        onPage.cold = (rows: readonly NamedRow[]) => this.coldValues(read, rows);
+        this.reader.page(space, from, onPage, BLOCKS_AT_ONCE);
       }
     };
     // The last block that begins with the next transaction, or before it.
     this.reader.page(space, blockRow(read.cohort.upTo + 2), onLast, 1, true);
+  }
+
+  /** Returns the cold large values that the changes in the blocks have written or replaced. */
+  private coldValues({ first, cohort }: Read, blocks: readonly NamedRow[]): NeededRow[] {
+    const changes = Array.from(recordsAfter(cohort.upTo, blocks)).flatMap(({ changed }) => changed);
+    return this.spaces.rows.coldIn(changes, ({ name, row, former }) => {
+      const key = keyOfNewest(name);
+      this.former.versionIn(first.space, key, row.subarray(STAMP_BYTES));
+      if (first.wantsPrevious && former.length > 0) this.former.versionIn(first.space, key, former);
+    });
   }
 
   private onBlocks(read: Read, rows: Rows): void {

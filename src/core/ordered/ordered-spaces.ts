@@ -54,6 +54,8 @@ import { OrderedTransactions } from './transactions.js';
 import { UncommittedAnswers } from './uncommitted-answers.js';
 import { covers, deletes, type RangeList } from '../records/range-lists.js';
 import { PROCEED, refuse, type Verdict } from '../protocol/verdict.js';
+import type { NeededRow } from '../protocol/outbox.js';
+import { coldRowsOf } from './cold-rows.js';
 
 /** A logged transaction until it is committed. */
 interface Logged {
@@ -133,6 +135,11 @@ export class OrderedSpaces implements SpaceWriter {
       // Routes the waiting watchers again, which refuses those of this namespace.
       this.feed.end();
     });
+  }
+
+  /** For the gate `coldRows` of `Admission`. */
+  coldRows(operation: Operation, space: Space): NeededRow[] {
+    return coldRowsOf(operation, space, this.rows, this.former);
   }
 
   /** The gate `restore` of `Admission`. */

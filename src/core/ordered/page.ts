@@ -36,6 +36,12 @@ export class Page {
     private readonly whole: (version: KeyVersion) => KeyVersion = same,
   ) {}
 
+  /** Number of large values that it may still read. */
+  get valuesLeft(): number {
+    const { keysOnly, limit } = this.options;
+    return keysOnly ? 0 : mostOf(limit, this.budget.keys) - this.versions.length;
+  }
+
   /** Returns false if the page is full. */
   take(version: KeyVersion): boolean {
     const { options, budget, versions } = this;
@@ -88,6 +94,12 @@ export class Ranking {
     if (this.kept.length > 2 * this.most + SPARE_KEYS || this.bytes > 2 * LIMITS.getrBytes) {
       this.cut();
     }
+  }
+
+  /** The versions that `fill` offers. */
+  get first(): readonly KeyVersion[] {
+    this.cut();
+    return this.kept;
   }
 
   fill(page: Page): void {

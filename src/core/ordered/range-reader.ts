@@ -9,7 +9,12 @@ import {
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import { Damage, type OnCompleted } from '../protocol/integrity.js';
-import { DamagedBucket, isDamageMark, type PageRequest } from '../protocol/outbox.js';
+import {
+  DamagedBucket,
+  isDamageMark,
+  type NeededRow,
+  type PageRequest,
+} from '../protocol/outbox.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { inside, outside } from '../records/range-lists.js';
 import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
@@ -26,6 +31,7 @@ import {
   newestRow,
   Row,
 } from './rows.js';
+import type { Need } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -43,7 +49,11 @@ export interface NamedRow {
   readonly damage?: DamagedBucket;
 }
 
-export type OnPage = (rows: readonly NamedRow[] | Damage, hasMore: boolean) => void;
+export interface OnPage {
+  (rows: readonly NamedRow[] | Damage, hasMore: boolean): void;
+  /** Returns the cold rows that the callback would read. They are fetched as a part of the page. */
+  cold?: ((rows: readonly NamedRow[]) => NeededRow[]) | undefined;
+}
 
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
 interface PageOfKeys {
@@ -55,7 +65,7 @@ interface PageOfKeys {
 
 /** `last`: the name that the next page begins after. */
 type FoundKeys = { rows: readonly NamedRow[]; last: string | null } | Damage;
-type OnKeys = (page: FoundKeys) => void;
+type OnKeys = ((page: FoundKeys) => void) & Pick<OnPage, 'cold'>;
 
 interface DeletedPage {
   readonly deleted: readonly NamedRow[];
@@ -80,7 +90,7 @@ export class RangeReader {
   constructor(
     private readonly host: HostWith<'integrity'>,
     private readonly bareOf: BareOf,
-    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
+    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf' | 'coldIn'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
   ) {
     this.underWay = Shares.of('pages', host.settings.bounds);
@@ -132,7 +142,7 @@ export class RangeReader {
     };
     const request = { ...rows, buckets: [bucket], bytes: PAGE_BYTES, mayWait: true };
     const begin = (): void => {
-      const token = this.tokenFor(user, onRead);
+      const token = this.tokenFor(space, onRead, done.cold);
       this.host.outbox.scan(token, request);
     };
     if (this.continuing === user) {
@@ -143,9 +153,14 @@ export class RangeReader {
   }
 
   /** Counts a page as under way until it is read. */
-  private tokenFor(user: string, onRead: OnCompleted): number {
+  private tokenFor(
+    { prefix, user = '' }: Space,
+    onRead: OnCompleted,
+    cold: OnPage['cold'],
+  ): number {
+    const { host } = this;
     this.underWay.add(user, 1);
-    return this.host.expect((completion, met) => {
+    const finish: OnCompleted = (completion, met) => {
       this.underWay.add(user, -1);
       this.continuing = user;
       try {
@@ -154,6 +169,19 @@ export class RangeReader {
         this.continuing = null;
         this.beginWaiting();
       }
+    };
+    return host.expect((page, met) => {
+      if (page.type !== 'scanned' || page.damage || !cold || !host.store.isSlow)
+        return finish(page, met);
+      const rows = page.records.map((one) => ({
+        name: one.key.slice(prefix.length),
+        bytes: this.bareOf(one),
+      }));
+      host.fetches.before(
+        user,
+        () => cold(rows),
+        () => finish(page, met),
+      );
     });
   }
 
@@ -175,7 +203,7 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (damage?: Damage) => void,
-    { isReverse = false }: { readonly isReverse?: boolean } = {},
+    { isReverse = false, values }: Partial<Pick<Need, 'isReverse' | 'values'>> = {},
   ): void {
     // The sweep may end between the read of a page and its arrival.
     const { rangeTombstone, revision: newest } = this.rows.stateOf(space, true);
@@ -185,6 +213,13 @@ export class RangeReader {
       // A lost row is read again, which throws unless it was repaired since.
       const version = this.former.at(space, key, revision, damage ? undefined : bytes, true);
       return version === undefined || isHidden(rangeTombstone, version, revision) || visit(version);
+    };
+    const cold = (rows: readonly NamedRow[]): NeededRow[] => {
+      let left = values?.() ?? 0;
+      return this.rows.coldIn(rows, ({ name, bytes }) => {
+        const key = keyOfNewest(name.startsWith(Row.deleted) ? nameIn(name) : name);
+        if (this.former.at(space, key, revision, bytes, --left < 0) === undefined) left += 1;
+      });
     };
     const isSwept =
       rangeTombstone !== null &&
@@ -205,6 +240,7 @@ export class RangeReader {
         if (isEnd !== false) done(isEnd === true ? undefined : isEnd);
         else next(page.last === null ? at + 1 : at, page.last, Math.min(4 * limit, mostRows));
       };
+      onPage.cold = cold;
       const from = last ?? (isReverse ? newestRow(part.end) : beforeNewest(part.start));
       const until = newestRow(isReverse ? part.start : part.end);
       const readAll = () => this.keys(space, revision, { from, until, limit, isReverse }, onPage);
@@ -260,6 +296,7 @@ export class RangeReader {
         if (found instanceof Damage) done(found);
         else then({ deleted: found, last: hasMore ? nameIn(found.at(-1)!.name) : null });
       };
+      onPage.cold = done.cold;
       this.names(space, startOfDeleted(from, isReverse), onPage, limit, isReverse, end);
     };
     const readPresent = (first: DeletedPage | null): void => {
@@ -277,6 +314,7 @@ export class RangeReader {
       // In reverse, other rows come after those of the keys, and one of them may be lost.
       const whole = isReverse && until === '' ? BEFORE_KEYS : until;
       const end = bound === null ? whole : bound + (isReverse ? '' : '\0');
+      onPage.cold = done.cold;
       this.names(space, from, onPage, limit, isReverse, end);
     };
     const merge = (

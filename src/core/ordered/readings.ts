@@ -7,10 +7,18 @@ import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, readableFrom, type ReadReach, seenBy, valueRow } from './rows.js';
-import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
+import { APART, newestRow, readableFrom, type ReadReach, seenBy, valueRow } from './rows.js';
+import {
+  type Base,
+  type Found,
+  type Need,
+  overlay,
+  type Reading,
+  type VisitKey,
+} from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
+import type { NeededRow } from '../protocol/outbox.js';
 
 /** Work of passing one key, in bytes of values that take as long to read. */
 const KEY_BYTES = 2048;
@@ -112,6 +120,10 @@ export class Readings {
       const next = reading.next(count);
       if (next.done === true) return next.value;
       const need = next.value;
+      if ('versions' in need) {
+        if (this.coldRows(space, need).length > 0) return undefined;
+        continue;
+      }
       logged ??= this.spaces.uncommittedIn(space, TURN_BYTES / KEY_BYTES);
       if (logged === undefined || need.revision > 0) return undefined;
       base.spend(KEY_BYTES * (logged.size >> 4));
@@ -164,15 +176,32 @@ export class Readings {
       const next = this.host.integrity.guarded(() => reading.next(count));
       if (next instanceof Damage) return done({ type: 'damaged', damage: next });
       if (next.done === true) return done({ type: 'read', value: next.value });
-      const { range, visit, isReverse } = next.value;
-      const revision = next.value.revision || newest;
+      const need = next.value;
+      if ('versions' in need) {
+        return this.host.fetches.before(
+          space.user ?? '',
+          () => this.coldRows(space, need),
+          () => resume(0),
+        );
+      }
+      const { range, visit } = need;
+      const revision = need.revision || newest;
       oldest = Math.min(oldest, revision);
       const isKept = readableFrom(state, revision) === revision;
       if (revision > newest || !isKept) done({ type: 'unreadable', revision });
       else if (visit === null) counts.count(space, { ...run, range, revision }, resume);
-      else this.walk(run, base, { range, revision, isReverse, visit }, resume);
+      else this.walk(run, base, { ...need, revision, visit }, resume);
     };
     resume(0);
+  }
+
+  private coldRows(space: Space, { versions, readsValues, isWritten }: Found): NeededRow[] {
+    const { rows } = this.spaces;
+    return rows.coldIn(versions, ({ key, value, modified, lease }) => {
+      if (isWritten === true) rows.formerOf(space, newestRow(key));
+      if (isWritten === true && lease !== 0) rows.leaseOf(space, lease);
+      if (readsValues && value === APART) rows.peekCommitted(space, valueRow(key, modified));
+    });
   }
 
   private isLate({ untilMs }: Run): boolean {
@@ -199,6 +228,6 @@ export class Readings {
       else done(damage ?? 0);
     };
     base.beginTurn();
-    this.reader.read(run.space, range, revision, visit, onRead, { isReverse });
+    this.reader.read(run.space, range, revision, visit, onRead, need);
   }
 }

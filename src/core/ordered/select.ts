@@ -27,10 +27,19 @@ export interface Need {
   readonly isReverse: boolean;
   /** Null: the reading needs the number of keys. */
   readonly visit: VisitKey | null;
+  /** Returns of how many further keys `visit` may read large values. Default: of none. */
+  readonly values?: (() => number) | undefined;
+}
+
+/** Versions that a reading has found, and uses next. On a slow disk it waits for their rows. */
+export interface Found {
+  readonly versions: readonly KeyVersion[];
+  readonly readsValues: boolean;
+  readonly isWritten?: boolean;
 }
 
 /** A computation that yields the ranges that it reads. `Readings` runs it. */
-export type Reading<T> = Generator<Need, T, number>;
+export type Reading<T> = Generator<Need | Found, T, number>;
 
 /** The state of a namespace that a reading sees. */
 export interface Base {
@@ -67,7 +76,12 @@ export class KeyState {
     private readonly changes = NO_CHANGES,
   ) {}
 
-  *walk(range: KeyRange, visit: VisitKey, isReverse = false): Reading<void> {
+  *walk(
+    range: KeyRange,
+    visit: VisitKey,
+    isReverse = false,
+    values?: Need['values'],
+  ): Reading<void> {
     const { base, revision } = this;
     const { changed, deleted } = this.changes;
     const key = onlyKeyOf(range);
@@ -80,7 +94,8 @@ export class KeyState {
     const merged = overlay(changed, { range, isReverse }, visit);
     const parts = outside(deleted, range);
     for (const part of isReverse ? parts.toReversed() : parts) {
-      if (merged.continues()) yield { range: part, revision, isReverse, visit: merged.visit };
+      if (merged.continues())
+        yield { range: part, revision, isReverse, visit: merged.visit, values };
     }
     merged.end();
   }
@@ -177,7 +192,13 @@ function* inKeyOrder(
     if (filter === undefined) return page.take(version);
     return !passes(version, filter) || page.take(detached(version));
   };
-  yield* keys.walk(after === undefined ? range : restOf(range, after, isReverse), visit, isReverse);
+  const values = () => (filter !== undefined && page.valuesLeft > 0 ? Infinity : page.valuesLeft);
+  yield* keys.walk(
+    after === undefined ? range : restOf(range, after, isReverse),
+    visit,
+    isReverse,
+    values,
+  );
   return after === undefined && !page.hasMore ? seen : undefined;
 }
 
@@ -197,14 +218,16 @@ function* sorted(
   const order = orderOf(options);
   const ranking = new Ranking(order, mostOf(limit), hasValues);
   let seen = 0;
-  yield* keys.walk(range, (found) => {
+  const visit: VisitKey = (found) => {
     seen += 1;
     if (seen > sortedKeys) return false;
     if (filter !== undefined && !passes(found, filter)) return true;
     const version = comparable(found);
     if (cursor === null || order(version, cursor) > 0) ranking.add(version);
     return true;
-  });
+  };
+  yield* keys.walk(range, visit, false, () => (hasValues ? Infinity : 0));
+  yield { versions: ranking.first, readsValues: !options.keysOnly };
   ranking.fill(page);
   return seen > sortedKeys ? undefined : seen;
 }

@@ -9,8 +9,15 @@ import {
   type Space,
 } from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
-import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
-import type { StateStore } from '../protocol/outbox.js';
+import {
+  Effect,
+  headOf,
+  isBlock,
+  isTransaction,
+  summaryOf,
+  visitRows,
+} from '../records/history-block.js';
+import { DamagedBucket, FETCH_BYTES, type NeededRow, type StateStore } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
@@ -53,6 +60,11 @@ import {
  * comes from `committedStates` and the store.
  */
 
+/** Ends a trial read at a cold row. One object, because a stack trace costs more than the read. */
+const COLD = new Error('the row is not in memory');
+
+type RowSource = Pick<StateStore, 'get' | 'peek'>;
+
 interface Uncommitted {
   readonly value: Uint8Array | null;
   readonly sequence: Sequence;
@@ -73,9 +85,11 @@ export class SpaceRows {
   /** By prefix. Missing ones are read from the store. */
   private readonly logged = new Map<Key, UncommittedState>();
   private readonly committedStates = new Map<Key, SpaceState>();
+  /** Replaces the store during `coldIn`. */
+  private trial: RowSource | null = null;
 
   constructor(
-    private readonly store: () => StateStore,
+    private readonly stateStore: () => StateStore,
     private readonly bareOf: BareOf,
     private readonly commitPoint: () => Sequence,
     /** Returns `Namespace.firstRevision`, or 0. */
@@ -83,6 +97,45 @@ export class SpaceRows {
     /** See `Integrity.isLost`. */
     private readonly isLostRecord: (key: Key) => boolean = () => false,
   ) {}
+
+  /**
+   * Tries `read`, which must have no effects, for each item. Returns the first cold row of each,
+   * because a row names the next one. Ends when `read` returns false, or has passed `FETCH_BYTES`.
+   */
+  coldIn<T>(items: Iterable<T>, read: (item: T) => unknown): NeededRow[] {
+    const store = this.stateStore();
+    const cold: NeededRow[] = [];
+    if (!store.isSlow) return cold;
+    let bytes = 0;
+    const checked = (method: keyof RowSource) => (bucket: number, key: Key) => {
+      const row = { bucket, key, isHead: false };
+      if (!store.warm(row)) {
+        cold.push(row);
+        throw COLD;
+      }
+      const record = store[method](bucket, key);
+      // Many keys share a block, and it is no part of the answer.
+      if (!isBlock(key)) bytes += record?.value.length ?? 0;
+      return record;
+    };
+    this.trial = { get: checked('get'), peek: checked('peek') };
+    try {
+      for (const item of items) {
+        try {
+          if (read(item) === false || bytes > FETCH_BYTES) break;
+        } catch (error) {
+          if (error !== COLD && !(error instanceof DamagedBucket)) throw error;
+        }
+      }
+    } finally {
+      this.trial = null;
+    }
+    return cold;
+  }
+
+  private store(): RowSource {
+    return this.trial ?? this.stateStore();
+  }
 
   /** Notes a logged entry. `writes`: those to this namespace, as they are stored. */
   onLogged(entry: Entry, space: Space, writes: readonly EntryWrite[]): void {

@@ -151,6 +151,8 @@ export class Sweeps {
       if (isEnd) progress.range += 1;
       this.advance(space);
     };
+    onPage.cold = (rows: readonly NamedRow[]) =>
+      spaces.rows.coldIn(rows, ({ name }) => spaces.rows.formerOf(space, name));
     progress.isReading = true;
     const after = progress.after ?? beforeNewest(range.start);
     this.reader.names(space, after, onPage, Math.min(PART_KEYS, host.settings.deletedAtOnce));

@@ -407,7 +407,7 @@ export class OrderedTransactions {
 }
 
 /** Returns the lease that a step may give its key; 0: none. */
-function leaseNamedBy(step: Step): LeaseId {
+export function leaseNamedBy(step: Step): LeaseId {
   if (step.type === 'put') return step.lease;
   if (step.type === 'add') return step.ifNew?.lease ?? 0;
   return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;

@@ -214,12 +214,24 @@ export interface KeptWrite {
   readonly record: StoredRecord | null;
 }
 
+/** A record that is about to be read. `isHead`: see `PageRequest`; a write needs only that. */
+export interface NeededRow {
+  readonly bucket: BucketId;
+  readonly key: Key;
+  readonly isHead: boolean;
+}
+
+/** A fetch begins no further read after values of this size, which no answer exceeds. */
+export const FETCH_BYTES = 4 * 1024 * 1024;
+
 /** Completion of asynchronous work that the server machine requested. */
 export type Completion =
   /** Answer to `scan`. It has a record or `passed` if there may be `more`. */
   | ({ readonly type: 'scanned'; readonly token: number } & ScanPage)
   /** Answer to `scan`: the snapshot is not kept any more. */
   | { readonly type: 'released'; readonly token: number }
+  /** Answer to `fetch`. */
+  | { readonly type: 'fetched'; readonly token: number }
   /** Answer to `writeBack`. */
   | { readonly type: 'writtenBack'; readonly token: number }
   /** Answer to `readLog`: durable entries from `from` on; null if they are not kept any more. */
@@ -269,6 +281,11 @@ export interface Outbox {
    */
   scan(token: number, request: PageRequest | KeptPageRequest): void;
   /**
+   * Tries to take rows into the store's memory, in this order and up to `FETCH_BYTES`. It changes
+   * the result of no read, and leaves damage to the next one.
+   */
+  fetch(token: number, rows: readonly NeededRow[], isUrgent: boolean): void;
+  /**
    * Keeps these buckets as they are at the call, with `writes`, as a part of a snapshot, for a
    * limited time. Ignores a part that it has, because the request may be a late copy.
    */
@@ -313,6 +330,10 @@ export const PREFETCHED = 256;
  * late, because the log replays them after a crash (design: the log is the database).
  */
 export interface StateStore {
+  /** True while rows that are not in memory should be fetched before their use: see `Fetches`. */
+  readonly isSlow: boolean;
+  /** Takes a row into memory if the disk is fast. Returns false if it is cold: it needs a fetch. */
+  warm(row: NeededRow): boolean;
   /** Returns the record, which later writes do not change. Throws DamagedBucket. */
   get(bucket: BucketId, key: Key): StoredRecord | undefined;
   /**

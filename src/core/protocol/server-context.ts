@@ -1,6 +1,7 @@
 import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
 import type { Integrity, OnCompleted } from './integrity.js';
 import type { Entry } from './entry.js';
+import type { Fetches } from './fetches.js';
 import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
@@ -105,6 +106,7 @@ export interface Environment {
   readonly self: Ordinal;
   readonly settings: ServerSettings;
   readonly store: StateStore;
+  readonly fetches: Fetches;
   readonly diskSpace: FullDisks;
   readonly view: View;
   /** The view leader had registered this process when it made the view. */

@@ -2,6 +2,7 @@ import { Code } from '../common/codes.js';
 import type { Key, LogId, Sequence } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
 import type { DedupResult } from './messages.js';
+import type { NeededRow } from './outbox.js';
 
 /** What a gate decides: see `Admission`. */
 export type Verdict = typeof PROCEED | Stop;
@@ -9,6 +10,8 @@ export const PROCEED = null;
 
 export type Stop =
   | Obstacle
+  /** Waits for rows from the disk, and begins again. */
+  | { readonly type: 'fetch'; readonly rows: readonly NeededRow[] }
   /** Waits for the commit of an entry. Then it gets the entry's result, or begins again. */
   | {
       readonly type: 'awaitCommit';

@@ -3,6 +3,7 @@ import type { ReplicaState } from './replica-state.js';
 import { CatchUpSender } from './catch-up-sender.js';
 import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
+import { fetchAhead, readyUpTo } from './entry-rows.js';
 import { FollowerProgress } from './follower-progress.js';
 import type { LogHostWith } from './replication-context.js';
 import {
@@ -294,6 +295,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       this.timedMs = this.host.now;
     }
     this.fresh = [];
+    fetchAhead(this.state, this.host);
     this.confirmDurable();
     this.beginWhenReady();
   }
@@ -402,8 +404,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       this.host.throttle.commits.note(this.host.now - this.timedMs);
       this.timed = 0;
     }
-    this.catchUp.beforeCommit(all);
-    state.commitUpTo(all, this.host.store, (entry) => this.serving.onCommitted(entry));
+    for (let end; (end = readyUpTo(state, all, this.host)) > state.commitPoint;) {
+      this.catchUp.beforeCommit(end);
+      state.commitUpTo(end, this.host.store, (entry) => this.serving.onCommitted(entry));
+    }
     this.host.replicas.markDirty(this);
     this.catchUp.propose();
     this.beginWhenReady();

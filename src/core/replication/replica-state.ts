@@ -120,6 +120,9 @@ export class ReplicaState {
   received = { records: 0, bytes: 0 };
   /** True while no entry is applied, because a requested page could overwrite its effects. */
   awaitsPage = false;
+  /** Entries up to this sequence wait for no fetch of their rows: see `fetchAhead`. */
+  fetchedUpTo: Sequence = 0;
+  isFetching = false;
   /** The keys that entries have written since a repair has set it; null after a snapshot. */
   written: Set<Key> | null = null;
   /** Changed since the last checkpoint. */
@@ -507,6 +510,7 @@ export class ReplicaState {
     this.dropDerived();
     this.runs = [];
     this.written = null;
+    this.fetchedUpTo = 0;
     this.list.reset(meta?.sequence ?? 0);
     this.commitBallot = meta?.ballot ?? 0;
     this.highest = meta?.version ?? 0;
@@ -532,6 +536,7 @@ export class ReplicaState {
   /** Drops the entries after `sequence`. */
   cutAfter(sequence: Sequence): void {
     this.prepared.cutAfter(sequence);
+    this.fetchedUpTo = Math.min(this.fetchedUpTo, sequence);
     if (this.matched > sequence) this.matched = sequence;
   }
 }

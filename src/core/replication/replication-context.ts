@@ -16,6 +16,8 @@ interface HeldReplicas {
   mayEnd(row: LogRow): boolean;
   /** Applies the committed entries of the log with the next tick. */
   applyLater(state: ReplicaState): void;
+  /** Continues a log after a fetch of the rows of its entries. */
+  onFetched(state: ReplicaState): void;
   /** Calls `flush` of the role at the end of this batch of inputs. */
   markDirty(role: { flush(): void }): void;
 }

@@ -3,6 +3,7 @@ import type { ReplicaState } from './replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import type { Environment, HostWith } from '../protocol/server-context.js';
+import { fetchAhead, readyUpTo } from './entry-rows.js';
 import type { LogHostWith } from './replication-context.js';
 import { ballotEpoch, type Ordinal, type Sequence } from '../common/ids.js';
 import { type Prepare, PrepareAck, RefusedBecause } from '../protocol/messages.js';
@@ -44,14 +45,16 @@ export function onPrepare(
   if (committed > state.committed) state.committed = committed;
   // A prepare without entries requests an acknowledgement of what is applied.
   const isLearner = row?.replicas.includes(host.self) === false;
-  if (run === null) applyCommitted(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
+  if (run === null) applyFetched(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
+  fetchAhead(state, host);
   if (state.commitPoint < state.committed) host.replicas.applyLater(state);
   acknowledge(state, from, isLearner, host);
 }
 
 /**
  * Acknowledges the entries when they are durable (D2). Duplicates wait for the same flush. A
- * learner with a backlog acknowledges only what it has applied, which is back-pressure.
+ * learner with a backlog acknowledges only what it has applied, which is back-pressure. A replica
+ * whose fetches fall behind holds back, too.
  */
 export function acknowledge(
   state: ReplicaState,
@@ -61,7 +64,10 @@ export function acknowledge(
 ): void {
   const { id, matched, commitPoint, promised } = state;
   assert(matched <= state.last, 'a replica acknowledges only entries that it holds');
-  const upTo = isLearner && hasBacklog(state) ? commitPoint : matched;
+  const fetched = state.isFetching
+    ? Math.max(commitPoint, state.fetchedUpTo) + MOST_UNFETCHED
+    : Infinity;
+  const upTo = isLearner && hasBacklog(state) ? commitPoint : Math.min(matched, fetched);
   host.outbox.sendAfter(primary, new PrepareAck(id, promised, upTo, commitPoint));
 }
 
@@ -86,6 +92,23 @@ export function refuse(
 export const APPLIED_AT_ONCE = 4096;
 /** Entries that a learner applies in one step. With cold caches, each may take 1 ms. */
 export const LEARNED_AT_ONCE = 256;
+
+/** Entries that a replica acknowledges before it has fetched their rows. */
+const MOST_UNFETCHED = 256;
+
+/** Like `applyCommitted`, but stops at an entry that would wait for the disk. */
+export function applyFetched(
+  state: ReplicaState,
+  host: LogHostWith<'integrity' | 'replicas'>,
+  most: number,
+): number {
+  const before = state.commitPoint;
+  const end = Math.min(state.knownCommitted, before + most);
+  for (let applied = 1; applied > 0;) {
+    applied = applyCommitted(state, host, readyUpTo(state, end, host) - state.commitPoint);
+  }
+  return state.commitPoint - before;
+}
 
 /** Applies at most `most` entries that are known to be committed, and returns their number. */
 export function applyCommitted(

@@ -98,6 +98,8 @@ export class LogReplay {
       return this.position < (this.clearedAt.get(bucket) ?? 0);
     };
     this.guarded = {
+      isSlow: false,
+      warm: () => true,
       get: (bucket, key) => store.get(bucket, key),
       peek: (bucket, key, isHead) => store.peek(bucket, key, isHead),
       put: (bucket, record) => (isVoid(bucket) ? 0 : store.put(bucket, record)),

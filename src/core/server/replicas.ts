@@ -39,7 +39,7 @@ import type { Recovered } from './log-replay.js';
 import {
   acknowledge,
   APPLIED_AT_ONCE,
-  applyCommitted,
+  applyFetched,
   hasBacklog,
   LEARNED_AT_ONCE,
   onPrepare,
@@ -56,6 +56,7 @@ import {
   runningLogs,
 } from '../view/log-layout.js';
 import { type LogRow, MemberState, NO_VIEW, type View } from '../view/view.js';
+import { fetchAhead } from '../replication/entry-rows.js';
 
 /** Committed entries that may wait for the next tick to be applied. */
 const MOST_LATER = 1024;
@@ -558,6 +559,20 @@ export class Replicas {
     this.lagging.add(state);
   }
 
+  /** See `HeldReplicas.onFetched`. */
+  onFetched(state: ReplicaState): void {
+    const { host } = this;
+    const replica = this.byLog.get(state.id);
+    if (replica?.state !== state) return;
+    fetchAhead(state, host);
+    this.primaryOf(state.id)?.tryCommit();
+    if (replica.role !== 'secondary' && replica.role !== 'learner') return;
+    if (state.commitPoint < state.committed) this.applyLater(state);
+    const primary = rowOf(this.running, state.id)?.replicas[0];
+    if (primary === undefined || replica.learner.busy || state.followed !== state.promised) return;
+    acknowledge(state, primary, this.learning.has(replica), host);
+  }
+
   /** Applies entries of logs that are still held and followed. The next tick does the rest. */
   private applyCommitted(): void {
     let left = APPLIED_AT_ONCE;
@@ -566,7 +581,7 @@ export class Replicas {
       const replica = this.byLog.get(state.id);
       if (replica?.state === state && replica.role !== 'primary' && !replica.learner.busy) {
         if (this.learning.has(replica) && hasBacklog(state)) continue;
-        left -= applyCommitted(state, this.host, left);
+        left -= applyFetched(state, this.host, left);
         if (left === 0) return;
       }
       this.lagging.delete(state);
@@ -578,7 +593,7 @@ export class Replicas {
     const { host } = this;
     for (const { state, learner } of this.learning) {
       if (learner.busy || !hasBacklog(state)) continue;
-      applyCommitted(state, host, LEARNED_AT_ONCE);
+      applyFetched(state, host, LEARNED_AT_ONCE);
       const primary = rowOf(this.running, state.id)!.replicas[0]!;
       if (state.followed === state.promised) acknowledge(state, primary, true, host);
       host.outbox.flushIn(1);

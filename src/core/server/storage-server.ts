@@ -3,6 +3,8 @@ import { Backfill } from '../replication/backfill.js';
 import { Donor } from '../replication/donor.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { CausalServer } from '../causal/causal-server.js';
+import { ColdMessages } from '../causal/cold-messages.js';
+import { Fetches } from '../protocol/fetches.js';
 import { isCausal } from '../protocol/causal-messages.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
@@ -71,6 +73,7 @@ export class StorageServer implements Environment {
   now: number;
   outbox!: Outbox;
   readonly diskSpace: FullDisks = new FullDisks(this);
+  readonly fetches: Fetches = new Fetches(this);
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
   /** Set it to true while this process has a CPU load that explains late answers. */
@@ -113,6 +116,9 @@ export class StorageServer implements Environment {
   private readonly snapshots: LogSnapshots;
   private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
   private readonly early = new EarlyMessages(this);
+  private readonly coldMessages = new ColdMessages(this, (from, message) =>
+    this.causal.onMessage(from, message),
+  );
   private readonly sleeps = new SleepDetector();
   readonly ticks: TickSchedule;
   private readonly awaited = new Map<number, OnCompleted>();
@@ -298,6 +304,7 @@ export class StorageServer implements Environment {
     this.backfill.tick();
     if (sendCommit) this.replicas.limitResults();
     if (sendCommit) this.stalls.check(this.replicas);
+    this.fetches.tick();
     this.requests.tick(now);
     this.multiReads.tick();
     this.integrity.guarded(() => this.causal.tick());
@@ -412,7 +419,7 @@ export class StorageServer implements Environment {
     if (message.type === 'causalPush' || message.type === 'voteRequest')
       this.integrity.scrub.onUse();
     if (isCausal(message)) {
-      this.integrity.guarded(() => this.causal.onMessage(from, message));
+      this.coldMessages.onMessage(from, message);
       return;
     }
     if ('ballot' in message && this.early.keep(from, message)) return;

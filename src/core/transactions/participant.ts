@@ -23,6 +23,7 @@ import { ownerOf, Shares } from '../common/shares.js';
 import { resendPauseMs } from './resend-pause.js';
 import { REGROUPED, type ServedLog } from './served-log.js';
 import { type WaitingVote, WaitingVotes } from './waiting-votes.js';
+import { MANY_ROWS } from '../protocol/fetches.js';
 
 /** The writes in this log of a transaction that it also coordinates. The decision applies them. */
 interface Claim {
@@ -352,6 +353,7 @@ export class Participant {
     if (crowded !== '') return { code: Code.Conflict, detail: crowded };
     if (!this.prepared.hasCapacity(ownerOf(message.client))) return 'wait';
     if (message.writes.some(({ key }) => this.serving.admission.isPaused(key))) return 'wait';
+    if (this.awaitsRows(place)) return 'wait';
     // Before any record is read, so that no value expires that another commit is about to renew.
     if (!this.waiting.isDue(place)) {
       // Their coordinators may be gone.
@@ -369,6 +371,24 @@ export class Participant {
       if (objection !== null) return objection;
     }
     return null;
+  }
+
+  /** True while rows are fetched. The request keeps its place in the queues meanwhile. */
+  private awaitsRows(place: WaitingVote): boolean {
+    if (place.rows !== undefined) return place.rows === 'fetching';
+    const { host, waiting } = this;
+    const { client, writes } = place.request;
+    if (!host.store.isSlow && writes.length <= MANY_ROWS) return false;
+    const rows = this.serving.records.coldForWrites(writes);
+    if (rows.length === 0) return false;
+    // The bound of waiting requests is that of their fetches, too.
+    if (!waiting.has(place.name) && !waiting.shares.hasCapacity(ownerOf(client))) return true;
+    place.rows = 'fetching';
+    host.fetches.urgently(rows, () => {
+      place.rows = 'fetched';
+      waiting.wake(place.keys);
+    });
+    return true;
   }
 
   private objectionTo(

@@ -9,6 +9,7 @@ import type {
   TransactionBody,
 } from '../protocol/entry.js';
 import type { LogOperations } from '../replication/log-operations.js';
+import type { NeededRow } from '../protocol/outbox.js';
 
 /** The participant of a log, as its coordinator uses it. */
 interface OwnClaims {
@@ -54,6 +55,7 @@ export interface ServedLog extends LogOperations {
     stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
     /** Returns the number of existing keys that the writes delete. */
     deletedBy(writes: readonly ConditionalWrite[]): number;
+    coldForWrites(writes: readonly ConditionalWrite[]): NeededRow[];
     /** Logs deletes for those of the keys whose values have expired. */
     endWhatIsDue(keys: readonly Key[]): void;
   };

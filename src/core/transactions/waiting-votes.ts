@@ -22,6 +22,8 @@ export interface WaitingVote extends Waiter {
   heardMs: number;
   /** The first uncommitted entry because of which one of its conditions was not met. */
   unmetAt?: Sequence;
+  /** Absent until its rows are looked for. A request gets one fetch. */
+  rows?: 'fetching' | 'fetched';
 }
 
 /**

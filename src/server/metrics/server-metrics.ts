@@ -174,6 +174,11 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'Committed data that waits for the storage engine; above 64 MiB writes are limited',
     storage.store.overlayBytes,
   );
+  page.counter(
+    'kvs_blocking_reads_total',
+    'Reads of a slow disk that blocked the event loop; a few each second measure its speed',
+    storage.store.values.reads.blocked,
+  );
   const { damaged = [] } = driver?.machine.integrity ?? {};
   const { differences = [] } = driver?.machine.integrity.scrub ?? {};
   page.gauge(

@@ -1,14 +1,13 @@
-import type { Buffer } from 'node:buffer';
-
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
-import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
+import { type StoredRecord } from '../../core/common/operation.js';
 import {
   DamagedBucket,
   type DigestOptions,
   isDamageMark,
   type KeptPageRequest,
   type KeptWrite,
+  type NeededRow,
   type PageRequest,
   type RecordCounts,
   type ScanPage,
@@ -28,13 +27,14 @@ import {
   removeReplacedTables,
   tablesOf,
 } from './open.js';
-import { BUCKETS, damagedKey, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
+import { BUCKETS, damagedKey, recordBytes, recordKey, recordVersion } from './rows.js';
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
 import { digestsOf, Merge, pageOf, type Source } from './scan.js';
 import { SharedReads } from './shared-reads.js';
 import { inKeyOrder, Layer, recordsOf, SORTED_AT_ONCE } from './layer.js';
 import { Housekeeping, Pace, pauseInWriting, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
+import { RowLoader } from './row-loader.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
 import { StoredRows } from './stored-rows.js';
@@ -168,6 +168,7 @@ export class Engine implements StateStore {
   private editions = new WeakMap<readonly BucketId[], State['editions']>();
   private readonly turns = new TurnQueue();
   private readonly stored: StoredRows;
+  private readonly loader: RowLoader;
   private readonly snapshots: Snapshots;
   private failure: StorageError | null = null;
 
@@ -191,6 +192,9 @@ export class Engine implements StateStore {
       onFailure: (error) => this.fail(toError(error)),
       pauseAfter: this.housekeeping.pauseAfter,
     });
+    this.loader = new RowLoader(database, values, memory, (bucket, key) =>
+      recordKey(bucket, this.stored.edition(bucket), key),
+    );
     for (const [bucket, stored] of counts) {
       this.current[bucket] = stored.copy();
       if (stored.total.records > 0) memory.lacks(bucket);
@@ -255,7 +259,7 @@ export class Engine implements StateStore {
 
   get(bucket: BucketId, key: Key): StoredRecord | undefined {
     const place = this.memory.find(bucket, key);
-    if (place === NOWHERE) return this.load(bucket, key, false);
+    if (place === NOWHERE) return unmarked(bucket, this.loader.load(bucket, key, false));
     return unmarked(bucket, this.memory.record(place, key));
   }
 
@@ -263,21 +267,21 @@ export class Engine implements StateStore {
   peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const { memory } = this;
     const place = memory.find(bucket, key);
-    if (place === NOWHERE) return this.load(bucket, key, isHead);
+    if (place === NOWHERE) return unmarked(bucket, this.loader.load(bucket, key, isHead));
     return unmarked(bucket, memory.peek(place, key));
   }
 
-  /** Reads a record that is not in memory. Its value stays valid. */
-  private load(bucket: BucketId, key: Key, isHead: boolean): StoredRecord | undefined {
-    const { memory } = this;
-    const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
-    const row = this.storedRow(bucket, key, rowKey);
-    const record = row === undefined ? undefined : this.values.decode(rowKey, row, isHead);
-    // A head must not be taken for the whole value.
-    if (isHead && row !== undefined && linkIn(rowKey, row) !== null) return record;
-    const { value = null, version = 0 } = record ?? {};
-    memory.add(bucket, key, value, version, record === undefined ? null : sizeOf([record]));
-    return unmarked(bucket, record);
+  get isSlow(): boolean {
+    return this.values.reads.isSlow;
+  }
+
+  warm(row: NeededRow): boolean {
+    return this.loader.warm(row);
+  }
+
+  /** See `Outbox.fetch`. */
+  fetch(rows: readonly NeededRow[], isUrgent: boolean): Promise<void> {
+    return this.loader.fetch(rows, isUrgent);
   }
 
   put(bucket: BucketId, { key, value, version }: StoredRecord): Version {
@@ -315,7 +319,8 @@ export class Engine implements StateStore {
   fingerprint(bucket: BucketId, key: Key): number {
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const place = this.memory.find(bucket, key);
-    if (place === NOWHERE) return fingerprintOfRow(rowKey, this.storedRow(bucket, key, rowKey));
+    if (place === NOWHERE)
+      return fingerprintOfRow(rowKey, this.loader.rowOf(bucket, key, rowKey, false));
     return fingerprintOf(rowKey, this.memory.peek(place, key));
   }
 
@@ -345,6 +350,7 @@ export class Engine implements StateStore {
   private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
     const { memory } = this;
     const size = memory.size(place);
+    this.loader.onWritten(bucket, key);
     this.countsOf(bucket).change(key, before, size);
     if (memory.list(place)) {
       this.active.add(bucket, place, memory.memoryOf(place), (size ?? 0) - key.length);
@@ -354,6 +360,7 @@ export class Engine implements StateStore {
 
   clear(bucket: BucketId): void {
     this.memory.clear(bucket);
+    this.loader.forgetAll();
     this.active.clear(bucket);
     this.editions = new WeakMap();
     this.current[bucket] = new BucketCounts();
@@ -611,13 +618,9 @@ export class Engine implements StateStore {
   private below(bucket: BucketId, key: Key): Below {
     if (!this.memory.mayLack(bucket, key)) return NOTHING;
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
-    const row = this.storedRow(bucket, key, rowKey);
+    const row = this.loader.rowOf(bucket, key, rowKey, true);
     if (row === undefined) return NOTHING;
     return { size: recordBytes(rowKey, row), version: recordVersion(rowKey, row) };
-  }
-
-  private storedRow(bucket: BucketId, key: Key, rowKey: Buffer): Buffer | undefined {
-    return this.memory.mayLack(bucket, key) ? this.database.getSync(rowKey) : undefined;
   }
 
   /** Starts writing a layer. Larger batches cost less, as each has the counts of its buckets. */

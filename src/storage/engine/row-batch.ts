@@ -11,7 +11,7 @@ import type { ValueChanges, ValueFiles } from './value-files.js';
 const ROW_BYTES = 1024 * 1024;
 /** Size of its large values: half a file, so that garbage collection keeps up with the writes. */
 const VALUE_BYTES = 4 * 1024 * 1024;
-/** Most links that it replaces, because they are read in one turn of the event loop. */
+/** Most links that it replaces, because it waits until they are read. */
 const REPLACED = 1024;
 
 /** Changes of records that become durable in one step. Large values go into `ValueFiles`. */

@@ -17,7 +17,7 @@ import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
 import { Pace, type PauseAfter } from './pace.js';
 import { BucketCounts } from './bucket-counts.js';
-import { bucketOf, damagedKey, editionOf, keyOf, rowRange } from './rows.js';
+import { bucketOf, damagedKey, editionOf, keyOf, linkIn, rowRange } from './rows.js';
 import { type KeyedRow, RowPages } from './row-pages.js';
 import type { RowIterator, SharedReads } from './shared-reads.js';
 
@@ -36,7 +36,7 @@ export interface Source {
   readonly release: () => unknown;
 }
 
-export type RowDecoder = Pick<ValueFiles, 'decode' | 'prefetch'>;
+export type RowDecoder = Pick<ValueFiles, 'decode' | 'fetch' | 'reads'>;
 
 const ROWS_AT_ONCE = 512;
 /** A bulk page begins with a short read, because this many large values may fill it. */
@@ -45,6 +45,8 @@ const FIRST_BULK_RECORDS = 64;
 const BYTES_AT_ONCE = 128 * 1024;
 /** A smaller part of the rows of a read is copied, so that it does not keep all in memory. */
 const SPARSE = 1 / 5;
+/** Large values that a merge reads from a slow disk at a time. */
+const FETCHED = { values: 32, bytes: 256 * 1024 } as const;
 
 /** Merges the rows of a source with its newer writes. It skips the rows of other buckets. */
 export class Merge {
@@ -56,6 +58,10 @@ export class Merge {
   private rows: readonly KeyedRow[] = [];
   private nextRow = 0;
   private nextWrite = 0;
+  /** Large values by the index of their rows; undefined if the fetch has failed. */
+  private readonly fetched = new Map<number, Buffer | undefined>();
+  /** True if `next` has stopped before a large value, because the disk is slow. */
+  lacksValue = false;
   /** Number of rows that were read, and of those that belong to the source; both plus 1. */
   seen = 1;
   private own = 1;
@@ -105,9 +111,12 @@ export class Merge {
         const key = write === undefined ? '' : keyOf(row[0]);
         const isReplaced = key === write?.key;
         if (!isReplaced && (write === undefined || key < write.key !== this.isReverse)) {
+          this.lacksValue = this.isCold(row);
+          if (this.lacksValue) break;
+          const entry = this.fetched.get(this.nextRow);
           this.nextRow += 1;
           this.bucket = bucketOf(row[0]);
-          return decoded(this.values, row[0], row[1], this.isHead);
+          return decoded(this.values, row[0], row[1], this.isHead, entry);
         }
         if (isReplaced) this.nextRow += 1;
       }
@@ -119,11 +128,35 @@ export class Merge {
     return null;
   }
 
+  private isCold([rowKey, row]: KeyedRow): boolean {
+    if (this.isHead || this.values.reads.mayBlock || this.fetched.has(this.nextRow)) return false;
+    return linkIn(rowKey, row) !== null;
+  }
+
+  private async fetchValues(records: number): Promise<true> {
+    const { rows, values, fetched } = this;
+    const end = Math.min(rows.length, this.nextRow + Math.max(1, records));
+    const reads: Promise<unknown>[] = [];
+    for (let at = this.nextRow, bytes = 0; at < end && bytes < FETCHED.bytes; at += 1) {
+      const link = linkIn(...rows[at]!);
+      if (link === null) continue;
+      bytes += link.valueBytes;
+      fetched.set(at, undefined);
+      const read = values.reads.inPool(async () => fetched.set(at, await values.fetch(link)));
+      if (reads.push(read) === FETCHED.values) break;
+    }
+    await Promise.allSettled(reads);
+    this.lacksValue = false;
+    return true;
+  }
+
   /** Reads the rows for about `records` records. Resolves to false if the merge has ended. */
   async read(records: number): Promise<boolean> {
+    this.fetched.clear();
+    if (this.lacksValue) return this.fetchValues(records);
     if (this.isRead || this.isCut) return false;
     const count = Math.min(ROWS_AT_ONCE, Math.ceil((records * this.seen) / this.own));
-    const rows = await this.iterator!.nextv(count);
+    const rows = await this.values.reads.inPool(() => this.iterator!.nextv(count));
     const { editions } = this.source;
     this.rows = rows.filter(([key]) => editions.get(bucketOf(key)) === editionOf(key));
     if (this.rows.length < rows.length * SPARSE) {
@@ -137,11 +170,9 @@ export class Merge {
     return true;
   }
 
-  /** Like `read`, for a bulk page that has room for `bytes`. */
-  async readBulk(records: number, bytes: number): Promise<boolean> {
-    const isMore = await this.read(Math.min(records, FIRST_BULK_RECORDS * this.own));
-    if (isMore && !this.isHead) await this.values.prefetch(this.rows, bytes);
-    return isMore;
+  /** Like `read`, for a bulk page. */
+  readBulk(records: number): Promise<boolean> {
+    return this.read(Math.min(records, FIRST_BULK_RECORDS * this.own));
   }
 
   async close(): Promise<void> {
@@ -173,9 +204,10 @@ export function decoded(
   rowKey: Buffer,
   row: Buffer,
   isHead: boolean,
+  fetched?: Buffer,
 ): StoredRecord {
   try {
-    return values.decode(rowKey, row, isHead);
+    return values.decode(rowKey, row, isHead, fetched);
   } catch (error) {
     if (error instanceof DamagedBucket) return damageMark(keyOf(rowKey));
     throw error;
@@ -211,7 +243,7 @@ async function fill(
   const records: StoredRecord[] = [];
   let bytes = 0;
   const read = (count: number): Promise<boolean> =>
-    limits.isBulk === true ? merge.readBulk(count, limits.bytes - bytes) : merge.read(count);
+    limits.isBulk === true ? merge.readBulk(count) : merge.read(count);
   try {
     do {
       if (turn !== undefined) await turn();
@@ -229,7 +261,7 @@ async function fill(
         records.push(record);
         bytes += record.key.length + record.value.length;
       }
-      if (merge.seen > (limits.rows ?? Infinity) && !merge.isCut) {
+      if (merge.seen > (limits.rows ?? Infinity) && !merge.isCut && !merge.lacksValue) {
         return { records, more: true, passed: merge.passed };
       }
       // One more record tells if there are more.

@@ -10,7 +10,7 @@ import { beyond, inKeyOrder } from './layer.js';
 import type { Database } from './open.js';
 import { Pace } from './pace.js';
 import type { RowCopy } from './row-memory.js';
-import { damagedKey, recordKey } from './rows.js';
+import { damagedKey, linkIn, recordKey } from './rows.js';
 import { decoded, Merge, pageOf, type Source } from './scan.js';
 import type { ValueFiles } from './value-files.js';
 
@@ -125,7 +125,7 @@ export class Snapshots {
     const writes = await part.writes();
     if (keys.length > 0) {
       try {
-        return this.recordsAt(part, writes, request);
+        return await this.recordsAt(part, writes, request);
       } finally {
         await release();
       }
@@ -146,14 +146,18 @@ export class Snapshots {
     for (const id of Array.from(this.kept.keys())) this.release(id);
   }
 
-  private recordsAt(part: Part, writes: readonly KeptWrite[], request: KeptPageRequest): ScanPage {
+  private async recordsAt(
+    part: Part,
+    writes: readonly KeptWrite[],
+    request: KeptPageRequest,
+  ): Promise<ScanPage> {
     const { bucket, keys, bytes: most } = request;
     const records: StoredRecord[] = [];
     let [bytes, read] = [0, 0];
     for (; read < keys.length && bytes < most; read += 1) {
       const key = keys[read]!;
       const write = writes[beyond(writes, (one) => one.key >= key)];
-      const record = write?.key === key ? write.record : this.storedAt(part, bucket, key);
+      const record = write?.key === key ? write.record : await this.storedAt(part, bucket, key);
       if (record === null) continue;
       records.push(record);
       bytes += sizeOf([record]);
@@ -163,12 +167,23 @@ export class Snapshots {
     return { records, more: read < keys.length, ...(damage.length > 0 && { damage }) };
   }
 
-  private storedAt(part: Part, bucket: BucketId, key: Key): StoredRecord | null {
+  private async storedAt(part: Part, bucket: BucketId, key: Key): Promise<StoredRecord | null> {
     const edition = part.editions.get(bucket);
     if (edition === undefined) return null;
     const rowKey = recordKey(bucket, edition, key);
-    const row = this.database.getSync(rowKey, { snapshot: part.rows });
-    return row === undefined ? null : decoded(this.values, rowKey, row, false);
+    const { database, values } = this;
+    const options = { snapshot: part.rows };
+    if (!values.reads.isSlow) {
+      const row = database.getSync(rowKey, options);
+      return row === undefined ? null : decoded(values, rowKey, row, false);
+    }
+    return values.reads.inPool(async () => {
+      const row = await database.get(rowKey, options);
+      if (row === undefined) return null;
+      const link = linkIn(rowKey, row);
+      const entry = link === null ? undefined : await values.fetch(link).catch(() => undefined);
+      return decoded(values, rowKey, row, false, entry);
+    });
   }
 
   private use(id: string, snapshot: Snapshot): void {

@@ -11,8 +11,6 @@ const NAME = /^\d+$/;
 const LOST = new Set(['ENOENT', 'EIO']);
 /** Files that stay open for reads. */
 export const OPEN_VALUE_FILES = 64;
-/** Reads that wait for the thread pool at a time. Writes of the log queue behind them. */
-const PREFETCHES = 16;
 const NO_BYTES = Buffer.alloc(0);
 
 /** The value files on the disk. `ValueFiles` decides what they contain, and how long they stay. */
@@ -23,8 +21,6 @@ export class ValueDirectory {
   private last: LogFile | null = null;
   /** Memory for `readAll`. */
   private content = NO_BYTES;
-  /** Memory for `prefetch`, whose content is never used. */
-  private scratch = NO_BYTES;
 
   constructor(readonly path: string) {}
 
@@ -66,18 +62,17 @@ export class ValueDirectory {
   }
 
   /**
-   * Brings entries into the kernel's cache, so that `read` does not block the event loop. Ignores
-   * errors, also those of a descriptor that is closed meanwhile, because `read` finds real ones.
+   * Like `read`, in the thread pool. The descriptor may be closed or reused meanwhile, so wrong
+   * bytes are no proof of damage.
    */
-  async prefetch(links: readonly Link[]): Promise<void> {
-    const fetch = ({ file, offset, length }: Link): Promise<unknown> =>
-      new Promise((done) => {
-        if (length > this.scratch.length) this.scratch = Buffer.allocUnsafeSlow(2 * length);
-        read(this.descriptorOf(file), this.scratch, 0, length, offset, done);
+  fetch({ file, offset, length }: Link): Promise<Buffer> {
+    const entry = Buffer.allocUnsafe(length);
+    return new Promise((resolve, reject) => {
+      read(this.descriptorOf(file), entry, 0, length, offset, (error, bytes) => {
+        if (error === null) resolve(entry.subarray(0, bytes));
+        else reject(error);
       });
-    for (let at = 0; at < links.length; at += PREFETCHES) {
-      await Promise.allSettled(links.slice(at, at + PREFETCHES).map(fetch));
-    }
+    });
   }
 
   /** Returns the bytes that are left of a file. They are valid until the next call. */

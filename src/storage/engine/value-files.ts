@@ -1,9 +1,11 @@
 import type { Buffer } from 'node:buffer';
 import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 
 import type { StoredRecord } from '../../core/common/operation.js';
 import { freeBytesAt } from '../disk-space.js';
 import { toError } from '../storage-error.js';
+import { DiskReads } from './disk-reads.js';
 import type { DatabaseBatch, Database } from './open.js';
 import {
   ALL_FILES,
@@ -34,6 +36,8 @@ const SLACK = 1 / 8;
 const RESERVE_FILES = 4;
 /** The files of a reader that has outlasted this number of unlinked files are not copied. */
 const MOST_UNLINKED = 4;
+/** Rows that one thread reads in a row, by the speed of the disk. */
+const ROWS_AT_ONCE = { slow: 16, fast: 1024 } as const;
 
 /** What the engine's row of a file has. A file without live entries has no row. */
 interface FileUse {
@@ -68,6 +72,8 @@ export interface ValueChanges {
  *    may have seen one.
  */
 export class ValueFiles {
+  /** Shared with the tables, which are on the same disk. */
+  readonly reads = new DiskReads();
   /** True if the disk is short of space, so that less garbage stays. */
   isShort = false;
   /** Called when a batch has failed, which may be one of garbage collection. */
@@ -131,29 +137,46 @@ export class ValueFiles {
 
   /**
    * Returns the record that a row of the engine has or links to. `isHead`: a large value is cut
-   * after its head, and its file is not read. Throws DamagedBucket.
+   * after its head, and its file is not read. `fetched`: see `fetch`. Throws DamagedBucket.
    */
-  readonly decode = (rowKey: Buffer, row: Buffer, isHead = false): StoredRecord => {
+  readonly decode = (
+    rowKey: Buffer,
+    row: Buffer,
+    isHead = false,
+    fetched?: Buffer,
+  ): StoredRecord => {
     const link = linkIn(rowKey, row);
     if (link === null) return decodeRecord(rowKey, row);
     const key = keyOf(rowKey);
     if (isHead) return { key, value: link.head, version: link.version };
-    const entry = this.directory.read(link);
+    const entry = fetched ?? this.read(link);
     if (!isIntactEntry(entry, link)) throw damagedRecord(rowKey);
     return { key, value: valueIn(entry, link), version: link.version };
   };
 
-  /** Prepares `decode` for the first rows, until their large values have more than `bytes`. */
-  prefetch(rows: readonly (readonly [Buffer, Buffer])[], bytes: number): Promise<void> {
-    const links: Link[] = [];
-    for (let at = 0, left = bytes; at < rows.length; at += 1) {
-      const link = linkIn(rows[at]![0], rows[at]![1]);
-      if (link === null) continue;
-      links.push(link);
-      if (left <= 0) break;
-      left -= link.valueBytes;
-    }
-    return this.directory.prefetch(links);
+  private read(link: Link): Buffer {
+    const beganMs = performance.now();
+    const entry = this.directory.read(link);
+    this.reads.onBlocked(beganMs, link.length);
+    return entry;
+  }
+
+  /** Reads an entry for `decode`, within `reads.inPool`. Rejects unless it is intact. */
+  async fetch(link: Link): Promise<Buffer> {
+    const entry = await this.directory.fetch(link);
+    if (!isIntactEntry(entry, link)) throw new Error('the value has moved, or is damaged');
+    return entry;
+  }
+
+  /** Reads rows of the engine in the thread pool. */
+  private async rowsOf(rowKeys: readonly Buffer[]): Promise<(Buffer | undefined)[]> {
+    const size = this.reads.isSlow ? ROWS_AT_ONCE.slow : ROWS_AT_ONCE.fast;
+    const parts = Array.from({ length: Math.ceil(rowKeys.length / size) }, (_, at) => {
+      return this.reads.inPool(() =>
+        this.database.getMany(rowKeys.slice(at * size, (at + 1) * size)),
+      );
+    });
+    return (await Promise.all(parts)).flat();
   }
 
   /** Keeps the files that the engine links to now, until the returned function is called. */
@@ -171,8 +194,9 @@ export class ValueFiles {
     await this.inTurn(async () => {
       const changed = new Map<number, FileUse>();
       const seen = new Set<string>();
-      for (const rowKey of replaced) {
-        const row = this.database.getSync(rowKey);
+      const rows = await this.rowsOf(replaced);
+      for (const [at, rowKey] of replaced.entries()) {
+        const row = rows[at];
         const link = row === undefined ? null : linkIn(rowKey, row);
         // A link that was subtracted twice would let a file with live entries seem empty.
         if (link === null || seen.size === seen.add(`${link.file}/${link.offset}`).size) continue;
@@ -359,7 +383,7 @@ export class ValueFiles {
     const use = this.files.get(number);
     const content = (await this.directory.readAll(number)).subarray(0, use?.bytes);
     const entries = entriesIn(content);
-    const rows = await this.database.getMany(entries.map(({ rowKey }) => rowKey));
+    const rows = await this.rowsOf(entries.map(({ rowKey }) => rowKey));
     const added = new NewEntries();
     const changed = new Map<number, FileUse>();
     for (const [at, entry] of entries.entries()) {

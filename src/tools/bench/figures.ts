@@ -32,6 +32,7 @@ export const FIGURES = {
   probeP50Ms: 'probe p50, ms',
   probeP99Ms: 'probe p99, ms',
   probeLongestMs: 'longest probe, ms',
+  blockingReads: 'blocking reads',
   epochs: 'epochs',
   wrongEpochs: 'lost or repeated epochs',
   failedReads: 'failed reads',

@@ -3,6 +3,7 @@ import { count } from '../../cli/output.js';
 import { type Mix, YCSB } from '../../cli/workload/mix.js';
 import { BACKUPS } from './backups.js';
 import { CACHES } from './caches.js';
+import { COLD } from './cold.js';
 import { type Comparison, comparison } from './comparison.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
 import { LARGE } from './large/beyond-memory.js';
@@ -200,6 +201,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   production: PRODUCTION,
   large: LARGE,
   'large-etcd': LARGE_ETCD,
+  cold: COLD,
   weather: WEATHER,
   outages: OUTAGES,
   busy: BUSY,

@@ -47,6 +47,7 @@ import {
   answeredWithinMs,
   drawSettings,
   type Settings,
+  withColdReads,
   withSlowAfter,
   withSlowness,
 } from './settings.js';
@@ -184,7 +185,8 @@ class Run {
     const any = this.hasHostile ? forHostileClient(usual) : usual;
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
     const isPlain = sabotage === HONEST;
-    const honest = isPlain ? withSlowAfter(paced, this.random.fork('slow after')) : paced;
+    const cold = withColdReads(paced, this.random.fork('cold reads'));
+    const honest = isPlain ? withSlowAfter(cold, this.random.fork('slow after')) : paced;
     const drawn = sabotage.settings?.(honest) ?? honest;
     const { chaosMs = drawn.chaosMs, clients = drawn.clients } = limits;
     this.settings = { ...drawn, chaosMs, clients };

@@ -12,6 +12,7 @@ import type {
   KeptPageRequest,
   KeptWrite,
   LogRecord,
+  NeededRow,
   Outbox,
   SelfMessage,
   PageRequest,
@@ -309,6 +310,16 @@ export class ServerProcess implements Outbox {
 
   release(snapshot: string): void {
     this.kept = this.kept.filter((part) => part.snapshot !== snapshot);
+  }
+
+  fetch(token: number, rows: readonly NeededRow[]): void {
+    const { ms, finish } = this.disk.store.cache!.fetch(rows);
+    this.world.clock.after(ms, () => {
+      this.input((now) => {
+        finish();
+        this.machine.complete({ type: 'fetched', token }, now, this.effects);
+      });
+    });
   }
 
   writeBack(token: number): void {

@@ -8,6 +8,7 @@ import type { ViewParameters } from '../../core/view/view.js';
 import type { DiskSpeed } from './log.js';
 import type { Node, Weather } from './network.js';
 import type { Prng } from '../checkers/prng.js';
+import type { ColdReads } from './row-cache.js';
 
 /** All settings that a seed determines before the run starts. Times in milliseconds. */
 export interface Settings {
@@ -47,6 +48,7 @@ export interface Settings {
   readonly thinkMs: number;
   readonly attemptMs: number;
   readonly slowness?: Slowness;
+  readonly cold?: ColdReads;
   /** True if every client sends through a `Balancer`; otherwise half of them do. */
   readonly isBalanced?: boolean;
 }
@@ -107,6 +109,12 @@ export function withSlowness(drawn: Settings, random: Prng): Settings {
     faultEveryMs: drawn.faultEveryMs * 3,
     attemptMs: 5000,
   };
+}
+
+/** Gives the stores little memory and slow reads, in a fifth of the runs. */
+export function withColdReads(drawn: Settings, random: Prng): Settings {
+  if (!random.chance(0.2)) return drawn;
+  return { ...drawn, cold: { rows: random.pick([4, 16, 64]), fetchMs: random.pick([1, 5]) } };
 }
 
 /** Lets slow servers leave the write path, in half of the runs. */

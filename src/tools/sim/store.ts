@@ -12,6 +12,7 @@ import {
   fingerprintIn,
   isDamageMark,
   type KeptWrite,
+  type NeededRow,
   type PageRequest,
   type RecordCounts,
   type ScanPage,
@@ -20,6 +21,7 @@ import {
 import { headOfValue } from '../../core/records/value-head.js';
 import { isUserKey, namespaceOf } from '../../core/view/namespace.js';
 import type { Prng } from '../checkers/prng.js';
+import { type ColdReads, RowCache } from './row-cache.js';
 
 /** Longer digests do not fit into a report. */
 const DIGEST_CHARACTERS = 10_000;
@@ -88,7 +90,7 @@ export function fingerprintOf(record: StoredRecord | undefined): number {
 
 /** Reads these keys as a page: see `PageRequest.passesDamage`. Throws DamagedBucket. */
 export function pageOf(
-  store: StateStore,
+  store: Pick<StateStore, 'get'>,
   places: readonly { readonly bucket: BucketId; readonly key: Key }[],
   request: Pick<PageRequest, 'records' | 'isHead' | 'passesDamage'>,
 ): ScanPage {
@@ -130,16 +132,34 @@ export class SimulatedStore implements StateStore {
   /** Keys of `live` in order, for the buckets that were read in order. */
   private readonly sorted = new Map<BucketId, Key[]>();
 
+  /** Null if all rows are in memory. */
+  cache: RowCache | null = null;
+
   constructor(private readonly random: Prng) {}
 
-  get(bucket: BucketId, key: Key): StoredRecord | undefined {
+  limitMemory(settings: ColdReads): void {
+    this.cache = new RowCache(settings, this.random.fork('cache'), (bucket, key) =>
+      this.live.get(bucket)?.get(key),
+    );
+  }
+
+  get isSlow(): boolean {
+    return this.cache?.isSlow ?? false;
+  }
+
+  warm(row: NeededRow): boolean {
+    return this.cache?.warm(row) ?? true;
+  }
+
+  /** `cache`: null for a read beside the memory, as that of a scan. */
+  get(bucket: BucketId, key: Key, isHead = false, cache = this.cache): StoredRecord | undefined {
     this.verify(bucket, key);
-    return this.live.get(bucket)?.get(key);
+    return cache === null ? this.live.get(bucket)?.get(key) : cache.read({ bucket, key, isHead });
   }
 
   /** The next write wipes the value, so that every use after it is noticed. */
   peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
-    const record = this.get(bucket, key);
+    const record = this.get(bucket, key, isHead);
     if (record === undefined) return undefined;
     const value = new Uint8Array(isHead ? headOfValue(bucket, record.value) : record.value);
     this.peeked.push(value);
@@ -234,7 +254,7 @@ export class SimulatedStore implements StateStore {
       return near.map((key) => ({ bucket, key }));
     });
     found.sort((left, right) => inOrder(left.key, right.key) * (isReverse ? -1 : 1));
-    return pageOf(this, found, request);
+    return pageOf({ get: (bucket, key) => this.get(bucket, key, false, null) }, found, request);
   }
 
   /** Returns a store with these buckets as they are now, and with `writes`. */
@@ -282,6 +302,7 @@ export class SimulatedStore implements StateStore {
     this.pending = [];
     this.live = copyAll(this.disk);
     this.sorted.clear();
+    this.cache?.clear();
   }
 
   private keysOf(bucket: BucketId): readonly Key[] {
@@ -312,6 +333,8 @@ export class SimulatedStore implements StateStore {
     const { bucket, key } = write;
     this.sort(write);
     apply(this.live, write);
+    if (key === null) this.cache?.clear();
+    else this.cache?.onWritten(bucket, key);
     for (const name of this.damaged) {
       if (key === null ? name.startsWith(`${bucket}/`) : name === `${bucket}/${key}`) {
         this.damaged.delete(name);

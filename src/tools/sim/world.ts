@@ -465,7 +465,9 @@ export class World implements ServerWorld, LeaderWorld {
     const id = `00000000-0000-4000-8${life}-${String(node).padStart(12, '0')}`;
     const { disk, slowness } = this.settings;
     const speed = slowness?.nodes.includes(node) === true ? slowness.disk : disk;
-    return new Disk(this.clock, random.fork('disk'), speed, id);
+    const made = new Disk(this.clock, random.fork('disk'), speed, id);
+    if (this.settings.cold !== undefined) made.store.limitMemory(this.settings.cold);
+    return made;
   }
 
   private lookAgain(): void {

@@ -37,6 +37,7 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   const host = {
     outbox,
     expect: expected,
+    store: { isSlow: false },
     settings: DEFAULT_SERVER_SETTINGS,
     integrity: { firstRepairable: () => null, guarded: (work: () => unknown) => work() },
   };

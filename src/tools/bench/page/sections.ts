@@ -70,6 +70,12 @@ random values of 1 KiB in random order. The mixed load has 64 callers: 50 % gets
 scans of 10 records. Every answer is checked. The last two rows show the second server.`,
     table: ['perSecond', 'seconds', 'p99Ms', 'longestMs', 'memoryMiB', 'failed'],
   },
+  cold: {
+    notes: `Each read of a table or a value file is delayed by 1 ms. A server has 64 MiB of memory
+for 245 MB of values, which have 4 KiB unless stated. Half of a mixed load are writes. The probe is
+another client, which reads and writes cached keys.`,
+    table: ['perSecond', 'probeP99Ms', 'blockingReads', 'failed'],
+  },
   scans: {
     notes: '32 callers read consecutive keys among 1,000,000, which are hashed in kvs.',
     table: ['serverMicroseconds'],

@@ -4,6 +4,7 @@ import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js'
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
 import { CopyRelease } from '../../../core/integrity/copy-release.js';
 import { Repair } from '../../../core/integrity/repair.js';
+import { RowCache } from '../row-cache.js';
 import { SimulatedStore } from '../store.js';
 import { changeView, damageRecord } from '../faults/faults.js';
 import { wrap } from './patch.js';
@@ -25,6 +26,19 @@ export const STORAGE: readonly Sabotage[] = [
           return record && { ...record, value: toBytes('rotten') };
         }
       }),
+  },
+  {
+    name: 'serve-overtaken',
+    breaks: 'D1: a fetched row is served although a write has overtaken its fetch',
+    settings: quiet({
+      clients: 6,
+      keys: 3,
+      thinkMs: 4,
+      chaosMs: 5000,
+      faultEveryMs: 100_000,
+      cold: { rows: 1, fetchMs: 40 },
+    }),
+    install: () => wrap(RowCache.prototype, 'voidFetches', () => undefined),
   },
   {
     name: 'lose-pieces',
