@@ -93,7 +93,7 @@ export class Serving {
       if (admission.admits(request, operation, space)) ordered.submit(request, operation, space);
       else ordered.release(space, request);
     } else if (admission.admits(request, operation)) hashed.submit(request, operation, bucket);
-    else hashed.clears.release(request);
+    else if (this.primary.ready) hashed.clears.release(request);
   }
 
   /**
