@@ -2,6 +2,6 @@
 // Reads of a slow disk need many threads. The size of libuv's pool is fixed at its first use, and
 // loading an ES module uses it. So this file is CommonJS, and comes too late after a preloaded one.
 const options = [...process.execArgv, process.env.NODE_OPTIONS].join(' ');
-if (!/--(import|(experimental-)?loader)\b/.test(options)) process.env.UV_THREADPOOL_SIZE ??= '24';
+if (!/--(import|(experimental-)?loader)\b/.test(options)) process.env.UV_THREADPOOL_SIZE ||= '24';
 
 import('./launch.mjs').then(({ launch }) => launch('kvs-server', 'server-main.js'));

@@ -137,7 +137,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     for (const { counted, match, ordinal } of this.followers.values()) {
       if (counted && match <= commitPoint) awaited.push(ordinal);
     }
-    return awaited;
+    return awaited.length === 0 && this.state.isFetching ? [this.host.self] : awaited;
   }
 
   /** True when there are enough in-sync replicas for a write (D2). */

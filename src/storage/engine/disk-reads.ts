@@ -9,6 +9,8 @@ const MOST_EXCESS_MS = 16;
 const LONGEST_MS = 4;
 /** Pause after a slow read before the next one may block, to measure the disk again. */
 const MEASURE_EVERY_MS = 1000;
+/** After this time without a slow read, requests stop paying for the search for cold rows. */
+const FORGET_MS = 10_000;
 /** Threads of libuv's pool that reads leave to the write-ahead log and the engine's writes. */
 const SPARED_THREADS = 4;
 const THREADS = Number(process.env['UV_THREADPOOL_SIZE']) || 4;
@@ -18,12 +20,13 @@ const THREADS = Number(process.env['UV_THREADPOOL_SIZE']) || 4;
  * times more in the thread pool than on the event loop, so reads block until they prove slow.
  */
 export class DiskReads {
-  /** True from the time when the excess reaches its limit until it is 0 again. */
+  /** True from the time when the excess reaches its limit until it is 0 again, or `FORGET_MS`. */
   isSlow = false;
   /** Reads that have blocked the event loop while the disk was slow, measurements included. */
   blocked = 0;
   private excessMs = 0;
   private measuresAtMs = 0;
+  private forgetting: NodeJS.Timeout | undefined;
   /** Callers bound these queues: see `Fetches`. */
   private readonly urgent: (() => void)[] = [];
   private readonly others: (() => void)[] = [];
@@ -46,6 +49,9 @@ export class DiskReads {
     else if (this.excessMs === MOST_EXCESS_MS) {
       this.isSlow = true;
       this.measuresAtMs = now + MEASURE_EVERY_MS;
+      // The excess stays, so the next slow read suffices.
+      this.forgetting ??= setTimeout(() => (this.isSlow = false), FORGET_MS).unref();
+      this.forgetting.refresh();
       // The first read of a measurement finds the CPU's caches cold.
       this.excessMs -= 4 * CACHED.ms;
     }

@@ -1,3 +1,5 @@
+import { performance } from 'node:perf_hooks';
+
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import {
@@ -173,8 +175,10 @@ export class Snapshots {
     const rowKey = recordKey(bucket, edition, key);
     const { database, values } = this;
     const options = { snapshot: part.rows };
-    if (!values.reads.isSlow) {
+    if (values.reads.mayBlock) {
+      const beganMs = performance.now();
       const row = database.getSync(rowKey, options);
+      values.reads.onBlocked(beganMs);
       return row === undefined ? null : decoded(values, rowKey, row, false);
     }
     return values.reads.inPool(async () => {

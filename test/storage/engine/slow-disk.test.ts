@@ -22,6 +22,7 @@ let engine: Engine | undefined;
 
 afterEach(async () => {
   jest.restoreAllMocks();
+  jest.useRealTimers();
   await engine?.close();
   engine = undefined;
 });
@@ -99,6 +100,29 @@ test('a disk is slow after several slow reads, and fast when a measurement shows
   now.mockReturnValue(1000);
   for (let at = 0; at < 250 && reads.mayBlock; at += 1) reads.onBlocked(1000 - 0.02);
   expect(reads.isSlow).toBe(false);
+});
+
+test('a disk that is no longer read counts as fast, until the next slow read', () => {
+  jest.useFakeTimers();
+  jest.spyOn(performance, 'now').mockReturnValue(0);
+  const reads = new DiskReads();
+  for (let at = 0; at < 30; at += 1) reads.onBlocked(-1);
+  jest.advanceTimersByTime(10_000);
+  expect(reads.isSlow).toBe(false);
+  reads.onBlocked(-2);
+  expect(reads.isSlow).toBe(true);
+});
+
+test('a clear voids a fetch, and a close ends the waiting ones', async () => {
+  const { store } = await cold();
+  const fetching = store.fetch([row('101')], false);
+  store.clear(0);
+  await fetching;
+  expect(store.get(0, '101')).toBeUndefined();
+  await store.close();
+  const { store: closing } = await cold();
+  engine = undefined;
+  await Promise.all([...KEYS.map((key) => closing.fetch([row(key)], false)), closing.close()]);
 });
 
 test('reads take only their threads, and urgent ones come first', async () => {
