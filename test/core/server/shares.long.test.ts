@@ -374,6 +374,7 @@ describe('work that grows with the input of one user', () => {
       return cluster.run(1, asked({ type: 'timeToLive', lease, withKeys: false }))?.ordered
         ?.leases[0]?.ttlMs;
     });
-    expect(ttls).toEqual([0, 500]);
+    // The second lease has not ended yet, so the request for it still waits.
+    expect(ttls).toEqual([0, undefined]);
   });
 });
