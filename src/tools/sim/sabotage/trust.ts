@@ -98,7 +98,8 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'forget-proposals',
     breaks: 'D2: a primary that starts again does not know that it had proposed a learner',
-    settings: twoReplicas,
+    // Otherwise the answer of the view leader arrives while the primary still waits.
+    settings: (drawn) => ({ ...twoReplicas(drawn), server: { ...drawn.server, viewWaitMs: 0 } }),
     faults: [restartBeforeAnswer, changeView],
     install: () => wrap(CatchUpSender.prototype, 'mayPropose', () => true),
   },
