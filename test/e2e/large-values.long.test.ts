@@ -162,9 +162,12 @@ test('large values survive kill -9, lost files, a move and a restore, and their 
   await cluster.addServer();
   await run(cluster, 'server', 'drain', drained!.ports!.id);
   await waitFor('the space of the drained server', 120_000, () => valueBytesOf(drained!) === 0);
-  const { members } = await cluster.status();
-  expect(members[1]!.disk!.dataBytes).toBeGreaterThan(4 * LIMIT);
-  expect(members[1]!.disk!.logBytes).toBeGreaterThan(4 * LIMIT);
+  // Servers register in any order, and measure their disks at intervals.
+  await waitFor('the disk use of a remaining server', 120_000, async () => {
+    const { members } = await cluster.status();
+    const { disk } = members.find(({ member }) => member?.id === cluster.servers[1]!.ports!.id)!;
+    return disk !== undefined && Math.min(disk.dataBytes, disk.logBytes) > 4 * LIMIT;
+  });
   expect(await contentOf(client)).toEqual(content);
 
   const file = join(temporaryDirectory(), 'all.kvs');
