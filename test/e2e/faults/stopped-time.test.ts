@@ -18,7 +18,7 @@ import {
   THROUGH_FAULTS_MS,
 } from '../support.js';
 
-jest.setTimeout(240_000);
+jest.setTimeout(120_000);
 
 const HOUR_MS = 3_600_000;
 const SHIFTED = new URL('shifted-clock.js', import.meta.url).href;
@@ -136,8 +136,7 @@ test('status warns of a server whose clock differs, until it is set', async () =
 
 test('a stop counts after the values have moved to other logs and servers', async () => {
   const { cluster, shift } = await shiftedCluster(2);
-  // The first read waits for the start of five servers, which can take 30 s of CPU time.
-  const kvs = await clientOf(cluster, 2 * THROUGH_FAULTS_MS);
+  const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   await fill(kvs, { a: HOUR_MS, c: 10 * HOUR_MS });
   const { id } = await kvs.namespace('ordered', { kind: 'ordered' }).lease(HOUR_MS);
   const many = Array.from({ length: 200 }, (_, at) => `many/${at}`);
