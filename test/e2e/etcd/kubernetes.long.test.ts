@@ -1,5 +1,4 @@
 // Real Kubernetes control planes that keep their state in kvs.
-import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -11,7 +10,7 @@ import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer, type KubeOptions } from '../../../src/tools/harness/kube-api-server.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { spawnLogged } from '../../../src/tools/harness/spawned.js';
-import { afterTest, OwnCluster, startCluster, temporaryDirectory } from '../support.js';
+import { afterTest, OwnCluster, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 
 jest.setTimeout(480_000);
@@ -132,20 +131,5 @@ describeWith(
     expect(namesIn(await list(bob, MAPS))).toEqual([]);
     await createMaps(bob, mapsOf('bob'));
     await Promise.all([exercise(ann, 'ann'), exercise(bob, 'bob')]);
-  });
-
-  test('an API server restarts with 140 Secrets of 1 MB, which it lists in one call (R3)', async () => {
-    const cluster = await startCluster(1);
-    const members = cluster.servers.map(({ listen }) => ({ address: listen }));
-    const api = await startApi({ etcd: { members } });
-    const secrets = '/api/v1/namespaces/default/secrets';
-    const data = { value: randomBytes(1e6).toString('base64') };
-    for (let at = 0; at < 140; at += 1) {
-      await api.call('POST', secrets, { metadata: { name: `s${at}` }, data });
-    }
-    await api.restart();
-    // The cache of the API server answers this, once it has listed all Secrets.
-    const last = `${secrets}?resourceVersion=0&fieldSelector=metadata.name%3Ds139`;
-    expect(namesIn((await api.call<List>('GET', last))!)).toEqual(['s139']);
   });
 });

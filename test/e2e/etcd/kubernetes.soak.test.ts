@@ -1,5 +1,5 @@
 // A real API server at the size of a large cluster. `KUBERNETES_OBJECTS=n` sets another size.
-import { createHash } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -12,7 +12,7 @@ import { inParallel } from '../../../src/tools/harness/etcd-requests.js';
 import { KubeApiServer } from '../../../src/tools/harness/kube-api-server.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { credentialsOf } from '../../../src/transport/security/credentials.js';
-import { afterTest, OwnCluster, temporaryDirectory } from '../support.js';
+import { afterTest, OwnCluster, startCluster, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 import { primaryOf } from './support.js';
 
@@ -140,5 +140,23 @@ describeWith('kube-apiserver')('Kubernetes', () => {
     primary.spawn(['--listen', listen]);
     await cluster.settled(4, WAIT_MS);
     await api.call('POST', pathOf(KINDS[1]), { metadata: { name: 'last' } });
+  });
+
+  test('an API server restarts with 140 Secrets of 1 MB, which it lists in one call (R3)', async () => {
+    const cluster = await startCluster(1);
+    const members = cluster.servers.map(({ listen }) => ({ address: listen }));
+    const api = await KubeApiServer.start({ directory: temporaryDirectory(), etcd: { members } });
+    afterTest(() => api.kill());
+    const secrets = '/api/v1/namespaces/default/secrets';
+    const data = { value: randomBytes(1e6).toString('base64') };
+    for (let at = 0; at < 140; at += 1) {
+      await api.call('POST', secrets, { metadata: { name: `s${at}` }, data });
+    }
+    await api.restart();
+    // The cache of the API server answers this, once it has listed all Secrets.
+    const last = `${secrets}?resourceVersion=0&fieldSelector=metadata.name%3Ds139`;
+    expect(await api.call<List>('GET', last)).toMatchObject({
+      items: [{ metadata: { name: 's139' } }],
+    });
   });
 });

@@ -1,4 +1,4 @@
-// The part of docs/production.md that runs before a change lands. Each test continues with the
+// What docs/production.md installs, and its main procedures. Each test continues with the
 // cluster as the former one has left it.
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
@@ -8,7 +8,7 @@ import { Machines, REPLACE } from './machines.js';
 jest.setTimeout(900_000);
 
 describeInSandbox('minio')('production on machines', () => {
-  // Other tests share the CPUs. The soak test has the default timeout.
+  // production.soak.test.ts has the default timeout.
   const machines = new Machines('timeoutMs: 60_000,');
 
   beforeAll(() => machines.start());

@@ -1,4 +1,4 @@
-// The part of docs/kubernetes.md that runs before a change lands. Each test continues with the
+// What docs/kubernetes.md installs, and its main procedures. Each test continues with the
 // cluster as the former one has left it.
 import { X509Certificate } from 'node:crypto';
 
@@ -27,7 +27,7 @@ interface Endpoint {
 const TEMPLATE = 'helm template kvs deploy/helm/kvs -n kvs --values ~/kvs/values.yaml';
 
 describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
-  // Other tests share the CPUs. The soak test has the default timeout.
+  // production.soak.test.ts has the default timeout.
   const cluster = new Kubernetes('timeoutMs: 60_000,');
 
   beforeAll(() => cluster.start());
