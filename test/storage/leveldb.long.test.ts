@@ -1,5 +1,5 @@
 // What scripts/leveldb/classic-level.patch changes. Torn batches and the salvage are in
-// engine-files.soak.test.ts.
+// engine-files.long.test.ts.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';

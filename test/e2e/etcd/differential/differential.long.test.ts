@@ -46,9 +46,7 @@ describeWith('etcd')(`kvs beside etcd, with PROPERTY_SEED=${SEED}`, () => {
   let random: Prng;
 
   beforeAll(async () => {
-    process.stderr.write(
-      `kvs beside etcd: PROPERTY_SEED=${SEED} make test SOAK=1 TEST=differential\n`,
-    );
+    process.stderr.write(`kvs beside etcd: PROPERTY_SEED=${SEED} make test TEST=differential\n`);
     directory = mkdtempSync(join(tmpdir(), 'kvs-e2e-'));
     cluster = new OwnCluster({ directory });
     etcd = await EtcdCluster.start({ directory, members: 1, flags: ['--unsafe-no-fsync'] });
