@@ -276,6 +276,7 @@ export class Driver implements Outbox {
             const isCounted = next.isCounted && operation.hops === 0;
             const served = new ServedRequest(operation, answers, ids[index]!, arrivedMs, isCounted);
             this.requests.set(request, served);
+            this.load.onOperation(operation);
             if (operation.ordered !== null) this.monitor.watches.onRequest(operation, now);
             this.machine.submit(request, operation, now, this);
             toLook -= 1;
@@ -553,7 +554,7 @@ export class Driver implements Outbox {
       this.load.tick(now);
       this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;
-      this.machine.isWorking = this.load.isWorking;
+      this.machine.isSaturated = this.load.isSaturated;
       this.machine.tick(now, this);
       const { housekeeping } = this.storage.store;
       housekeeping.isMoving = this.machine.integrity.scrub.isMoving;

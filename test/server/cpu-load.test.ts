@@ -1,16 +1,24 @@
 import { expect, test } from '@jest/globals';
 
+import { cpuLimit } from '../../src/server/cpu-limit.js';
 import { CpuLoad } from '../../src/server/cpu-load.js';
+import { Cluster } from '../core/cluster.js';
+
+const make = new Cluster([]);
+const READS = Array.from({ length: 9 }, () => make.get('k'));
 
 /** A process whose event loop is active, and which uses a processor, for parts of the time. */
 class Process {
   now = 0;
   cpuMs = 0;
   activeMs = 0;
-  readonly load = new CpuLoad(
-    () => this.cpuMs,
-    () => this.activeMs,
-  );
+  limit = Infinity;
+  operations = READS;
+  readonly load = new CpuLoad({
+    cpuMs: () => this.cpuMs,
+    activeMs: () => this.activeMs,
+    limit: () => this.limit,
+  });
 
   /** Returns whether the process was busy at the end. */
   run(seconds: number, cpu: number, active: number): boolean {
@@ -18,6 +26,7 @@ class Process {
       this.now += 50;
       this.cpuMs += 50 * cpu;
       this.activeMs += 50 * active;
+      for (const operation of this.operations) this.load.onOperation(operation);
       this.load.tick(this.now);
     }
     return this.load.isBusy;
@@ -45,4 +54,38 @@ test('a pause ends the half minute', () => {
 test('neither waiting for a CPU nor work of other threads makes a process busy', () => {
   expect(new Process().run(100, 0.5, 1)).toBe(false);
   expect(new Process().run(100, 3, 0.5)).toBe(false);
+});
+
+test('a CPU limit is the capacity, also one that is set later', () => {
+  const one = new Process();
+  expect([one.run(60, 0.24, 0.5), one.load.isSaturated]).toEqual([false, false]);
+  one.limit = 0.25;
+  expect([one.run(34, 0.24, 0.5), one.load.isSaturated]).toEqual([true, true]);
+});
+
+test.each([
+  ['writes', [make.set('k', 'v')]],
+  ['reads beside transactions', [...READS, make.getr(['a', 'b'])]],
+])('%s get no more primaries, and end a sharing', (_, operations) => {
+  const one = new Process();
+  expect(one.run(32, 1, 1)).toBe(true);
+  one.operations = operations;
+  expect(one.run(32, 1, 1)).toBe(false);
+  expect(one.run(45, 1, 1)).toBe(false);
+});
+
+test.each<[string, Record<string, string>, number]>([
+  ['', {}, Infinity],
+  ['0::/', { 'cpu.max': 'max 100000\n' }, Infinity],
+  ['0::/a/b', { 'a/b/cpu.max': '200000 100000\n', 'a/cpu.max': '50000 100000\n' }, 0.5],
+  ['1:cpu:/', { 'cpu/cpu.cfs_quota_us': '-1\n', 'cpu/cpu.cfs_period_us': '10000\n' }, Infinity],
+  [
+    '3:cpuset:/x\n2:cpu,cpuacct:/docker/1\n0::/',
+    { 'cpu/cpu.cfs_quota_us': '2500\n', 'cpu/cpu.cfs_period_us': '10000\n' },
+    0.25,
+  ],
+])('the CPU limit in the control groups %j', (groups, files, cores) => {
+  const read = (path: string): string =>
+    path === '/proc/self/cgroup' ? groups : (files[path.replace('/sys/fs/cgroup/', '')] ?? '');
+  expect(cpuLimit(read)).toBe(cores);
 });

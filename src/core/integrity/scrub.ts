@@ -151,7 +151,7 @@ export class Scrub {
   }
 
   private intervalsAfter(group: readonly BucketId[]): number {
-    const { store, view } = this.host;
+    const { store, view, self } = this.host;
     let [records, bytes] = [0, 0];
     for (const bucket of view.rows.keys()) {
       const isChecked = hasBucket(group, bucket);
@@ -160,7 +160,11 @@ export class Scrub {
         if (isChecked) bytes += counts.bytes;
       }
     }
-    return Math.max(1, records / PER_INTERVAL.records, bytes / PER_INTERVAL.bytes);
+    // Each primary of a log here makes this server check a group, so they share the budget.
+    const held = Array.from(view.logs.values()).filter(({ replicas }) => replicas.includes(self));
+    const primaries = new Set(held.map(({ replicas }) => replicas[0])).size;
+    const cost = Math.max(records / PER_INTERVAL.records, bytes / PER_INTERVAL.bytes);
+    return Math.max(1, primaries * cost);
   }
 
   /** True while a learner can take a copy. A view change that only waits slows nothing. */

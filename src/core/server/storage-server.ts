@@ -74,7 +74,9 @@ export class StorageServer implements Environment {
   outbox!: Outbox;
   readonly diskSpace: FullDisks = new FullDisks(this);
   readonly fetches: Fetches = new Fetches(this);
-  /** Set it to true while this process has no processor time left. */
+  /** Set it to true while this process has little CPU time left. */
+  isSaturated = false;
+  /** Set it to true while the other servers of its team should lead a part of its buckets. */
   isBusy = false;
   /** Set it to true while this process has a CPU load that explains late answers. */
   isWorking = false;
@@ -282,7 +284,7 @@ export class StorageServer implements Environment {
     this.integrity.repair.flush();
     this.snapshots.flush();
     this.quotas.flush();
-    this.replicas.flush();
+    this.replicas.flush(this.isSaturated);
     this.pace.flush();
     this.integrity.guarded(() => this.causal.flush());
     if (this.requests.slices.resume()) outbox.flushIn(0);
