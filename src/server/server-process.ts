@@ -35,6 +35,7 @@ import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
 import { type DiskSpaceLevel, DiskWatch } from '../runtime/disk-watch.js';
 import { Inbound } from './inbound.js';
 import { recordDeletion } from './audited-operations.js';
+import { trimMemory } from '../storage/leveldb.js';
 import { Driver } from './driver.js';
 import { EtcdServer } from './etcd/etcd-server.js';
 import { addEtcdServices } from './etcd/grpc.js';
@@ -99,6 +100,8 @@ const LEAVE_MS = 3000;
 const STOP_MS = 1000;
 /** Least interval at which the free space and the readiness are checked. */
 const LOOK_MS = 200;
+/** Interval at which freed memory is returned to the system. */
+const TRIM_MS = 30_000;
 /**
  * The disk is also measured when `Storage.writtenBytes` has grown by this part of `minFreeBytes`,
  * because the writes between two measurements take their space from the half for deletes.
@@ -406,7 +409,12 @@ export class ServerProcess {
       adjustedMs = machine.now;
       storage.adjustReserve(freeBytes, extraBytes);
     };
+    let trimmedMs = machine.now;
     driver.onTick = () => {
+      if (machine.now - trimmedMs >= TRIM_MS) {
+        trimmedMs = machine.now;
+        void trimMemory();
+      }
       const { writtenBytes } = storage;
       if (machine.now - lookedMs < LOOK_MS && writtenBytes - lookedBytes < lookBytes) return;
       [lookedMs, lookedBytes] = [machine.now, writtenBytes];

@@ -9,6 +9,7 @@ export { ClassicLevel } from 'classic-level';
 
 interface PatchedBinding {
   corrected_blocks(): number;
+  trim_memory(): Promise<void>;
   readonly crc32c: (bytes: Uint8Array) => number;
 }
 
@@ -39,4 +40,12 @@ export const nativeCrc = patched?.crc32c;
 /** Returns how many reads of this process have corrected a bit. It stays flipped in its file. */
 export function correctedBlocks(): number {
   return patched?.corrected_blocks() ?? 0;
+}
+
+/**
+ * Returns freed memory to the system, in the thread pool (malloc_trim(3)). Otherwise the arena of
+ * each thread keeps the most that it ever held. Has an effect only with the patched binary and glibc.
+ */
+export async function trimMemory(): Promise<void> {
+  await patched?.trim_memory();
 }

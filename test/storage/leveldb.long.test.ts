@@ -49,6 +49,22 @@ const areGetsRight = (rows: Rows): boolean =>
   NEWER.equals(Buffer.concat(KEYS.map((key) => rows.getSync(key)!)));
 
 (IS_PATCHED || process.env['CI'] ? describe : describe.skip)('the patched LevelDB', () => {
+  (process.platform === 'linux' ? test : test.skip)('freed memory returns to the system', () => {
+    // The buffers that stay keep malloc from shrinking its heap by itself.
+    const script = `
+      const { trimMemory } = await import('./dist/storage/leveldb.js');
+      let kept = Array.from({ length: 4096 }, () => Buffer.alloc(32768, 1));
+      kept = kept.filter((_, at) => at % 16 === 15);
+      gc();
+      gc();
+      const before = process.memoryUsage.rss();
+      await trimMemory();
+      console.log(String(before - process.memoryUsage.rss()), kept.length);`;
+    const args = ['--expose-gc', '--input-type=module', '-e', script];
+    const freedBytes = Number.parseInt(execFileSync(process.execPath, args).toString());
+    expect(freedBytes).toBeGreaterThan(64 * 2 ** 20);
+  });
+
   test('D7: a flipped bit anywhere in an open table changes no answer', () =>
     withTables(async (rows, flip, table) => {
       const before = correctedBlocks();
