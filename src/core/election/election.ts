@@ -58,7 +58,7 @@ export interface ElectionOutbox extends StoreCalls, LeaderOutbox {
  * Safety rests on the store's compare-and-set alone. A claim replaces the record, so every later
  * write of the former view leader fails. Nothing is sent before it is stored, and no request is
  * answered before a later call has shown that this process is still active. See
- * docs/internals/protocol.md.
+ * docs/internals/failures.md.
  */
 export class Election {
   /** Null while this process does not lead. */

@@ -53,7 +53,7 @@ const LEAST_WINDOW_MS = 5000;
  * When more than half of the servers that hold data vanish within one window, either they died or
  * the view leader is cut off from servers that continue without it. The servers that still send
  * heartbeats decide which, because peers of a dead server report it as missing. Until one of them
- * does, nothing is changed (V6); see docs/internals/protocol.md.
+ * does, nothing is changed (V6); see docs/internals/failures.md.
  */
 export class FailureDetector {
   private readonly heardMs = new Map<Ordinal, number>();
