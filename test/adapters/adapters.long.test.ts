@@ -79,9 +79,12 @@ test('the adapters serve two instances of an application, also while servers are
 });
 
 describe('types', () => {
-  test('the peers accept the adapters, as docs/adapters.md uses them', async () => {
+  test('the peers accept the adapters, as docs/frameworks.md uses them', async () => {
     cpSync(join(project, 'types.mts'), join(project, 'types.cts'));
-    await writeFile(join(project, 'page.mts'), examplesIn('docs/adapters.md').join('\n'));
+    // The recipes begin with the name of their file, and have a test of their own.
+    const examples = examplesIn('docs/frameworks.md').filter((code) => !code.startsWith('// '));
+    expect(examples).toHaveLength(5);
+    await writeFile(join(project, 'page.mts'), examples.join('\n'));
     // The declarations of unstorage name the packages of all its drivers.
     await compile(project, '--skipLibCheck', 'types.mts', 'types.cts', 'page.mts');
   });

@@ -1,4 +1,4 @@
-// The table of docs/embedded.md#surroundings.
+// The statements of docs/embedded.md#surroundings.
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';

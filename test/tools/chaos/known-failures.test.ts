@@ -3,13 +3,37 @@ import { readFileSync } from 'node:fs';
 import { expect, test } from '@jest/globals';
 
 import { knownFailures } from '../../../src/tools/chaos/known-failures/list.js';
+import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
+
+/** Returns the sections of a page. `id` is empty unless the heading is that of a promise. */
+function sectionsOf(name: string): { id: string; text: string }[] {
+  const page = readFileSync(new URL(`../../../docs/${name}`, import.meta.url), 'utf8');
+  return page.split(/^#+ /m).map((text) => ({ id: /^.* \((\w+)\)\n/.exec(text)?.[1] ?? '', text }));
+}
+
+test('each promise has its assumptions and its evidence, whose sabotages exist', () => {
+  const promises = sectionsOf('promises.md').filter(({ id }) => id !== '');
+  const evidence = sectionsOf('internals/evidence.md').filter(({ id }) => id !== '');
+  expect(promises.filter(({ text }) => !text.includes('\n**Assumes**'))).toEqual([]);
+  expect(evidence.map(({ id }) => id)).toEqual(promises.map(({ id }) => id));
+  const named = evidence.flatMap(({ id, text }) => {
+    const names = /^- Sabotages: (.*)/m.exec(text)?.[1]?.match(/[\w-]+/g) ?? [];
+    return names.map((name) => `${id} ${name}`);
+  });
+  const existing = SABOTAGES.flatMap(({ name, breaks }) =>
+    breaks
+      .replace(/:.*/, '')
+      .split(', ')
+      .map((id) => `${id} ${name}`),
+  );
+  expect(named).not.toEqual([]);
+  expect(named.filter((one) => !existing.includes(one))).toEqual([]);
+});
 
 test('each known failure is an exception of its promises, and each exception is listed', () => {
-  const page = readFileSync(new URL('../../../docs/promises.md', import.meta.url), 'utf8');
-  const exceptions = page.split('\n').flatMap((row) => {
-    const promise = /^\| (\w+) \|/.exec(row)?.[1];
-    return Array.from(row.matchAll(/known-failures\.md#([\w-]+)/g), ([, to]) => `${promise} ${to}`);
-  });
+  const exceptions = sectionsOf('promises.md').flatMap(({ id, text }) =>
+    Array.from(text.matchAll(/known-failures\.md#([\w-]+)/g), ([, to]) => `${id} ${to}`),
+  );
   const listed = knownFailures().flatMap(({ title, promises }) => {
     const heading = title
       .toLowerCase()

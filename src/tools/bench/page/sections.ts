@@ -38,7 +38,7 @@ work of the storage engine. The files fit in memory. etcd is restarted before it
     compared: ['perSecond', 'p99Ms'],
   },
   order: {
-    notes: `Calls of one client on one key [keep their order](consistency.md#the-order-of-calls), so
+    notes: `Calls of one client on one key [keep their order](nodejs.md#the-order-of-calls), so
 a read of a hot key waits for the write before it. The skewed loads are YCSB's A and B.`,
     table: ['perSecond'],
     others: ['`callOrder: false`'],
