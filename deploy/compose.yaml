@@ -1,5 +1,5 @@
 # No container engine has run this file: a test starts its commands and health checks without one.
-# docs/production.md is the tested way.
+# See docs/docker.md. docs/systemd.md is the tested way.
 #
 # The same file on each machine of a cluster. Both layouts survive the loss of any one machine.
 #
@@ -7,7 +7,7 @@
 #   docker compose -f deploy/compose.yaml up -d viewleader       on 10.0.0.4
 #   docker compose -f deploy/compose.yaml up -d                  on three other machines
 #
-# With standbys, on each of three machines that has a member of an etcd (docs/deploying.md):
+# With standbys, on each of three machines that has a member of an etcd (docs/production.md):
 #   export KVS_LEADER=10.0.0.1,10.0.0.2,10.0.0.3 KVS_ADVERTISE=ADDRESS_OF_THIS_MACHINE:7400
 #   export KVS_VIEW_STORE=etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379/kvs
 #   docker compose -f deploy/compose.yaml --profile leader up -d

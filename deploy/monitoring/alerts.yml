@@ -19,7 +19,7 @@ groups:
           severity: critical
         annotations:
           summary: 'Prometheus finds no ready server of {{ or $labels.job "any kvs cluster" }}.'
-          runbook_url: docs/operating.md#kvsclusterdown
+          runbook_url: docs/alerts.md#kvsclusterdown
 
       - alert: KvsBucketsUnavailable
         expr: |
@@ -30,7 +30,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $value }} buckets of {{ $labels.job }} can be neither read nor written.'
-          runbook_url: docs/operating.md#kvsbucketsunavailable
+          runbook_url: docs/alerts.md#kvsbucketsunavailable
 
       - alert: KvsTooFewReplicas
         expr: max by (job) (kvs_buckets_unserved{reason="too_few_replicas"}) > 0
@@ -39,7 +39,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $value }} buckets of {{ $labels.job }} take no writes, because too few replicas are in sync.'
-          runbook_url: docs/operating.md#kvstoofewreplicas
+          runbook_url: docs/alerts.md#kvstoofewreplicas
 
       - alert: KvsRepeatedOutages
         # Each short recovery, as in a crash loop, restarts the wait of the three alerts above.
@@ -51,7 +51,7 @@ groups:
           severity: critical
         annotations:
           summary: 'Short outages of {{ $labels.job }} add up to more than 5 of the last 15 minutes.'
-          runbook_url: docs/operating.md#kvsrepeatedoutages
+          runbook_url: docs/alerts.md#kvsrepeatedoutages
 
       - alert: KvsWritesStalled
         # The metric is 0 between the attempts of a client.
@@ -60,7 +60,7 @@ groups:
           severity: critical
         annotations:
           summary: 'A log that {{ $labels.instance }} leads has committed no write for {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operating.md#kvswritesstalled
+          runbook_url: docs/alerts.md#kvswritesstalled
 
       - alert: KvsRequestsFailing
         expr: |
@@ -77,7 +77,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.job }}, or to one of its namespaces, fail.'
-          runbook_url: docs/operating.md#kvsrequestsfailing
+          runbook_url: docs/alerts.md#kvsrequestsfailing
 
       - alert: KvsClientsRefused
         # These calls never become requests. One client that fails once a minute is enough.
@@ -87,7 +87,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.job }} keeps refusing the calls of a client.'
-          runbook_url: docs/operating.md#kvsclientsrefused
+          runbook_url: docs/alerts.md#kvsclientsrefused
 
       - alert: KvsRequestsStopped
         # For failures that no daemon sees, such as a cut between the clients and the cluster. It
@@ -104,7 +104,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.job }} had steady requests, and now receives none.'
-          runbook_url: docs/operating.md#kvsrequestsstopped
+          runbook_url: docs/alerts.md#kvsrequestsstopped
 
       - alert: KvsCertificateExpired
         # Scrapes of the daemon fail from then on.
@@ -114,7 +114,7 @@ groups:
           severity: critical
         annotations:
           summary: 'A certificate of {{ $labels.instance }} has expired.'
-          runbook_url: docs/operating.md#kvscertificateexpired
+          runbook_url: docs/alerts.md#kvscertificateexpired
 
       - alert: KvsNoViewLeader
         expr: max by (job) (kvs_has_view_leader) == 0
@@ -123,7 +123,7 @@ groups:
           severity: critical
         annotations:
           summary: 'No server of {{ $labels.job }} has a view leader, so the next failure stops a part of the cluster.'
-          runbook_url: docs/operating.md#kvsnoviewleader
+          runbook_url: docs/alerts.md#kvsnoviewleader
 
       - alert: KvsViewStoreDown
         expr: kvs_view_store_up == 0
@@ -132,7 +132,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The view leader {{ $labels.instance }} cannot use its store.'
-          runbook_url: docs/operating.md#kvsviewstoredown
+          runbook_url: docs/alerts.md#kvsviewstoredown
 
       - alert: KvsServerDown
         # A server has no series once its copies are made elsewhere, by default after 5 min.
@@ -144,7 +144,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The server {{ $labels.server }} is silent or cannot be reached.'
-          runbook_url: docs/operating.md#kvsserverdown
+          runbook_url: docs/alerts.md#kvsserverdown
 
       - alert: KvsProcessDown
         expr: up{job=~".*kvs.*"} == 0
@@ -153,7 +153,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Prometheus cannot scrape {{ $labels.instance }}.'
-          runbook_url: docs/operating.md#kvsprocessdown
+          runbook_url: docs/alerts.md#kvsprocessdown
 
       - alert: KvsProcessRestarting
         expr: changes(process_start_time_seconds{job=~".*kvs.*"}[15m]) > 3
@@ -162,7 +162,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes.'
-          runbook_url: docs/operating.md#kvsprocessrestarting
+          runbook_url: docs/alerts.md#kvsprocessrestarting
 
       - alert: KvsNotReady
         expr: kvs_ready == 0
@@ -171,7 +171,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} runs, but is not ready.'
-          runbook_url: docs/operating.md#kvsnotready
+          runbook_url: docs/alerts.md#kvsnotready
 
       - alert: KvsUnderReplicated
         expr: kvs_buckets_under_replicated > 0
@@ -180,7 +180,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $value }} buckets of {{ $labels.job }} have fewer replicas than wanted.'
-          runbook_url: docs/operating.md#kvsunderreplicated
+          runbook_url: docs/alerts.md#kvsunderreplicated
 
       - alert: KvsMoveStuck
         expr: kvs_move_stalled_seconds > 600
@@ -189,7 +189,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A move of data in {{ $labels.job }} makes no progress.'
-          runbook_url: docs/operating.md#kvsmovestuck
+          runbook_url: docs/alerts.md#kvsmovestuck
 
   - name: kvs-speed
     rules:
@@ -203,7 +203,7 @@ groups:
           severity: warning
         annotations:
           summary: '1 % of the single-key requests to {{ $labels.job }} take over {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operating.md#kvshighlatency
+          runbook_url: docs/alerts.md#kvshighlatency
 
       - alert: KvsSlowDisk
         expr: histogram_quantile(0.9, rate(kvs_flush_duration_seconds_bucket[5m])) > 0.1
@@ -212,7 +212,7 @@ groups:
           severity: warning
         annotations:
           summary: '10 % of the flushes of {{ $labels.instance }} take over {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operating.md#kvsslowdisk
+          runbook_url: docs/alerts.md#kvsslowdisk
 
       - alert: KvsEventLoopStalled
         expr: rate(kvs_event_loop_delay_seconds_sum[5m]) > 0.5
@@ -221,7 +221,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The event loop of {{ $labels.instance }} is blocked for {{ $value | humanizePercentage }} of the time.'
-          runbook_url: docs/operating.md#kvseventloopstalled
+          runbook_url: docs/alerts.md#kvseventloopstalled
 
       - alert: KvsSlowServer
         expr: kvs_server_slow == 1
@@ -230,7 +230,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The server {{ $labels.server }} is much slower than the other replicas.'
-          runbook_url: docs/operating.md#kvsslowserver
+          runbook_url: docs/alerts.md#kvsslowserver
 
       - alert: KvsWatchLagging
         expr: kvs_watch_lag_seconds > 30
@@ -239,7 +239,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A watch on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.'
-          runbook_url: docs/operating.md#kvswatchlagging
+          runbook_url: docs/alerts.md#kvswatchlagging
 
       - alert: KvsGossipLagging
         expr: kvs_gossip_lag_seconds > 30
@@ -248,7 +248,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Causal writes of {{ $labels.instance }} have not reached {{ $labels.peer }} for {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operating.md#kvsgossiplagging
+          runbook_url: docs/alerts.md#kvsgossiplagging
 
   - name: kvs-capacity
     rules:
@@ -259,7 +259,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The disk of {{ $labels.instance }} is full: it accepts no more data.'
-          runbook_url: docs/operating.md#kvsdiskfull
+          runbook_url: docs/alerts.md#kvsdiskfull
 
       - alert: KvsDiskAlmostFull
         expr: |
@@ -270,7 +270,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left.'
-          runbook_url: docs/operating.md#kvsdiskalmostfull
+          runbook_url: docs/alerts.md#kvsdiskalmostfull
 
       - alert: KvsNamespaceFull
         expr: kvs_namespace_size_bytes >= kvs_namespace_max_size_bytes
@@ -279,7 +279,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The namespace {{ $labels.namespace }} has reached its size limit, and takes only deletes.'
-          runbook_url: docs/operating.md#kvsnamespacefull
+          runbook_url: docs/alerts.md#kvsnamespacefull
 
       - alert: KvsNamespaceNearQuota
         expr: kvs_namespace_size_bytes / kvs_namespace_max_size_bytes > 0.8
@@ -288,7 +288,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The namespace {{ $labels.namespace }} uses {{ $value | humanizePercentage }} of its size limit.'
-          runbook_url: docs/operating.md#kvsnamespacenearquota
+          runbook_url: docs/alerts.md#kvsnamespacenearquota
 
       - alert: KvsResourceNearLimit
         expr: kvs_resource_usage_ratio > 0.8
@@ -297,7 +297,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A user of {{ $labels.instance }} holds {{ $value | humanizePercentage }} of its share of the {{ $labels.resource }}.'
-          runbook_url: docs/operating.md#kvsresourcenearlimit
+          runbook_url: docs/alerts.md#kvsresourcenearlimit
 
       - alert: KvsFileDescriptorsLow
         expr: process_open_fds{job=~".*kvs.*"} / process_max_fds > 0.8
@@ -306,7 +306,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.'
-          runbook_url: docs/operating.md#kvsfiledescriptorslow
+          runbook_url: docs/alerts.md#kvsfiledescriptorslow
 
       - alert: KvsCertificateExpiring
         expr: kvs_certificate_expiry_timestamp_seconds - time() < 30 * 86400
@@ -315,7 +315,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operating.md#kvscertificateexpiring
+          runbook_url: docs/alerts.md#kvscertificateexpiring
 
       - alert: KvsAuditLogFailing
         expr: kvs_audit_log_up == 0 or increase(kvs_audit_lines_dropped_total[1h]) > 0
@@ -324,7 +324,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} cannot write its audit log, or has dropped lines of it.'
-          runbook_url: docs/operating.md#kvsauditlogfailing
+          runbook_url: docs/alerts.md#kvsauditlogfailing
 
       - alert: KvsDataDamaged
         expr: |
@@ -335,7 +335,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has found damaged or differing records.'
-          runbook_url: docs/operating.md#kvsdatadamaged
+          runbook_url: docs/alerts.md#kvsdatadamaged
 
       - alert: KvsClockSkew
         expr: kvs_server_clock_skew_seconds != 0
@@ -344,7 +344,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The clock of {{ $labels.server }} differs from that of the view leader by {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operating.md#kvsclockskew
+          runbook_url: docs/alerts.md#kvsclockskew
 
       - alert: KvsBackupOld
         expr: |
@@ -358,4 +358,4 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.job }} has had no good backup for more than 26 hours.'
-          runbook_url: docs/operating.md#kvsbackupold
+          runbook_url: docs/alerts.md#kvsbackupold

@@ -1,4 +1,4 @@
-# Scrapes a kvs cluster that has certificates. See docs/production.md.
+# Scrapes a kvs cluster that has certificates. See docs/systemd.md.
 global:
   scrape_interval: 15s
   scrape_timeout: 10s

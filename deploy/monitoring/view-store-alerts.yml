@@ -1,4 +1,4 @@
-# For the etcd of docs/production.md. kvs itself reports only the loss of its quorum.
+# For the etcd of docs/systemd.md. kvs itself reports only the loss of its quorum.
 groups:
   - name: kvs-view-store
     rules:
@@ -11,4 +11,4 @@ groups:
           summary: The member {{ $labels.instance }} of the view's etcd is down or cut off.
           description: >-
             The loss of another machine would stop reads and writes. Read
-            `journalctl -u kvs-etcd`, and see "Replace a disk or a machine" in docs/production.md.
+            `journalctl -u kvs-etcd`, and see "Replace a disk or a machine" in docs/systemd.md.

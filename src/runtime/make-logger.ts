@@ -4,7 +4,7 @@ import { escapeLine } from './escapes.js';
 import { LineWriter, type LogLevel, type LogLine, writers } from './logger.js';
 
 /**
- * Logs to stderr: see "Logs" in docs/operating.md. Keys appear at debug level only, values and
+ * Logs to stderr: see "Logs" in docs/monitoring.md. Keys appear at debug level only, values and
  * secrets never. Lines count as repeats if they are equal, or have the same field `fold`.
  */
 export function makeLogger(level: LogLevel, format: 'text' | 'json', name: string): Logger {

@@ -19,7 +19,7 @@ const BEHIND = 'it accepts few operations until its disk has caught up';
 const GRACE_MS = 10_000;
 
 /**
- * Decides if clients should use this server: docs/operating.md, "Readiness". It is not ready if
+ * Decides if clients should use this server: docs/monitoring.md, "Readiness". It is not ready if
  * another server would serve them better. Data that no server can serve does not count, because a
  * load balancer would then remove all servers at once.
  */

@@ -70,7 +70,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly memoryBytes: number;
   /** With less free space on the disk, writes that need more are refused. */
   readonly minFreeBytes: number;
-  /** What a start does with a damaged data directory: see docs/operating.md. Default: refuse. */
+  /** What a start does with a damaged directory: see docs/troubleshooting.md. Default: refuse. */
   readonly ifDamaged?: 'auto' | 'refuse' | 'replace' | 'salvage';
   /** See `LogSettings.checksPath`. */
   readonly checksLogPath?: boolean;
@@ -446,7 +446,7 @@ export class ServerProcess {
     if (kind === 'damaged') this.damages += 1;
     const next =
       kind === 'lost'
-        ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/operating.md'
+        ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/troubleshooting.md'
         : 'other replicas are asked for a copy';
     this.options.log.error({ bucket }, `${detail}; ${next}`);
   }

@@ -11,7 +11,7 @@ import type { RunningServer, ServerOptions } from './server-process.js';
 
 const LEADER_PORT = 7400;
 const STOCK_ENGINE =
-  'this server runs the stock LevelDB, which finds damage late (docs/deploying.md)';
+  'this server runs the stock LevelDB, which finds damage late (docs/production.md)';
 
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {

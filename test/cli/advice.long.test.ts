@@ -50,7 +50,7 @@ test('the advice for an expired certificate renews it with the same names', asyn
   expect([hint(), names()]).toEqual(['', before]);
 });
 
-test.each(['etcd.md', 'operating.md'])(
+test.each(['etcd.md', 'monitoring.md'])(
   'create-client in %s follows create-cluster',
   async (page) => {
     for (const [line] of read(ROOT, 'docs', page).matchAll(/cert create-client [^`\n]*/g)) {

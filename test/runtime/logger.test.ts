@@ -1,4 +1,4 @@
-// Addresses, folding, and problems with their recoveries: "Logs" in docs/operating.md.
+// Addresses, folding, and problems with their recoveries: "Logs" in docs/monitoring.md.
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 
 import { withAddresses } from '../../src/core/view/server-addresses.js';

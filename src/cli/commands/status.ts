@@ -193,7 +193,7 @@ function stockServers({ members }: GetStatusResponse): Ordinal[] {
 /** It is a stated limit, and no warning. */
 function engineLines(stock: readonly Ordinal[]): string[][] {
   const servers = `${stock.length === 1 ? 'server' : 'servers'} ${stock.join(', ')}`;
-  const text = `stock LevelDB on ${servers}: damage is found late (docs/deploying.md)`;
+  const text = `stock LevelDB on ${servers}: damage is found late (docs/production.md)`;
   return stock.length === 0 ? [] : [['engine', text]];
 }
 

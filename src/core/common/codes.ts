@@ -168,7 +168,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     true,
     'start all servers; then write or delete the key, or run `kvs-client restore FILE --existing ' +
       'keep`; an ordered namespace must first be backed up and deleted: see "Lost keys" in ' +
-      'docs/operating.md',
+      'docs/troubleshooting.md',
   ),
   [Code.DiskFull]: row(
     'DISK_FULL',

@@ -136,7 +136,7 @@ function leaderWarning(
   return [
     `the loss of ${named(kind, new Set([name]))} stops reads and writes, because it has ${who} ` +
       `and server ${mate.ordinal}; give the view leader a ${kind} of its own, or run a standby ` +
-      `in another place: see docs/deploying.md`,
+      `in another place: see docs/production.md`,
   ];
 }
 

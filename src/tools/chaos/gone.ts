@@ -12,7 +12,7 @@ const COMMAND_MS = 60_000;
 /**
  * Two of three servers are lost with their disks. Every other time the third is killed, too, as in
  * a power cut, so that no other replica is left to compare its log with. The commands are those of
- * docs/operating.md.
+ * docs/backups.md.
  */
 export function mostGone(times: number): Scenario {
   return async (cluster, say, answered) => {

@@ -1,6 +1,6 @@
 // Ways in which a cluster can be unwell, and what `kvs-client status` says of each (U1): what is
-// wrong, and what to do. The table is that of docs/operating.md, "What status, /readyz and errors
-// say"; what needs processes is in test/e2e/faults/unwell.long.test.ts.
+// wrong, and what to do. The table is that of docs/troubleshooting.md, "Start with status";
+// what needs processes is in test/e2e/faults/unwell.long.test.ts.
 import { expect, test } from '@jest/globals';
 
 import { founded, LeaderHarness } from '../leader-harness.js';

@@ -1,4 +1,4 @@
-// What operators are told about clocks in docs/operating.md.
+// What operators are told about clocks in docs/production.md.
 import { expect, jest, test } from '@jest/globals';
 
 import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';

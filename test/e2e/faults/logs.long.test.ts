@@ -1,4 +1,4 @@
-// The logs of a cluster as an operator reads them: "Logs" in docs/operating.md.
+// The logs of a cluster as an operator reads them: "Logs" in docs/monitoring.md.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 

@@ -1,4 +1,4 @@
-// Three disks are filled through each kind of namespace, and emptied as docs/operating.md advises.
+// Three disks are filled through each kind of namespace, and emptied by docs/troubleshooting.md.
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 

@@ -1,6 +1,6 @@
 // Ways in which a cluster can be unwell that need processes to show: what `kvs-client status`,
-// /readyz and the error of a client say (U1). The table is that of docs/operating.md; states that
-// the view leader alone can tell are in test/core/view-leader/unwell.test.ts.
+// /readyz and the error of a client say (U1). The table is that of docs/troubleshooting.md; states
+// that the view leader alone can tell are in test/core/view-leader/unwell.test.ts.
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { text as textOf } from 'node:stream/consumers';

@@ -20,7 +20,7 @@ export const PROGRAMS = ['containerd', 'coredns', 'docker-registry', 'helm', 'ku
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 const HERE = join(ROOT, 'test/e2e/helm');
 const WAIT_MS = 300_000;
-const SETTINGS = 'Production on Kubernetes';
+const SETTINGS = 'Run on Kubernetes';
 
 export interface Pod {
   metadata: { name: string; deletionTimestamp?: string };

@@ -1,4 +1,4 @@
-// What docs/production.md installs, and its main procedures. Each test continues with the
+// What docs/systemd.md installs, and its main procedures. Each test continues with the
 // cluster as the former one has left it.
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 

@@ -1,4 +1,4 @@
-// Machines with systemd in a sandbox, and an operator who follows docs/production.md.
+// Machines with systemd in a sandbox, and an operator who follows docs/systemd.md.
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -20,7 +20,7 @@ const WAIT_SECONDS = 420;
 const quoted = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
 
 export class Machines {
-  readonly page = new Page('docs/production.md');
+  readonly page = new Page('docs/systemd.md');
   /** The highest key that the writer was seen to have written. */
   private acknowledged = 0;
   private sandbox!: Sandbox;
@@ -62,7 +62,7 @@ export class Machines {
 
   /** Runs Bash in the operator's session. */
   run(script: string): Promise<string> {
-    return this.explained(this.on('admin', `${this.page.commands('Production')}\n${script}`));
+    return this.explained(this.on('admin', `${this.page.commands('Run with systemd')}\n${script}`));
   }
 
   /** Runs a block of commands of the page, with `HOST` set to the named machine. */

@@ -1,4 +1,4 @@
-// All of docs/production.md. Each test continues with the cluster as the former one has left it.
+// All of docs/systemd.md. Each test continues with the cluster as the former one has left it.
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { describeInSandbox } from '../sandbox/sandbox.js';
@@ -98,7 +98,7 @@ describeInSandbox('minio')('production on machines', () => {
     await machines.untilWell();
     const lost = ['db1', 'db2'];
     for (const action of ['off', 'erase', 'on'] as const) await machines.switch(action, ...lost);
-    await machines.follow(REPLACE, 2, 'db3');
+    await machines.follow('Two machines are lost', 0, 'db3');
     for (const name of lost) await machines.follow(REPLACE, 1, name);
     await machines.untilWell();
     await machines.startWriter();

@@ -160,12 +160,12 @@ function checkCritical(
 test('each alert links to its own section, and uses metrics that exist', () => {
   const { groups } = parse(shipped('alerts.yml')) as { groups: { rules: Rule[] }[] };
   const rules = groups.flatMap((group) => group.rules);
-  const [operating = '', metrics] = ['operating', 'metrics'].map((page) => {
+  const [runbooks = '', metrics] = ['alerts', 'metrics'].map((page) => {
     return readFileSync(join(SHIPPED, '../../docs', `${page}.md`), 'utf8');
   });
-  const sections = operating.match(/(?<=^### )Kvs\w+$/gm)!;
+  const sections = runbooks.match(/(?<=^### )Kvs\w+$/gm)!;
   expect(rules.map(({ alert, annotations }) => [alert, annotations.runbook_url])).toEqual(
-    sections.map((name) => [name, `docs/operating.md#${name.toLowerCase()}`]),
+    sections.map((name) => [name, `docs/alerts.md#${name.toLowerCase()}`]),
   );
   for (const name of shipped('alerts.yml').match(/\b(?:kvs|process)_\w+/g)!) {
     expect(metrics).toContain(`| \`${name.replace(/_(?:bucket|sum)$/, '')}\` |`);
