@@ -36,7 +36,7 @@ pack: build ## Write the tarballs of the packages @kvsdb/client and @kvsdb/serve
 	node scripts/pack/main.mjs
 
 .PHONY: docs
-docs: $(INSTALLED) $(TYPEDOC) ## Build the documentation as a site with search, in site/; fails on a broken link
+docs: programs $(TYPEDOC) ## Build the documentation as a site with search, in site/; fails on a broken link
 	node scripts/docs/site.mjs $(ARGS)
 
 .PHONY: release
@@ -95,11 +95,11 @@ check: $(INSTALLED) $(TYPEDOC) ## Format, lint, types, generated code up to date
 	$(BIN)/buf lint
 	set -e; for image in test/fixtures/*/proto.binpb.gz; do $(BIN)/buf breaking --against $$image; done
 	node scripts/generate.mjs --check
-	node scripts/docs/api.mjs --check
+	node scripts/docs/docstrings.mjs
 
 .PHONY: fix
-fix: $(INSTALLED) $(TYPEDOC) ## Format, repair what lint can repair, and write docs/api.md
-	$(BIN)/oxlint --fix; left=$$?; $(BIN)/prettier --write --log-level warn . && node scripts/docs/api.mjs && exit $$left
+fix: $(INSTALLED) ## Format, and repair what lint can repair
+	$(BIN)/oxlint --fix; left=$$?; $(BIN)/prettier --write --log-level warn . && exit $$left
 
 .PHONY: proto
 proto: $(INSTALLED) ## Generate src/wire/gen from proto

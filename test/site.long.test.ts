@@ -1,6 +1,6 @@
 // The site that `make docs` builds.
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
@@ -20,10 +20,19 @@ const directory = mkdtempSync(join(tmpdir(), 'kvs-site-'));
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
 function makeDocs(...args: string[]): { status: number | null; output: string } {
-  // An installation would remove the packages under the other tests.
-  const options = ['-o', 'node_modules/.install-stamp', 'docs', `ARGS=${args.join(' ')}`];
+  // An installation or a build would replace files under the other tests.
+  const options = ['-o', 'programs', 'docs', `ARGS=${args.join(' ')}`];
   const { status, stdout, stderr } = spawnSync('make', options, { cwd: ROOT, encoding: 'utf8' });
   return { status, output: stdout + stderr };
+}
+
+/** Returns the files below a folder that contain a text, and how often each does. */
+function filesWith(folder: string, extension: string, text: string): Map<string, number> {
+  const counts = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith(extension))
+    .map((name) => join(folder, name))
+    .map((path) => [path, readFileSync(path, 'utf8').split(text).length - 1] as const);
+  return new Map(counts.filter(([, count]) => count > 0));
 }
 
 describe('the site', () => {
@@ -39,18 +48,26 @@ describe('the site', () => {
     return JSON.parse(inflateSync(Buffer.from(packed!, 'base64')).toString());
   }
 
-  test('is ordered as tutorial, tasks, reference and internals', () => {
+  test('has its six parts in order', () => {
     const chapters: { text: string; children: { text: string }[] }[] = dataOf('navigation.js');
     const titles = chapters.map(({ text }) => text);
-    expect(titles).toEqual(['Tutorial', 'Tasks', 'Reference', 'Internals']);
-    const reference = chapters[2]!.children.map(({ text }) => text);
+    expect(titles).toEqual(['Start', 'Concepts', 'Develop', 'Operate', 'Reference', 'Internals']);
+    const reference = chapters[4]!.children.map(({ text }) => text);
     expect(reference).toEqual(expect.arrayContaining(['Glossary', 'API reference']));
   });
 
   test.each([
-    ['high availability', 'Deploying on several machines'],
-    ['disaster recovery', 'Backups'],
-    ['mTLS', 'Security'],
+    ['Options', 'KVS_MIN_IN_SYNC'],
+    ['Errors', 'LOCK_TIMEOUT'],
+    ['Ranges_of_fields', '<table>'],
+  ])('the page %s has its generated part', (page, text) => {
+    expect(readFileSync(join(site, `documents/${page}.html`), 'utf8')).toContain(text);
+  });
+
+  test.each([
+    ['high availability', 'Plan a cluster'],
+    ['disaster recovery', 'Back up and recover'],
+    ['mTLS', 'Secure a cluster'],
   ])('a search for "%s" finds the glossary and "%s"', (words, page) => {
     const { rows, index } = dataOf('search.js');
     const lunr = createRequire(import.meta.url)('../scripts/docs/node_modules/lunr/lunr.js');
@@ -62,9 +79,11 @@ describe('the site', () => {
   });
 
   describeWith('chromium')('in a browser without a network', () => {
-    test('draws the diagrams of the architecture', async () => {
-      const source = readFileSync(join(ROOT, 'docs/internals/architecture.md'), 'utf8');
-      const count = source.match(/^```mermaid$/gm)!.length;
+    test('draws the diagrams of every page', async () => {
+      const sources = filesWith(join(ROOT, 'docs'), '.md', '```mermaid');
+      const pages = filesWith(site, '.html', '<pre class="mermaid">');
+      expect(sources.size).toBeGreaterThan(0);
+      expect([...pages.values()].toSorted()).toEqual([...sources.values()].toSorted());
       const executablePath = programPath('chromium') ?? 'chromium';
       const browser = await chromium.launch({ executablePath });
       try {
@@ -72,11 +91,13 @@ describe('the site', () => {
         page.setDefaultTimeout(120_000);
         const errors: Error[] = [];
         page.on('pageerror', (error) => errors.push(error));
-        await page.goto(pathToFileURL(join(site, 'documents/Architecture.html')).href);
-        // Mermaid draws a syntax error as a picture, too.
-        const drawn = page.locator('.mermaid svg[aria-roledescription]');
-        await drawn.nth(count - 1).waitFor();
-        expect(await drawn.getByText('Syntax error').count()).toBe(0);
+        for (const [path, count] of pages) {
+          await page.goto(pathToFileURL(path).href);
+          // Mermaid draws a syntax error as a picture, too.
+          const drawn = page.locator('.mermaid svg[aria-roledescription]');
+          await drawn.nth(count - 1).waitFor();
+          expect([path, await drawn.getByText('Syntax error').count()]).toEqual([path, 0]);
+        }
         expect(errors).toEqual([]);
       } finally {
         await browser.close();

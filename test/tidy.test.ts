@@ -439,8 +439,7 @@ describe('documents', () => {
           .replace(/[^\w -]/g, '')
           .replaceAll(' ', '-'),
       );
-    // TypeDoc writes the links within its page, and their anchors.
-    const pages = projectFiles().filter((path) => path.endsWith('.md') && path !== 'docs/api.md');
+    const pages = projectFiles().filter((path) => path.endsWith('.md'));
     const broken = pages.flatMap((page) =>
       Array.from(read(page).matchAll(/\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]+))?\)/g))
         .filter(([, path = '', heading]) => {

@@ -33,7 +33,7 @@ function checkDocstrings(one, logger) {
   if (one.kindOf(Interface)) one.children?.forEach((member) => checkDocstrings(member, logger));
 }
 
-/** Moves the docstrings of error codes into a table, because the Markdown plugin omits them. */
+/** Moves the docstrings of error codes into a table, and reports a code that has none. */
 function tabulateCodes({ type, comment }, logger) {
   const rows = type.types.map(({ value }, at) => {
     const meaning = Comment.combineDisplayParts(type.elementSummaries[at]);

@@ -9,6 +9,7 @@ import process from 'node:process';
 
 import { Comment, CommentTag, DocumentReflection, MinimalSourceFile, PageEvent } from 'typedoc';
 
+import { completePage } from './generated.mjs';
 import { convert, exitOnWarning, ROOT, SECTIONS } from './reference.mjs';
 
 const out = resolve(process.argv[2] ?? join(ROOT, 'site'));
@@ -28,19 +29,13 @@ function addPages({ converter, logger, project }) {
   );
   files.registerReflectionPath(API, api);
 
-  const parse = (path, text = readFileSync(path, 'utf8')) => {
+  const parse = (path, text = completePage(path)) => {
     // TypeDoc checks an anchor only if the link also names its page.
     const linked = text.replaceAll('](#', `](${basename(path)}#`);
     const { content } = converter.parseRawComment(new MinimalSourceFile(linked, path), files);
     for (const link of content.filter(({ kind }) => kind === 'relative-link')) {
       if (link.target === undefined) {
         logger.error(`${relative(ROOT, path)} links to ${link.text}, which does not exist`);
-      } else if (link.targetAnchor && files.resolvePath(link.target) === API) {
-        const one = api.children.find(({ name }) => name.toLowerCase() === link.targetAnchor);
-        if (one === undefined) continue;
-        files.registerReflectionPath(join(API, one.name), one);
-        link.target = files.registerAbsolute(join(API, one.name)).target;
-        delete link.targetAnchor;
       }
       // In the anchor of a heading TypeDoc joins hyphens, which GitHub keeps.
       link.targetAnchor &&= link.targetAnchor.replace(/--+/, '-');

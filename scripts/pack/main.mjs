@@ -16,6 +16,7 @@ import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
+import { completePage, GENERATED } from '../docs/generated.mjs';
 import { IN_CONSOLE, IN_LEVELDB, IN_LIBRARIES, termsOf } from './bundled.mjs';
 import { declarationsOf } from './declarations.mjs';
 import { writeEntry } from './entries.mjs';
@@ -109,6 +110,9 @@ async function writeServer(root, declared) {
   const options = { recursive: true, dereference: true, filter: () => true };
   for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
+  }
+  for (const page of Object.keys(GENERATED)) {
+    writeFileSync(join(root, page), completePage(join(ROOT, page)));
   }
   const hasLevelDb = existsSync(join(ROOT, LEVELDB));
   if (hasLevelDb) cpSync(join(ROOT, LEVELDB), join(root, LEVELDB), options);

@@ -3,7 +3,7 @@ import { type Resource, Shares } from '../core/common/shares.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { ApiClient } from './api-client.js';
 
-/** The resources of a console (R2). `docs/limits.md` has a row for each. */
+/** The resources of a console (R2). `docs/internals/bounds.md` has a row for each. */
 export const CONSOLE_RESOURCES = {
   sessions: { name: 'sessions of the console', bound: 32, share: 1 / 4 },
   calls: { name: 'calls of the console', bound: 32, share: 1 / 2 },

@@ -43,7 +43,12 @@ test('one user cannot take all sessions, and a refused token keeps none', async 
   sessions.close();
 });
 
-test.each(Object.values(CONSOLE_RESOURCES))('docs/limits.md has the $name', (resource) => {
-  const page = readFileSync(new URL('../../docs/limits.md', import.meta.url), 'utf8');
-  expect(page).toContain(`| ${resource.name} \\* | ${resource.bound} | 1/${1 / resource.share} |`);
-});
+test.each(Object.values(CONSOLE_RESOURCES))(
+  'docs/internals/bounds.md has the $name',
+  (resource) => {
+    const page = readFileSync(new URL('../../docs/internals/bounds.md', import.meta.url), 'utf8');
+    expect(page).toContain(
+      `| ${resource.name} \\* | ${resource.bound} | 1/${1 / resource.share} |`,
+    );
+  },
+);

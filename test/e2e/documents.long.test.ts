@@ -1,6 +1,5 @@
 // What the documents tell a reader to type works, and what they list is what there is.
 import { execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
@@ -8,6 +7,8 @@ import { promisify } from 'node:util';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { CODES } from '../../src/core/common/codes.js';
+import { packedPage } from '../support/packages.js';
 import { compile, examplesIn, patient, projectWith, shellLinesIn } from './example-project.js';
 import { startCluster, temporaryDirectory } from './support.js';
 
@@ -56,27 +57,42 @@ test('the first commands of the README print what their comments say', async () 
   }
 });
 
-test('the examples in docs/nodejs.md print what their comments say', async () => {
-  const cluster = await startCluster(3);
-  const program = examplesIn('docs/nodejs.md').join('\n');
-  const directory = projectWith('example.mts', patient(program));
-  compile(directory, 'example.mts', 'nodenext');
-  const env = { PATH: process.env['PATH'], KVS_URL: `kvs://${cluster.leaderAddress}` };
-  const { stdout } = await run(process.execPath, ['example.mjs'], { cwd: directory, env });
-  const said = Array.from(program.matchAll(/console\.log\(.*; \/\/ (.*\n)/g), ([, line]) => line);
-  expect(stdout).toBe(said.join(''));
-});
+test.each(['docs/README.md', 'docs/first-program.md', 'docs/nodejs.md', 'docs/causal.md'])(
+  'the examples in %s print what their comments say',
+  async (page) => {
+    const cluster = await startCluster(3);
+    const program = examplesIn(page).join('\n');
+    const directory = projectWith('example.mts', patient(program));
+    compile(directory, 'example.mts', 'nodenext');
+    const env = { PATH: process.env['PATH'], KVS_URL: `kvs://${cluster.leaderAddress}` };
+    const { stdout } = await run(process.execPath, ['example.mjs'], { cwd: directory, env });
+    const said = Array.from(program.matchAll(/console\.log\(.*; \/\/ (.*\n)/g), ([, line]) => line);
+    expect(stdout).toBe(said.join(''));
+  },
+);
 
 test.each(['kvs-viewleader', 'kvs-server', 'kvs-client'])(
   'docs/configuration.md has the options of %s',
   async (program) => {
-    const page = readFileSync(join(root, 'docs/configuration.md'), 'utf8');
+    const page = packedPage('docs/configuration.md');
     const env = { PATH: process.env['PATH'], COLUMNS: '100', NO_COLOR: '1' };
     const { stdout } = await run(process.execPath, [`bin/${program}.js`, '--help'], {
       cwd: root,
       env,
     });
-    // Otherwise run: node scripts/configuration.mjs
     expect(page).toContain(stdout.trimEnd());
   },
 );
+
+test('docs/errors.md has every code with which an operation is refused', () => {
+  const page = packedPage('docs/errors.md');
+  const names = Object.values(CODES).map(({ name }) => name);
+  expect(names.filter((name) => !page.includes(`| \`${name}\` |`))).toEqual(['OK']);
+});
+
+// test/packages/newcomer.long.test.ts runs those of the README.
+test('docs/install.md sets up a project with the commands of the README', () => {
+  const lines = shellLinesIn('docs/install.md').filter((line) => /^(?:npm init|npx) /.test(line));
+  expect(lines).toHaveLength(2);
+  expect(shellLinesIn('README.md')).toEqual(expect.arrayContaining(lines));
+});

@@ -79,3 +79,8 @@ export function unpack(directory: string, names: readonly PackageName[]): void {
     symlinkSync(join(ROOT, 'node_modules', name), link);
   }
 }
+
+/** Returns a page as the server package has it, with its generated parts. */
+export function packedPage(page: string): string {
+  return execFileSync('tar', ['-xzOf', tarballs().server, `package/${page}`], { encoding: 'utf8' });
+}

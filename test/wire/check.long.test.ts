@@ -1,6 +1,5 @@
 // Every field of every request has a range, and nothing outside of it gets in (promise R1).
 import { Buffer } from 'node:buffer';
-import { readFileSync } from 'node:fs';
 
 import { describe, expect, test } from '@jest/globals';
 
@@ -10,6 +9,7 @@ import { checkRanges, described, fieldName, OutOfRange } from '../../src/wire/ch
 import { ENUMS, FIELDS, REQUESTS } from '../../src/wire/gen/fields.js';
 import type { FieldRange } from '../../src/wire/range-kinds.js';
 import { RANGES, type RequestMessage } from '../../src/wire/ranges.js';
+import { packedPage } from '../support/packages.js';
 
 interface Field {
   readonly message: RequestMessage;
@@ -146,7 +146,7 @@ test('a few bytes cannot stand for millions of elements', () => {
 });
 
 test('docs/internals/ranges.md lists the ranges of every request', () => {
-  const page = readFileSync(new URL('../../docs/internals/ranges.md', import.meta.url), 'utf8');
+  const page = packedPage('docs/internals/ranges.md');
   const rows = fields.map(({ name, type, range }) => `| \`${name}\` | ${described(range, type)} |`);
   const listed = page.split('\n').filter((line) => line.startsWith('| `'));
   expect(listed).toEqual(rows);

@@ -1,9 +1,9 @@
 import { murmur3 } from './hash.js';
 import type { ClientId } from './ids.js';
 
-/** A table, queue or budget that clients share (R2). `docs/limits.md` has a row for each. */
+/** A table, queue or budget that clients share (R2). `docs/internals/bounds.md` lists them. */
 export interface Resource {
-  /** Names it in refusals, in warnings and in `docs/limits.md`. */
+  /** Names it in refusals, in warnings and in the documents. */
   readonly name: string;
   /** Most that all users may hold together. */
   readonly bound: number;

@@ -252,11 +252,15 @@ describe.each(Object.keys(RESOURCES) as ResourceName[])('the resource %s', (name
     FILLS[name]();
   });
 
-  test('has its bound and its share in docs/limits.md', () => {
-    const page = readFileSync(new URL('../../../docs/limits.md', import.meta.url), 'utf8');
+  test('has its bound and its share in the documents', () => {
+    const [all = '', usual = ''] = ['internals/bounds', 'limits'].map((page) =>
+      readFileSync(new URL(`../../../docs/${page}.md`, import.meta.url), 'utf8'),
+    );
     const { name: title, bound, share } = RESOURCES[name];
     const amount = title.startsWith('bytes') ? `${bound / MIB} MiB` : bound.toLocaleString('en');
-    expect(page.replaceAll(' \\*', '')).toContain(`| ${title} | ${amount} | 1/${1 / share} |`);
+    const row = `| ${title} | ${amount} | 1/${1 / share} |`;
+    expect(all.replaceAll(' \\*', '')).toContain(row);
+    expect(usual.includes(row)).toBe(usual.includes(`| ${title} |`));
   });
 });
 
