@@ -33,17 +33,13 @@ function errors(note) {
     union.matchAll(/\/\*\* (.*) \*\/\s+\| ['`](\w+)/g),
     ([, meaning, code]) => {
       const hint = Object.values(CODES).find(({ name }) => name === code)?.hint;
-      return [`\`${code.replace(/_$/, '_…')}\``, meaning, hint];
+      return [`\`${code.replace(/_$/, '_…')}\``, hint ? `${meaning} **Hint:** ${hint}.` : meaning];
     },
   );
   if (rows.length !== union.match(/^ +\| /gm).length) {
     throw new Error(`each member of ${type} needs a docstring of one line`);
   }
-  const columns = rows.some(([, , hint]) => hint) ? 3 : 2;
-  return table(
-    ['code', 'meaning', 'what to do'].slice(0, columns),
-    rows.map((row) => row.slice(0, columns)),
-  );
+  return table(['code', 'meaning'], rows);
 }
 
 function ranges() {

@@ -113,6 +113,7 @@ const options = {
   searchInComments: true,
   searchInDocuments: true,
   highlightLanguages: ['bash', 'console', 'go', 'js', 'json', 'python', 'ts', 'yaml'],
+  customCss: join(import.meta.dirname, 'site.css'),
   markdownItLoader: extendMarkdown,
   // TypeDoc would refuse links to folders. `addPages` checks the paths instead.
   validation: { invalidPath: false },
