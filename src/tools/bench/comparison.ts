@@ -3,8 +3,9 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { count } from '../../cli/output.js';
 import { UPDATES } from '../../cli/workload/mix.js';
-import { type Figures, figuresOf, quantile, type Report, threadsCpuMs } from './figures.js';
+import { errorsOf, type Figures, figuresOf, quantile, threadsCpuMs } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
 import { versionOf } from './machine.js';
 import { startEtcd, startRedis, startValkey } from './peers.js';
@@ -71,9 +72,17 @@ export function comparison(compared: Comparison): Scenario<Options> {
       RECORDS_OPTION,
       option('--before <directory>', 'compare the first side with another built checkout', String),
     ],
-    extentOf: ({ seconds }) => `${seconds} s`,
+    extentOf: (settings) => extentOf(compared, settings),
     measure: (runner, settings) => measure(runner, compared, settings),
   };
+}
+
+/** States the number of records if all rows and sides have the same. */
+function extentOf({ sides, loads }: Comparison, settings: Options): string {
+  const turns = sides.flatMap((side) => (loads ?? [{}]).map((load) => ({ ...side, ...load })));
+  const [records = 0, ...others] = new Set(turns.map((turn) => recordsOf(turn, settings)));
+  const time = loads === undefined ? 'each event' : `${settings.seconds} s`;
+  return others.length === 0 ? `${time} on ${count(records)} records` : time;
 }
 
 /**
@@ -172,11 +181,6 @@ export async function measureLoads(
       runner.add({ row: load.name, side: side.name, round, figures, faults });
     }
   }
-}
-
-/** Returns the first error of each process that had any. */
-function errorsOf(reports: readonly Report[]): string[] {
-  return reports.filter(({ errors }) => errors > 0).map(({ firstError }) => firstError);
 }
 
 async function measureEvents(

@@ -81,6 +81,11 @@ export function figuresOf(reports: readonly Report[]): Figures {
   };
 }
 
+/** Returns the first error of each process that had any. */
+export function errorsOf(reports: readonly Report[]): string[] {
+  return reports.filter(({ errors }) => errors > 0).map(({ firstError }) => firstError);
+}
+
 /** Returns the value below which `share` of a list lies; NaN if the list is empty. */
 export function quantile(values: readonly number[], share: number): number {
   const sorted = values.toSorted((a, b) => a - b);

@@ -23,13 +23,15 @@ function note(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
-function print(result: Result): void {
-  process.stdout.write(`\n${tableByFigure(result.samples)}\n\n${sourceOf(result)}\n`);
+function print(name: string, result: Result): void {
+  const summary = SCENARIOS[name]?.summaryOf?.(result.samples) ?? [];
+  const parts = [tableByFigure(result.samples), summary, sourceOf(result)].flat();
+  process.stdout.write(`\n${parts.join('\n\n')}\n`);
 }
 
 async function measure(name: string, settings: Settings & { save?: boolean }): Promise<void> {
   const { result, failures } = await run(SCENARIOS[name]!, settings, note);
-  if (result !== null) print(result);
+  if (result !== null) print(name, result);
   for (const failure of failures) note(`FAILED: ${failure}`);
   if (failures.length > 0) process.exitCode = 1;
   if (result === null || settings.save !== true) return;
@@ -46,7 +48,9 @@ exitOnInterrupt();
 const program = new Command('bench')
   .description('Measures real clusters on this machine.')
   .showHelpAfterError();
-for (const [name, { title, rounds = 3, options }] of Object.entries(SCENARIOS)) {
+for (const [name, { title, rounds = 3, options, statedOptions = [] }] of Object.entries(
+  SCENARIOS,
+)) {
   const command = program
     .command(name)
     .description(title)
@@ -54,7 +58,10 @@ for (const [name, { title, rounds = 3, options }] of Object.entries(SCENARIOS)) 
     .option('--keep', 'keep the logs and the data of all processes');
   for (const one of options) command.addOption(one);
   // The page describes the default settings.
-  const others = options.filter((one) => one !== ONLY).map((one) => one.attributeName());
+  const others = options
+    .filter((one) => one !== ONLY)
+    .map((one) => one.attributeName())
+    .filter((one) => !statedOptions.includes(one));
   const saving = new Option('--save', 'save the results, and write docs/benchmarks.md');
   command.addOption(saving.conflicts(others)).action((settings) => measure(name, settings));
 }
@@ -78,5 +85,5 @@ program
   .command('show')
   .description('measure nothing; print all saved figures of a scenario')
   .addArgument(new Argument('<scenario>').choices(Object.keys(readResults(FILE))))
-  .action((name: string) => readResults(FILE)[name]!.forEach(print));
+  .action((name: string) => readResults(FILE)[name]!.forEach((one) => print(name, one)));
 await program.parseAsync();

@@ -32,7 +32,10 @@ export function readResults(file: string): Results {
 
 /** Writes one line for each sample, so that a diff is readable. */
 export function writeResults(file: string, results: Results): void {
-  const text = JSON.stringify(results).replace(/\{"(?:row|date)":|"\w+":\[(?=\{"date")/g, '\n$&');
+  const text = JSON.stringify(results).replace(
+    /\{"(?:row|date)":|"[\w-]+":\[(?=\{"date")/g,
+    '\n$&',
+  );
   writeFileSync(file, `${text}\n`);
 }
 

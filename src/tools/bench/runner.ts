@@ -23,8 +23,12 @@ export interface Scenario<Own = unknown> {
   /** The default of `--rounds`. Default 3. */
   readonly rounds?: number;
   readonly options: readonly Option[];
+  /** The options whose values the page shows. Others cannot be changed with `--save`. */
+  readonly statedOptions?: readonly string[];
   /** Describes the duration or the size of a round, as "2 s". */
   extentOf?(settings: Own): string;
+  /** Returns a table of derived figures, in Markdown. */
+  summaryOf?(samples: readonly Sample[]): string;
   /** Adds samples to `runner`. Throws if it cannot continue. */
   measure(runner: Runner, settings: Settings & Own): Promise<void>;
 }
@@ -91,6 +95,12 @@ export class Runner {
     if (!mayFail) this.failures.push(...faults.map((fault) => `${row}; ${side}: ${fault}`));
   }
 
+  /** Fails the run, which continues. */
+  fail(failure: string): void {
+    this.failures.push(failure);
+    this.note(failure);
+  }
+
   /** Returns false if `work` throws. That fails the run and drops the samples of this part. */
   async attempt(part: string, work: () => Promise<unknown>): Promise<boolean> {
     const before = this.samples.length;
@@ -99,8 +109,7 @@ export class Runner {
       return true;
     } catch (error) {
       this.samples.length = before;
-      this.failures.push(`${part}: ${(error as Error).message}`);
-      this.note(this.failures.at(-1)!);
+      this.fail(`${part}: ${(error as Error).message}`);
       return false;
     }
   }

@@ -14,6 +14,7 @@ import { ADD, MIXED, READ, SCAN, transactions, WRITE } from './mixes.js';
 import { PACKAGES } from './packages.js';
 import { PRODUCTION } from './production/measure.js';
 import type { Scenario } from './runner.js';
+import { SCALE_OUT } from './scale-out.js';
 import type { Load } from './system.js';
 import { CALLERS, LIVE_BYTES, VALUES } from './values.js';
 import { BUSY, OUTAGES, WEATHER } from './weather/measure.js';
@@ -48,7 +49,7 @@ const GROWTH: readonly Load[] = [
 
 const COMPARISONS: Readonly<Record<string, Comparison>> = {
   peers: {
-    title: 'Beside etcd and Redis',
+    title: 'Few records beside etcd and Redis',
     sides: [{ name: 'kvs' }, { name: 'etcd', peer: 'etcd' }, { name: 'Redis', peer: 'redis' }],
     seconds: 1.5,
     // Reads come first, because after many writes etcd's reads cost more until it is restarted.
@@ -68,13 +69,14 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     ],
   },
   millions: {
-    title: 'Two million records beside etcd',
+    // The README states these results.
+    title: 'Reads and writes beside etcd',
     sides: [
-      { name: 'kvs', records: 2_000_000 },
-      { name: ETCD, peer: 'etcd', records: 2_000_000 },
+      { name: 'kvs', records: 1_000_000 },
+      { name: ETCD, peer: 'etcd', records: 1_000_000 },
     ],
     // Shorter turns would end before the writes reach the storage engine.
-    seconds: 12,
+    seconds: 10,
     loads: [{ ...at(READ, 64)[0]!, startsRested: true }, ...at(WRITE, 64)],
   },
   caches: {
@@ -105,7 +107,7 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     loads: [{ name: SCAN.about, mix: SCAN, inFlight: CALLERS, startsRested: true }],
   },
   growth: {
-    title: 'Six servers beside three',
+    title: 'Transactions across servers',
     sides: [
       ...[3, 4, 6].map((servers) => ({
         name: `${servers} servers`,
@@ -125,15 +127,9 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
     events: [KILL_PRIMARY, RESTART_SERVER],
   },
   join: {
-    title: 'A server joins a million records',
+    title: 'A server joins under load',
     sides: [{ name: '3 servers', records: 1_000_000 }],
     events: [ADD_SERVER, DRAIN_SERVER],
-  },
-  servers: {
-    title: 'More servers',
-    // All servers share the cores of one machine, so compare CPU time, not throughput.
-    sides: [3, 6, 9].map((servers) => ({ name: `${servers} servers`, servers })),
-    loads: at(MIXED, 1000, 64),
   },
   records: {
     title: 'More records',
@@ -196,6 +192,7 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
 
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   ...Object.fromEntries(Object.entries(COMPARISONS).map(([name, one]) => [name, comparison(one)])),
+  'scale-out': SCALE_OUT,
   values: VALUES,
   overwrites: OVERWRITES,
   production: PRODUCTION,

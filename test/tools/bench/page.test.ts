@@ -71,6 +71,22 @@ test('a new result replaces only its rows, and the page names the source of each
   expect(page).toContain('| two | 60 | 90 | **0.667×** |');
 });
 
+test('the page begins with the throughput by the number of servers, and its ratios', () => {
+  const samples = Object.entries({
+    'set, period 100 ms': [100, 200],
+    'setr, period 100 ms': [90, 50],
+    'set, period 100 ms, 16 times the callers': [300, 160],
+  }).flatMap(([row, [three = 0, six = 0]]) => {
+    return rowOf(row, { '3 servers': { perSecond: three }, '6 servers': { perSecond: six } });
+  });
+  const [, first] = pageOf({ ...SAVED, 'scale-out': [{ ...resultOf('a'), samples }] }).split('## ');
+  expect(first!.match(/^.*×.*/gm)).toEqual([
+    '| set ÷ 3 servers, period 100 ms | **1×** | **2×** |',
+    '| setr ÷ set, period 100 ms | **0.9×** | **0.25×** |',
+    '| set, 16 times the callers ÷ the best rate, period 100 ms | **1×** | **0.8×** |',
+  ]);
+});
+
 test('a loss is a lower throughput or a higher cost, by more than the noise', () => {
   const etcd = { perSecond: 100, p99Ms: 10, memoryMiB: 10 };
   const samples = [
@@ -92,6 +108,7 @@ describe('the README', () => {
     /(?:\d[\d,.]*|\b(?:an?|one|two|three|four|five|ten|half a))[ -]?(?:%|×|(?:x|times|fold|percent|[mµ]?s|(?:milli|micro)?seconds?|minutes?|\w+\/s|\w+ per second)\b)(?! terminal)|\btwice as\b/g;
   /** Figures that are no measurements. */
   const LIMITS = ['differ by at most 15 %'];
+  const EXTENTS = SAVED['millions']!.map(({ extent }) => extent);
 
   /** Returns the throughput of the first side ÷ that of `other`, for each row that matches. */
   function ratios(scenario: string, other: string, rows: RegExp): number[] {
@@ -111,8 +128,10 @@ describe('the README', () => {
   /** Returns the words with which the README may state the saved results. */
   function claims(): string[] {
     const times = (row: RegExp, what: string): string[] => {
-      const ratio = ratios('peers', 'etcd', row)[0]!;
-      return [Math.round(ratio), Math.floor(ratio)].map((whole) => ` ${whole} times the ${what}`);
+      const ratio = ratios('millions', 'etcd', row)[0]!;
+      return [Math.round(ratio), Math.floor(ratio), ratio.toFixed(1)].map(
+        (n) => ` ${n} times the ${what}`,
+      );
     };
     const failover = Math.max(
       secondsOf('weather', 'primary-kill', 'longestMs'),
@@ -124,6 +143,7 @@ describe('the README', () => {
     return [
       ...times(/^writes, 64 in flight/, 'durable writes'),
       ...times(/^reads, 64 in flight/, 'linearizable reads of etcd'),
+      ...EXTENTS,
       `unavailable for about ${seconds}`,
       ...(order.length > 0 ? [`costs up to ${lost} % of throughput`] : []),
     ];
@@ -140,6 +160,13 @@ describe('the README', () => {
   test('has only performance figures that come from the saved results', () => {
     const advice = `the saved results support only: ${claims().join('; ')}`;
     expect(otherFigures(read('README.md')).map((figure) => `${figure}, but ${advice}`)).toEqual([]);
+  });
+
+  test.each(EXTENTS)('states the size behind its figures, which is realistic: %s', (extent) => {
+    expect(read('README.md')).toContain(extent);
+    const [, seconds, records] = /([\d.]+) s on ([\d,]+) records/.exec(extent)!;
+    expect(Number(seconds)).toBeGreaterThanOrEqual(10);
+    expect(Number(records!.replaceAll(',', ''))).toBeGreaterThanOrEqual(1_000_000);
   });
 
   test.each(['up to 14 % of it', '99 times the', 'in 3 ms', '9,000 ops/s', 'within a minute'])(

@@ -9,8 +9,16 @@ import type { Section } from './sections.js';
 
 /** Each has a background, because a site's theme may differ from that of the browser. */
 export const THEMES = {
-  light: { background: '#ffffff', text: '#1f2328', bars: ['#0969da', '#bc4c00', '#6e7781'] },
-  dark: { background: '#0d1117', text: '#e6edf3', bars: ['#4493f8', '#f0883e', '#9198a1'] },
+  light: {
+    background: '#ffffff',
+    text: '#1f2328',
+    bars: ['#0969da', '#bc4c00', '#6e7781', '#1a7f37'],
+  },
+  dark: {
+    background: '#0d1117',
+    text: '#e6edf3',
+    bars: ['#4493f8', '#f0883e', '#9198a1', '#3fb950'],
+  },
 } as const;
 export type Theme = keyof typeof THEMES;
 

@@ -10,20 +10,19 @@ import { SCENARIOS } from '../scenarios.js';
 import { markdown, tableByFigure, tableBySide } from '../tables.js';
 import { type Chart, chartsOf, fileOf, svgOf, type Theme, THEMES } from './charts.js';
 import { LOSS_PERCENT, LOSSES_HEAD, lossesOf } from './losses.js';
-import { type Section, SECTIONS } from './sections.js';
+import { LEADING, type Section, SECTIONS } from './sections.js';
 
 const INTRODUCTION = `# Benchmarks
 
-Servers and load share [one machine](#machines), so compare figures only within a section.
-\`kvs-client bench\` measures your own cluster.
+This page shows how kvs grows with servers and data, and [where it loses](#where-kvs-loses). Servers
+and load share [one machine](#machines), so compare figures only within a section.
+\`kvs-client bench\` measures your own cluster.`;
 
-Unless a section says otherwise, each system has three members with default settings, and
+const METHOD = `Unless a section says otherwise, each system has three members with default settings, and
 ${count(RECORDS)} uniformly drawn keys of ${KEY_BYTES} bytes with values of ${VALUE_BYTES} bytes.
-The systems take turns. A figure is the median of the rounds. A ratio is the median of each round's
-ratio, with their range in brackets.
+The systems take turns. Figures and ratios are medians of the rounds, with their range in brackets.
 
-This page is generated from [the saved results](benchmarks/results.json), which also have latencies
-and CPU times: \`make bench BENCH=show ARGS=peers\` prints them.
+\`make bench BENCH=show ARGS=peers\` prints all [saved figures](benchmarks/results.json) of a section.
 \`make bench BENCH=all\` [measures everything again](../CONTRIBUTING.md#measuring).`;
 
 const LOSSES = `## Where kvs loses
@@ -59,17 +58,25 @@ export function pageOf(results: Results): string {
     const link = `[${title}](#${title.toLowerCase().replaceAll(' ', '-')})`;
     return lossesOf(section, samples).map((cells, at) => [at === 0 ? link : '', ...cells]);
   });
-  const sections = shown.flatMap(({ name, title, section, samples }) => [
-    `## ${title}`,
-    section.notes,
-    ...chartsOf(section, samples).map(pictureOf),
-    ...tablesOf(section, samples),
-    ...faultsOf(samples),
-    sourcesOf(name, results[name]!, labelOf),
-  ]);
+  const partsOf = ({ name, title, section, samples }: Shown): string[] =>
+    [
+      `## ${title}`,
+      section.notes,
+      ...chartsOf(section, samples).map(pictureOf),
+      ...tablesOf(section, samples),
+      SCENARIOS[name]!.summaryOf?.(samples) ?? [],
+      ...faultsOf(samples),
+      sourcesOf(name, results[name]!, labelOf),
+    ].flat();
   const list = machines.map((machine, at) => `${at + 1}. ${machine}`).join('\n');
-  const parts = [INTRODUCTION, LOSSES, markdown([LOSSES_HEAD, ...losses], 4), ...sections];
-  return `${[...parts, '## Machines', list].join('\n\n')}\n`;
+  const parts = [
+    INTRODUCTION,
+    ...shown.filter(({ name }) => name in LEADING).flatMap(partsOf),
+    LOSSES,
+    markdown([LOSSES_HEAD, ...losses], 4),
+    ...shown.filter(({ name }) => !(name in LEADING)).flatMap(partsOf),
+  ];
+  return `${[...parts, '## Machines', list, METHOD].join('\n\n')}\n`;
 }
 
 /** Describes when, where and how long a result was measured. */
@@ -97,8 +104,9 @@ function pictureOf(chart: Chart): string {
 </picture>`;
 }
 
-function tablesOf({ table, others = [] }: Section, samples: readonly Sample[]): string[] {
+function tablesOf({ table, omitted, others = [] }: Section, all: readonly Sample[]): string[] {
   if (table === undefined) return [];
+  const samples = all.filter(({ row }) => omitted?.test(row) !== true);
   const { length } = namesIn(samples, 'side');
   if (length === 1) return [tableByFigure(samples, table)];
   // Ratios would be ambiguous if several sides are kvs.

@@ -9,32 +9,64 @@ export interface Section {
   readonly charts?: readonly { name: string; title: string; figure: Figure; rows?: RegExp }[];
   /** The figures of the table. It has a column for each side, or for each figure if one side. */
   readonly table?: readonly Figure[];
+  /** The rows that the table leaves out. */
+  readonly omitted?: RegExp;
   /** The sides with which kvs is compared. */
   readonly others?: readonly string[];
   /** The figures in which losses are searched. Default: those of the table. */
   readonly compared?: readonly Figure[];
 }
 
+/** What kvs is for. The page shows these before the losses. */
+export const LEADING: Readonly<Record<string, Section>> = {
+  'scale-out': {
+    notes: `Each server has 64 callers and a CPU limit of a quarter of a core, so that one machine
+stands for several. Linux enforces the limit in periods; Kubernetes uses 100 ms. A \`setr\` writes
+two random keys. The clusters run one after the other, and the ratios are those of the medians.`,
+    charts: ['set', 'get', 'setr'].map((title) => {
+      return { name: `scale-out-${title}`, title, figure: 'perSecond', rows: RegExp(`^${title},`) };
+    }),
+  },
+  join: {
+    notes: `A fourth server joins three, and leaves again. Meanwhile a client starts 1,000 operations
+per second, and checks every read.`,
+    table: ['seconds', 'p50Ms', 'p99Ms', 'longestMs', 'failed'],
+  },
+  growth: {
+    notes: `On more than three servers, a \`setr\` may need two-phase commit, which costs CPU time.
+Most rows have 100,000 keys and 64 callers with \`callOrder: false\`. A lock has 300 contenders.`,
+    table: ['serverMicroseconds', 'idleMsPerSecond'],
+    others: ['etcd', '3 servers'],
+  },
+  large: {
+    notes: `One server has a hard memory limit, which includes the page cache. 256 callers write
+random values of 1 KiB in random order. The mixed load has 64 callers: 50 % gets, 45 % sets and 5 %
+scans of 10 records. Every answer is checked. The last two rows show the second server.`,
+    omitted: /^write up to [235689] GB/,
+    table: ['perSecond', 'seconds', 'p99Ms', 'longestMs', 'memoryMiB', 'failed'],
+  },
+  millions: {
+    notes: `Reads are linearizable and writes are durable: kvs flushes on all three replicas, and
+etcd on a majority. The library of kvs sends concurrent operations together. etcd has its Go client,
+and is restarted before its reads. The files fit in memory.`,
+    table: ['perSecond'],
+    others: ['etcd'],
+    compared: ['perSecond', 'p99Ms'],
+  },
+};
+
 /** By the name of the scenario, in the order of the page and of `make bench BENCH=all`. */
 export const SECTIONS: Readonly<Record<string, Section>> = {
+  ...LEADING,
   peers: {
-    notes: `Reads are linearizable and writes are durable. kvs flushes a write on all three
-replicas, and etcd on a majority. Redis has \`appendfsync always\`, and \`WAIT 2\` follows each
-\`SET\`. The clients of etcd and Redis are written in Go. The library of kvs sends concurrent
-operations together. Other languages make one call for each, as h2load does in the unary rows.`,
+    notes: `All records are cached, so these are the highest rates. The unary rows make one gRPC call
+for each operation, as clients in other languages do. Redis has \`appendfsync always\`, and \`WAIT 2\`
+follows each \`SET\`.`,
     charts: [
       { name: 'reads', title: 'Reads', figure: 'perSecond', rows: /reads/ },
       { name: 'writes', title: 'Writes', figure: 'perSecond', rows: /^(?:unary )?writes/ },
     ],
-    table: ['perSecond'],
     others: ['etcd', 'Redis'],
-    compared: ['perSecond', 'p99Ms'],
-  },
-  millions: {
-    notes: `The same clients use 2,000,000 records, in turns that are long enough to include the
-work of the storage engine. The files fit in memory. etcd is restarted before its reads.`,
-    table: ['perSecond'],
-    others: ['etcd'],
     compared: ['perSecond', 'p99Ms'],
   },
   order: {
@@ -52,23 +84,11 @@ can return a write that no replica has yet.`,
     others: ['Valkey'],
   },
   values: {
-    notes: `32 callers overwrite up to 64 MiB of random values. CPU time includes compaction and
-the idle time between turns. Disk figures are those of the fullest replica, and the space in use
-leaves out the write-ahead log and the file \`reserve\` of kvs. The file of etcd shrinks only when
-an operator defragments it.`,
-    table: ['serverMicroseconds', 'writtenPerByte', 'diskPerByte', 'leftPercent'],
+    notes: `32 callers overwrite up to 64 MiB of random values. Disk space is that of the fullest
+replica, without the write-ahead log and the file \`reserve\`. etcd is not defragmented.`,
+    table: ['serverMicroseconds', 'diskPerByte'],
+    compared: ['serverMicroseconds', 'writtenPerByte', 'diskPerByte', 'leftPercent'],
     others: ['etcd'],
-  },
-  overwrites: {
-    notes: `One storage engine with 64 MiB of cache overwrites random records among 2,000,000. The
-bytes include its compactions, but not the write-ahead log of a server.`,
-    table: ['writtenPerWrite'],
-  },
-  large: {
-    notes: `One server has a hard memory limit, which includes the page cache. 256 callers write
-random values of 1 KiB in random order. The mixed load has 64 callers: 50 % gets, 45 % sets and 5 %
-scans of 10 records. Every answer is checked. The last two rows show the second server.`,
-    table: ['perSecond', 'seconds', 'p99Ms', 'longestMs', 'memoryMiB', 'failed'],
   },
   cold: {
     notes: `Each read of a table or a value file is delayed by 1 ms. A server has 64 MiB of memory
@@ -81,17 +101,9 @@ another client, which reads and writes cached keys.`,
     table: ['serverMicroseconds'],
     others: ['etcd'],
   },
-  growth: {
-    notes: `Three servers share one log. With more, a \`setr\` may need two-phase commit. All share
-the same cores, so the table shows CPU time. Most rows have 100,000 keys and 64 callers with
-\`callOrder: false\`; a lock has 300 contenders. etcd has three members.`,
-    table: ['serverMicroseconds', 'idleMsPerSecond'],
-    others: ['etcd', '3 servers'],
-  },
   moves: {
-    notes: `A fourth server joins three with 2,000,000 records, and writes its share durably into
-its engine. A new replica of Valkey gets all records as one file, and loads it into memory. CPU time
-is that of all servers, for the keys and values that move.`,
+    notes: `A fourth server joins three with 2,000,000 records, and stores its share durably. A new
+replica of Valkey loads all records from one file into memory. CPU time is that of all servers.`,
     table: ['cpuMsPerMegabyte', 'megabytesPerSecond'],
     others: ['Valkey'],
   },
