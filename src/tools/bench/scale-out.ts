@@ -26,18 +26,21 @@ const SHORT = { name: 'period 10 ms', periodMs: 10, callers: 64 };
 const LONG = { name: 'period 100 ms', periodMs: 100, callers: 64 };
 const CROWDED = { name: 'period 100 ms, 16 times the callers', periodMs: 100, callers: 1024 };
 type Condition = typeof SHORT;
+/** Crowded turns are longer by this factor, because their answers arrive in large batches. */
+const CROWDED_TIME = 1.5;
 
 /**
- * Shares of the warm-up. Transactions have the most code to compile. Each mix runs twice, because
+ * Shares of the warm-up. Transactions have the most code to compile. The mixes repeat, because
  * a new kind of operation makes V8 discard code that it has optimised for the others.
  */
 const WARM_UP = [
-  { ...CROWDED, mix: MIXES.set, share: 0.1 },
-  { ...CROWDED, mix: MIXES.get, share: 0.05 },
-  { ...CROWDED, mix: MIXES.setr, share: 0.15 },
-  { ...LONG, mix: MIXES.setr, share: 0.4 },
-  { ...LONG, mix: MIXES.get, share: 0.1 },
-  { ...LONG, mix: MIXES.set, share: 0.2 },
+  { ...LONG, mix: MIXES.set, share: 0.1 },
+  { ...LONG, mix: MIXES.get, share: 0.05 },
+  { ...LONG, mix: MIXES.setr, share: 0.3 },
+  ...Object.values(MIXES).map((mix) => ({ ...CROWDED, mix, share: 0.05 })),
+  { ...LONG, mix: MIXES.setr, share: 0.2 },
+  { ...LONG, mix: MIXES.get, share: 0.05 },
+  { ...LONG, mix: MIXES.set, share: 0.15 },
 ];
 
 interface Options extends Settings {
@@ -55,8 +58,9 @@ export const SCALE_OUT: Scenario<Options> = {
     option('--warm-up <seconds>', 'for each server of a cluster, without the limit', Number, 15),
     option('--records <n>', 'number of records', wholeNumber(100, 2 ** 31), 50_000),
   ],
-  statedOptions: ['servers', 'seconds', 'records'],
-  extentOf: ({ seconds, records }) => `${seconds} s on ${count(records)} records`,
+  statedOptions: ['servers', 'seconds', 'warmUp', 'records'],
+  extentOf: ({ seconds, records, warmUp }) =>
+    `${seconds} s on ${count(records)} records, after ${warmUp} s of warm-up for each server`,
   summaryOf,
   async measure(runner, settings) {
     // Without the permission, the run ends here.
@@ -105,7 +109,8 @@ async function measureSize(
     for (const [operation, mix] of Object.entries(MIXES)) {
       for (const condition of [SHORT, LONG, CROWDED]) {
         for (const cell of cells) cell.limit(CORES, condition.periodMs);
-        const measured = await load(mix, condition.callers, seconds, Math.min(1, seconds / 2));
+        const time = condition === CROWDED ? CROWDED_TIME * seconds : seconds;
+        const measured = await load(mix, condition.callers, time, time / 4);
         runner.add({ row: rowOf(operation, condition), side, round, ...measured });
       }
     }
