@@ -3,6 +3,7 @@
 import { wholeNumber } from '../../cli/options.js';
 import { count } from '../../cli/output.js';
 import type { Mix } from '../../cli/workload/mix.js';
+import { Workload } from '../../cli/workload/workload.js';
 import { internals } from '../../client/internal.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { isUp } from '../../core/view/view.js';
@@ -10,6 +11,8 @@ import { CpuCell } from '../harness/cpu-cell.js';
 import type { Place } from '../harness/local-cluster.js';
 import { errorsOf, figuresOf, ratiosText } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
+import { connectWith } from './library.js';
+import { ROOT } from './machine.js';
 import { READ, transactions, WRITE } from './mixes.js';
 import { namesIn, type Sample, valueOf } from './results.js';
 import { option, type Runner, type Scenario, type Settings } from './runner.js';
@@ -58,7 +61,7 @@ export const SCALE_OUT: Scenario<Options> = {
     option('--warm-up <seconds>', 'for each server of a cluster, without the limit', Number, 15),
     option('--records <n>', 'number of records', wholeNumber(100, 2 ** 31), 50_000),
   ],
-  statedOptions: ['servers', 'seconds', 'warmUp', 'records'],
+  statedOptions: ['seconds', 'warmUp', 'records'],
   extentOf: ({ seconds, records, warmUp }) =>
     `${seconds} s on ${count(records)} records, after ${warmUp} s of warm-up for each server`,
   summaryOf,
@@ -97,7 +100,9 @@ async function measureSize(
     const { epochs, marks } = takeViews();
     return { figures: { ...figuresOf(reports), epochs }, faults: [...errorsOf(reports), ...marks] };
   };
-  await system.fill(WRITE, records);
+  // The fill is not measured and meets cold servers, so its client has the longer timeout.
+  const filler = await connectWith(ROOT, system.cluster.clientOptions);
+  await new Workload({ mix: WRITE, records }).load(filler).finally(() => filler.close());
   // Under the limit, the threads of the compiler would use up the quota.
   runner.note(`${side}: warming up for ${warmUp * servers} s`);
   for (const { mix, callers, share } of WARM_UP) {
@@ -162,7 +167,7 @@ function summaryOf(samples: readonly Sample[]): string {
   const sides = namesIn(samples, 'side');
   const [first = ''] = sides;
   const rate = (operation: string, condition: Condition, side: string): number => {
-    return valueOf(samples, { row: rowOf(operation, condition), side, figure: 'perSecond' }) ?? 0;
+    return valueOf(samples, { row: rowOf(operation, condition), side, figure: 'perSecond' }) ?? NaN;
   };
   const lines = [['ratio of throughput', ...sides]];
   const add = (name: string, ratio: (side: string) => number): void => {

@@ -72,7 +72,7 @@ export function svgOf({ title, rows, sides }: Chart, theme: Theme): string {
     color: bars,
     textStyle: { fontFamily: 'Helvetica, Arial, sans-serif' },
     title: { text: title, left: 8, top: 8, textStyle: { color, fontSize: 15 } },
-    legend: { right: 8, top: 10, textStyle: { color } },
+    legend: { right: 8, top: 10, itemGap: 16, textStyle: { color } },
     grid: { left: labels, right: 60, top, bottom, outerBoundsMode: 'none' },
     xAxis: { show: false, max: 'dataMax' },
     yAxis: { data: rows, inverse: true, axisLabel: { color, interval: 0 } },
