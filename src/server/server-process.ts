@@ -35,6 +35,7 @@ import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
 import { type DiskSpaceLevel, DiskWatch } from '../runtime/disk-watch.js';
 import { Inbound } from './inbound.js';
 import { recordDeletion } from './audited-operations.js';
+import { trimMemory } from '../storage/leveldb.js';
 import { Driver } from './driver.js';
 import { EtcdServer } from './etcd/etcd-server.js';
 import { addEtcdServices } from './etcd/grpc.js';
@@ -70,7 +71,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly memoryBytes: number;
   /** With less free space on the disk, writes that need more are refused. */
   readonly minFreeBytes: number;
-  /** What a start does with a damaged data directory: see docs/operating.md. Default: refuse. */
+  /** What a start does with a damaged directory: see docs/troubleshooting.md. Default: refuse. */
   readonly ifDamaged?: 'auto' | 'refuse' | 'replace' | 'salvage';
   /** See `LogSettings.checksPath`. */
   readonly checksLogPath?: boolean;
@@ -99,6 +100,8 @@ const LEAVE_MS = 3000;
 const STOP_MS = 1000;
 /** Least interval at which the free space and the readiness are checked. */
 const LOOK_MS = 200;
+/** Interval at which freed memory is returned to the system. */
+const TRIM_MS = 30_000;
 /**
  * The disk is also measured when `Storage.writtenBytes` has grown by this part of `minFreeBytes`,
  * because the writes between two measurements take their space from the half for deletes.
@@ -406,7 +409,12 @@ export class ServerProcess {
       adjustedMs = machine.now;
       storage.adjustReserve(freeBytes, extraBytes);
     };
+    let trimmedMs = machine.now;
     driver.onTick = () => {
+      if (machine.now - trimmedMs >= TRIM_MS) {
+        trimmedMs = machine.now;
+        void trimMemory();
+      }
       const { writtenBytes } = storage;
       if (machine.now - lookedMs < LOOK_MS && writtenBytes - lookedBytes < lookBytes) return;
       [lookedMs, lookedBytes] = [machine.now, writtenBytes];
@@ -446,7 +454,7 @@ export class ServerProcess {
     if (kind === 'damaged') this.damages += 1;
     const next =
       kind === 'lost'
-        ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/operating.md'
+        ? 'write or delete it, unless it is ordered: see "Lost keys" in docs/troubleshooting.md'
         : 'other replicas are asked for a copy';
     this.options.log.error({ bucket }, `${detail}; ${next}`);
   }
