@@ -18,11 +18,13 @@ This page shows how kvs grows with servers and data, and [where it loses](#where
 and load share [one machine](#machines), so compare figures only within a section.
 \`kvs-client bench\` measures your own cluster.`;
 
-const METHOD = `Unless a section says otherwise, each system has three members with default settings, and
+const METHOD = `Unless a section says otherwise, each system has three members with default
+settings, and
 ${count(RECORDS)} uniformly drawn keys of ${KEY_BYTES} bytes with values of ${VALUE_BYTES} bytes.
 The systems take turns. Figures and ratios are medians of the rounds, with their range in brackets.
 
-\`make bench BENCH=show ARGS=peers\` prints all [saved figures](benchmarks/results.json) of a section.
+\`make bench BENCH=show ARGS=peers\` prints all [saved figures](benchmarks/results.json) of
+a section.
 \`make bench BENCH=all\` [measures everything again](../CONTRIBUTING.md#measuring).`;
 
 const LOSSES = `## Where kvs loses

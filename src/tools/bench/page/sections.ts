@@ -29,8 +29,8 @@ other, and the ratios are those of the medians.`,
     }),
   },
   join: {
-    notes: `A fourth server joins three, and leaves again. Meanwhile a client starts 1,000 operations
-per second, and checks every read.`,
+    notes: `A fourth server joins three, and leaves again. Meanwhile a client starts 1,000
+operations per second, and checks every read.`,
     table: ['seconds', 'p50Ms', 'p99Ms', 'longestMs', 'failed'],
   },
   growth: {
@@ -60,9 +60,9 @@ and is restarted before its reads. The files fit in memory.`,
 export const SECTIONS: Readonly<Record<string, Section>> = {
   ...LEADING,
   peers: {
-    notes: `All records are cached, so these are the highest rates. The unary rows make one gRPC call
-for each operation, as clients in other languages do. Redis has \`appendfsync always\`, and \`WAIT 2\`
-follows each \`SET\`.`,
+    notes: `All records are cached, so these are the highest rates. The unary rows make one gRPC
+call for each operation, as clients in other languages do. Redis has \`appendfsync always\`, and
+\`WAIT 2\` follows each \`SET\`.`,
     charts: [
       { name: 'reads', title: 'Reads', figure: 'perSecond', rows: /reads/ },
       { name: 'writes', title: 'Writes', figure: 'perSecond', rows: /^(?:unary )?writes/ },
