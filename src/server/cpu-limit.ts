@@ -4,7 +4,7 @@ import { posix } from 'node:path';
 const ROOT = '/sys/fs/cgroup';
 
 /**
- * Returns the CPU limit of this process in cores, or Infinity: the lowest quota of its control group
+ * Returns the CPU limit of this process in cores, or Infinity: the lowest quota of its cgroup
  * and the groups above it (cgroups(7), versions 1 and 2). `read` returns '' for a missing file.
  */
 export function cpuLimit(read: (path: string) => string = readOrEmpty): number {

@@ -6,7 +6,7 @@ import { OperationKind } from '../core/common/operation-kinds.js';
 import { isOrdered } from '../core/view/namespace.js';
 import { cpuLimit } from './cpu-limit.js';
 
-/** Shares of the capacity, which is one core for the event loop, or the CPU limit of the process. */
+/** Shares of the capacity: one core for the event loop, or the CPU limit of the process. */
 const HIGH = 0.9;
 const SATURATED = 0.7;
 const LOW = 0.05;

@@ -44,7 +44,7 @@ export function correctedBlocks(): number {
 
 /**
  * Returns freed memory to the system, in the thread pool (malloc_trim(3)). Otherwise the arena of
- * each thread keeps the most that it ever held. Has an effect only with the patched binary and glibc.
+ * each thread keeps the most that it ever held. Needs the patched binary and glibc.
  */
 export async function trimMemory(): Promise<void> {
   await patched?.trim_memory();
