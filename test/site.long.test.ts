@@ -64,18 +64,30 @@ describe('the site', () => {
     expect(readFileSync(join(site, `documents/${page}.html`), 'utf8')).toContain(text);
   });
 
-  test.each([
-    ['high availability', 'Plan a cluster'],
-    ['disaster recovery', 'Back up and recover'],
-    ['mTLS', 'Secure a cluster'],
-  ])('a search for "%s" finds the glossary and "%s"', (words, page) => {
+  function search(words: string): string[] {
     const { rows, index } = dataOf('search.js');
     const lunr = createRequire(import.meta.url)('../scripts/docs/node_modules/lunr/lunr.js');
     // The search box sends this query, and shows ten results.
     const query = words.replace(/\S+/g, '*$&*');
     const found: { ref: string }[] = lunr.Index.load(index).search(query).slice(0, 10);
-    const names = found.map(({ ref }) => rows[ref].name);
-    expect(names).toEqual(expect.arrayContaining(['Glossary', page]));
+    return found.map(({ ref }) => rows[ref].name);
+  }
+
+  test.each([
+    ['high availability', 'Plan a cluster'],
+    ['disaster recovery', 'Back up and recover'],
+    ['mTLS', 'Secure a cluster'],
+  ])('a search for "%s" finds the glossary and "%s"', (words, page) => {
+    expect(search(words)).toEqual(expect.arrayContaining(['Glossary', page]));
+  });
+
+  test.each([
+    ['namespace', 'Choosing a namespace'],
+    ['dead server', 'Add, replace and remove servers'],
+    ['restore backup', 'Back up and recover'],
+    ['withLock', 'withLock'],
+  ])('a search for "%s" has "%s" among its first three results', (words, name) => {
+    expect(search(words).slice(0, 3)).toContain(name);
   });
 
   describeWith('chromium')('in a browser without a network', () => {

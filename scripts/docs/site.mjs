@@ -52,6 +52,8 @@ function addPages({ converter, logger, project }) {
     const page = new DocumentReflection(title, parent, parse(path), frontmatter);
     // A search prefers short pages, so the decisions would come before the tasks.
     if (parent !== project) page.relevanceBoost = 0.3;
+    // It also prefers names, so the types of the API would come before the guides.
+    else if (frontmatter.category !== 'Internals') page.relevanceBoost = 6;
     pages.set(path, page);
     project.registerReflection(page, undefined, path);
     parent.addChild(page);
