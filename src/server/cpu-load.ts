@@ -4,8 +4,6 @@ import process from 'node:process';
 /** Share of the time in which the event loop is active and the process uses a processor. */
 const HIGH = 0.9;
 const LOW = 0.05;
-/** From this share on, the work of a server explains why it answers late. */
-const WORKING = 0.25;
 /** The share must be high, or low, in each interval for this time, ms. */
 const HIGH_MS = 30_000;
 const LOW_MS = 300_000;
@@ -14,8 +12,6 @@ const INTERVAL_MS = 1000;
 /** Tells if the process has had no processor time left for a while. */
 export class CpuLoad {
   isBusy = false;
-  /** True if the process used much CPU time in the last interval. */
-  isWorking = false;
   private sampledMs = -Infinity;
   /** When the share was last on the other side of the limit that counts now. */
   private sinceMs = -Infinity;
@@ -37,7 +33,6 @@ export class CpuLoad {
     // An event loop is active, too, while it waits for a processor that others use.
     const share = Math.min(cpuMs - this.cpuMs, activeMs - this.activeMs) / passed;
     [this.sampledMs, this.cpuMs, this.activeMs] = [now, cpuMs, activeMs];
-    this.isWorking = share >= WORKING;
     const isAsBefore = this.isBusy ? share > LOW : share < HIGH;
     if (isAsBefore || passed === Infinity) this.sinceMs = now;
     if (now - this.sinceMs < (this.isBusy ? LOW_MS : HIGH_MS)) return;

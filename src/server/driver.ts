@@ -32,6 +32,7 @@ import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { CpuLoad } from './cpu-load.js';
+import { loadMs } from './load-clock.js';
 import { WriteDelay } from './write-delay.js';
 
 /** Interval at which a server that stops checks whether it is still needed. */
@@ -153,6 +154,7 @@ export class Driver implements Outbox {
     const now = monotonicMs();
     const { store } = storage;
     this.machine = new StorageServer(identity, settings, store, recovered, now, Date.now() - now);
+    this.machine.loadMs = loadMs;
     this.fatal = reports.fatal;
     this.alarm = reports.alarm;
     this.deleted = reports.deleted;
@@ -553,7 +555,6 @@ export class Driver implements Outbox {
       this.load.tick(now);
       this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;
-      this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);
       const { housekeeping } = this.storage.store;
       housekeeping.isMoving = this.machine.integrity.scrub.isMoving;

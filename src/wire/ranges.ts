@@ -413,6 +413,7 @@ const LEADER = {
     heard: SERVERS,
     usages: many(MOST_USAGES),
     lateMs: whole(0, 2 ** 32 - 1),
+    loadPercent: whole(0, 100),
     highestVersion: NUMBER,
     wallMs: TIME,
   },
@@ -437,7 +438,6 @@ const LEADER = {
     epoch: EPOCH,
     lagMs: NUMBER,
     othersMs: NUMBER,
-    windows: NUMBER,
     keptUpMs: NUMBER,
   },
   Reconfigure: {
@@ -570,7 +570,7 @@ const PEERS = {
   Beacon: { epoch: EPOCH, sentMs: TIME },
   BeaconAnswer: { epoch: EPOCH, sentMs: TIME },
   Pulse: { sentMs: TIME },
-  PulseAnswer: { sentMs: TIME },
+  PulseAnswer: { sentMs: TIME, loadMs: TIME },
   SizeReport: { sizes: many(MOST_SIZES) },
   LearnProbe: ROLE,
   LearnState: {

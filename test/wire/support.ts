@@ -419,7 +419,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     isShort: flag,
   }),
   pulse: of('pulse', { sentMs }),
-  pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
+  pulseAnswer: of('pulseAnswer', { sentMs, loadMs: sentMs }),
   sizeReport: of('sizeReport', {
     sizes: some(fc.record({ log, namespace: few, records: small, bytes: small })),
   }),

@@ -61,7 +61,8 @@ servers:
     size: 10Gi
     # Default: the default class of the cluster.
     className: ''
-  # The caches take an eighth of the memory limit. A CPU limit would make a server count as slow.
+  # The caches take an eighth of the memory limit. You may add `limits.cpu`: a server at
+  # its limit answers later, and stays in sync.
   resources:
     requests: { cpu: 500m, memory: 1Gi }
     limits: { memory: 2Gi }

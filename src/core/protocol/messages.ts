@@ -135,8 +135,8 @@ export interface Pulse {
 export interface PulseAnswer {
   readonly type: 'pulseAnswer';
   readonly sentMs: number;
-  /** The CPU load of the sender may explain a late answer. */
-  readonly isWorking: boolean;
+  /** CPU time of the sender since its start, plus the time that it has waited for a CPU. */
+  readonly loadMs: number;
 }
 
 /** Primary to learner: requests a `LearnState`. */
@@ -586,6 +586,8 @@ export class Heartbeat {
   readonly stall: CommitStall | null = null;
   /** Time by which its own CPU or disk delayed this heartbeat, ms. */
   readonly lateMs: number = 0;
+  /** Share of the time since the last heartbeat in which the server used a CPU or waited for one. */
+  readonly loadPercent: number = 0;
   /** Highest version in the logs that it holds. */
   readonly highestVersion: Version = 0;
   /** Its wall clock, ms since 1970; 0: unknown. */
@@ -646,8 +648,6 @@ export interface PaceReport {
   /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
   readonly lagMs: number;
   readonly othersMs: number;
-  /** Number of consecutive windows, of a second or more, in which it was far behind. */
-  readonly windows: number;
   /** Time since the server last lagged. */
   readonly keptUpMs: number;
 }

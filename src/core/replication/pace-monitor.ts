@@ -3,27 +3,37 @@ import type { Ordinal } from '../common/ids.js';
 import type { Pulse, PulseAnswer } from '../protocol/messages.js';
 import type { Primary } from './primary.js';
 import { medianOf, RoundTrips } from './round-trips.js';
+import type { TransferThrottle } from './transfer-throttle.js';
 import { isSlow } from '../view/slow-members.js';
 import { isUp } from '../view/view.js';
 
 /** Interval of pulses while entries are logged, and at other times. */
 const PULSE_MS = 20;
 const IDLE_PULSE_MS = 250;
-/** The first answer of a server may take this long, because it may wait for a connection. */
-const FIRST_ANSWER_MS = 1000;
 /** A timer that is later than this shows that this process stood still. */
 const LATE_MS = 10;
 /** A window lasts at least this long, and has at least this number of pulses. */
 const WINDOW_MS = 1000;
 const WINDOW_PULSES = 8;
-/** A server is far behind when it takes this many times as long as the others. */
+/** A lag counts at these multiples of the present delay of the others, and of their tail. */
 const FAR = 3;
-/** A single wait must also be this many times the tail of the others. */
 const BEYOND_TAIL = 6;
-/** A lasting lag must exceed this share of `slowAfterMs`. */
-const LASTING_SHARE = 1 / 10;
+/**
+ * A silent server cannot report its load. It gets these multiples of `slowAfterMs` and of the load
+ * in its busiest recent window.
+ */
+const SILENCE = { slowAfter: 4, load: 2 } as const;
+/** A lag that is found this long after the last entry has delayed no commit. */
+const UNUSED_MS = 2000;
+/** Moves yield when load delays an answer by this share of `slowAfterMs`. */
+const YIELD_SHARE = 1 / 2;
 
-/** What this server measures of one that shares a log with it, or of its own disk. */
+interface PaceHost extends Environment {
+  readonly loadMs: () => number;
+  readonly throttle: Pick<TransferThrottle, 'onOverload'>;
+}
+
+/** What this server measures of one that shares a log with it. */
 class Mate {
   readonly trips = new RoundTrips();
   /** True if it is an in-sync replica of a common log. */
@@ -33,9 +43,8 @@ class Mate {
   follows = false;
   /** Epoch in which it was marked as slow; 0 if it is not slow. */
   slowEpoch = 0;
-  /** Number of consecutive windows in which it was far behind, and the median of the others. */
-  windowsBehind = 0;
-  othersMs = 0;
+  /** Longest lag that was found since the last look. */
+  lagMs = 0;
   /** Last time when it lagged or was marked as slow, monotonic ms. */
   laggedMs = -Infinity;
   /** Epoch of this server's view at the last report. */
@@ -53,32 +62,32 @@ class Mate {
  *
  * A server sends pulses to all servers that share a log with it, and to itself. A pulse travels
  * behind the entries, and is answered when these are durable, so it takes as long as a commit waits
- * for that server. Primaries judge their followers, secondaries their primaries, and every server
- * its own disk. The evidence is relative: see docs/decisions/0001.
+ * for that server. Primaries judge their followers, and secondaries their primaries. Only the part
+ * of a wait counts in which this server ran on time and the other one was not loaded, and only if
+ * the remaining replicas are far faster: see docs/decisions/0001.
  */
 export class PaceMonitor {
   private mates = new Map<Ordinal, Mate>();
-  private readonly own: Mate;
+  private readonly own = new RoundTrips();
   private pulsedMs = -Infinity;
   /** Number of pulses to send at the short interval. */
   private owed = 0;
   /** A clock that leaves out the time in which this process stood still, and its last reading. */
   private awakeMs = 0;
   private readMs: number;
-  /** Sum of the periods that ended with a late timer, because this process stood still. */
-  private stalledMs = 0;
+  /** The load clock of this server at that reading. */
+  private readLoadMs = 0;
+  /** Last time when entries were sent or received. */
+  private usedMs = -Infinity;
   /** Time for which a batch was requested; Infinity if none was. */
   private timerMs = Infinity;
   private windowMs: number;
   private windowPulses = 0;
-  /** True if the last window showed a slow link of this server, which its load does not excuse. */
-  private isDistant = false;
 
   constructor(
-    private readonly host: Environment & { readonly isWorking: boolean },
+    private readonly host: PaceHost,
     private readonly primaries: () => ReadonlySet<Primary>,
   ) {
-    this.own = new Mate(host.self, 0);
     this.readMs = host.now;
     this.windowMs = host.now;
   }
@@ -101,29 +110,35 @@ export class PaceMonitor {
         mate.leads ||= replicas[0] === ordinal && replicas.includes(self);
       }
     }
-    this.own.isReplica = Array.from(this.mates.values()).some((one) => one.leads || one.follows);
-    this.noteMark(this.own);
   }
 
   /** Call when a primary of this server has sent entries. */
   onSent(): void {
+    this.usedMs = this.host.now;
     this.owed ||= 1;
   }
 
   /** Call when entries arrive. The second pulse finds a primary that stops after sending them. */
   onReceived(): void {
+    this.usedMs = this.host.now;
     this.owed = 2;
   }
 
   onPulse(from: Ordinal, { sentMs }: Pulse): void {
-    const isWorking = this.host.isWorking && !this.isDistant;
-    this.host.outbox.sendAfter(from, { type: 'pulseAnswer', sentMs, isWorking });
+    this.host.outbox.sendAfter(from, { type: 'pulseAnswer', sentMs, loadMs: this.host.loadMs() });
   }
 
   onAnswer(from: Ordinal, answer: PulseAnswer): void {
-    const { now, self } = this.host;
-    if (from === self) this.own.trips.answered(answer, now, 0);
-    else this.mates.get(from)?.trips.answered(answer, now, this.stalledUntil(now));
+    const { now, self, view, throttle } = this.host;
+    const { slowAfterMs } = view.parameters;
+    const mate = this.mates.get(from);
+    const trips = from === self ? this.own : mate?.trips;
+    if (trips === undefined || answer.sentMs > now) return;
+    trips.answered(answer, now, this.awakeAt(now), SILENCE.slowAfter * slowAfterMs);
+    const { lagMs, explainedMs } = trips.judge(answer.sentMs - this.deferralMs(mate));
+    if (mate === undefined) return;
+    if (mate.isReplica && explainedMs >= YIELD_SHARE * slowAfterMs) throttle.onOverload();
+    if (mate.slowEpoch > 0 || now - this.usedMs < UNUSED_MS) mate.lagMs = Math.max(mate.lagMs, lagMs);
   }
 
   /**
@@ -148,7 +163,7 @@ export class PaceMonitor {
     this.readClock();
     if (now >= this.timerMs) this.timerMs = Infinity;
     if (now - this.windowMs >= WINDOW_MS && this.windowPulses >= WINDOW_PULSES) this.endWindow();
-    let isWaiting = this.judge(this.own);
+    let isWaiting = this.own.isWaiting;
     for (const mate of this.mates.values()) isWaiting = this.judge(mate) || isWaiting;
     if (isDue) this.pulse();
     if (this.timerMs < Infinity || !(isDue || isWaiting || this.owed > 0)) return;
@@ -173,21 +188,24 @@ export class PaceMonitor {
     if (epoch === mate.slowEpoch) return;
     mate.slowEpoch = epoch;
     mate.laggedMs = now;
-    mate.windowsBehind = 0;
   }
 
   private readClock(): void {
-    const { now } = this.host;
-    // Without a timer, this process may have slept for lack of work.
-    const untilMs = this.timerMs === Infinity ? this.readMs + PULSE_MS : this.timerMs + LATE_MS;
-    this.awakeMs += Math.max(0, Math.min(now, untilMs) - this.readMs);
-    if (now > this.timerMs) this.own.trips.delayed(now - this.timerMs, now);
-    this.stalledMs = this.stalledUntil(now);
+    const { now, view, throttle } = this.host;
+    const loadMs = this.host.loadMs();
+    const lateMs = Math.max(0, now - this.timerMs);
+    const explainedMs = Math.min(lateMs, Math.max(0, loadMs - this.readLoadMs));
+    this.own.lagged(lateMs - explainedMs);
+    if (explainedMs >= YIELD_SHARE * view.parameters.slowAfterMs) throttle.onOverload();
+    this.awakeMs = this.awakeAt(now);
     this.readMs = now;
+    this.readLoadMs = loadMs;
   }
 
-  private stalledUntil(now: number): number {
-    return this.stalledMs + (now > this.timerMs + LATE_MS ? now - this.readMs : 0);
+  private awakeAt(now: number): number {
+    // Without a timer, this process may have slept for lack of work.
+    const untilMs = this.timerMs === Infinity ? this.readMs + PULSE_MS : this.timerMs + LATE_MS;
+    return this.awakeMs + Math.max(0, Math.min(now, untilMs) - this.readMs);
   }
 
   private pulse(): void {
@@ -198,10 +216,10 @@ export class PaceMonitor {
     this.windowPulses += 1;
     const pulse: Pulse = { type: 'pulse', sentMs: now };
     for (const { ordinal, trips } of this.mates.values()) {
-      trips.sent(now, this.awakeMs, this.stalledMs);
+      trips.sent(now, this.awakeMs);
       outbox.send(ordinal, pulse);
     }
-    this.own.trips.sent(now, this.awakeMs, 0);
+    this.own.sent(now, this.awakeMs);
     this.onPulse(self, pulse);
   }
 
@@ -221,20 +239,18 @@ export class PaceMonitor {
 
   /** Reports a server that lags. Returns true while an answer of it must be watched for. */
   private judge(mate: Mate): boolean {
-    const { now, view } = this.host;
-    const { trips } = mate;
-    if ((!trips.isWaiting && mate.windowsBehind === 0) || !this.isJudged(mate)) return false;
+    const { slowAfterMs } = this.host.view.parameters;
+    const { trips, lagMs } = mate;
+    mate.lagMs = 0;
+    if ((!trips.isWaiting && lagMs < slowAfterMs) || !this.isJudged(mate)) return false;
     const waitedMs = trips.waitedMs(this.awakeMs);
-    if (!trips.hasAnswered && waitedMs < FIRST_ANSWER_MS) return true;
-    // Single waits are common on a busy machine, so a lower limit would prolong a probation.
-    const patience = Math.max(1, this.patienceWith(mate));
-    if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs ?? 0, mate.othersMs);
-    else if (waitedMs >= patience * view.parameters.slowAfterMs) {
-      const othersMs = this.ofOthers(mate, (other) => other.recentMs(now));
-      // A load that has just begun is not in the tail yet, and reaches the primary first.
-      const tailMs = this.ofOthers(mate, (other) => (patience > 1 ? other.worstMs : other.tailMs));
-      const isFar = waitedMs >= FAR * othersMs && waitedMs >= patience * BEYOND_TAIL * tailMs;
-      if (isFar) this.report(mate, waitedMs, othersMs);
+    const overMs = waitedMs - SILENCE.slowAfter * slowAfterMs - this.deferralMs(mate);
+    const isSilent = overMs >= 0 && overMs >= SILENCE.load * trips.busiestMs;
+    const lateMs = Math.max(lagMs, isSilent ? waitedMs : 0);
+    if (lateMs >= slowAfterMs) {
+      const othersMs = this.ofOthers(mate, (other) => other.presentMs(this.awakeMs));
+      const tailMs = this.ofOthers(mate, (other) => other.tailMs);
+      if (lateMs >= FAR * othersMs && lateMs >= BEYOND_TAIL * tailMs) this.report(mate, lateMs, othersMs);
     }
     // The answer to a later pulse makes up for one that was lost.
     if (waitedMs >= PULSE_MS && mate.slowEpoch === 0) this.owed ||= 1;
@@ -242,9 +258,7 @@ export class PaceMonitor {
   }
 
   private isJudged(mate: Mate): boolean {
-    if (mate === this.own) return mate.isReplica;
-    if (mate.slowEpoch > 0) return true;
-    return mate.leads || this.isCounted(mate);
+    return mate.slowEpoch > 0 || mate.leads || this.isCounted(mate);
   }
 
   /** True when commits of this server wait for the mate. */
@@ -255,18 +269,16 @@ export class PaceMonitor {
   }
 
   /**
-   * Returns the factor for the limits. It is 2 for a primary, because a hand-over costs more than
-   * the removal of a secondary, and 1/2 on probation, so that a lag at the limit does not flap.
+   * A primary is judged this much later. Both ends of a slow link find each other slow, and the
+   * removal of a secondary costs less than a hand-over.
    */
-  private patienceWith(mate: Mate): number {
-    if (mate.slowEpoch > 0 && !this.isCounted(mate)) return 1 / 2;
-    return mate === this.own || (mate.leads && !mate.follows) ? 2 : 1;
+  private deferralMs(mate: Mate | undefined): number {
+    return mate?.leads === true && !mate.follows ? this.host.view.parameters.slowAfterMs : 0;
   }
 
   /**
    * Returns a measure of the servers with which the mate is compared: the worse of this server and
-   * the median of the other replicas. Slow servers serve only if there are no others. This server's
-   * own disk is compared with the worst of them.
+   * the median of the other replicas. Slow servers serve only if there are no others.
    */
   private ofOthers(mate: Mate, measure: (trips: RoundTrips) => number): number {
     const others = Array.from(this.mates.values()).filter((other) => {
@@ -274,23 +286,19 @@ export class PaceMonitor {
     });
     const fit = others.filter(({ slowEpoch }) => slowEpoch === 0);
     const values = (fit.length > 0 ? fit : others).map(({ trips }) => measure(trips));
-    if (mate === this.own) return values.length === 0 ? Infinity : Math.max(...values);
-    return Math.max(measure(this.own.trips), medianOf(values));
+    return Math.max(measure(this.own), medianOf(values));
   }
 
   private endWindow(): void {
     const { now, view, outbox } = this.host;
+    const beganMs = this.windowMs;
     this.windowMs = now;
     this.windowPulses = 0;
-    const all = [this.own, ...this.mates.values()];
-    for (const { trips } of all) trips.endWindow();
-    this.isDistant = this.seesAllLate();
-    for (const mate of all) {
-      mate.windowsBehind = this.isBehind(mate) ? mate.windowsBehind + 1 : 0;
-      if (mate.slowEpoch === 0 || mate === this.own || mate.windowsBehind > 0) continue;
-      const { medianMs } = mate.trips;
-      if (medianMs === null && mate.trips.recentMs(now) >= view.parameters.slowAfterMs)
-        mate.laggedMs = now;
+    this.own.endWindow();
+    for (const mate of this.mates.values()) {
+      mate.trips.endWindow();
+      if (mate.slowEpoch === 0) continue;
+      if (mate.trips.answeredMs < beganMs) mate.laggedMs = now;
       const keptUpMs = Math.round(now - mate.laggedMs);
       outbox.toLeader({
         type: 'paceReport',
@@ -298,35 +306,9 @@ export class PaceMonitor {
         epoch: view.epoch,
         lagMs: 0,
         othersMs: 0,
-        windows: 0,
         keptUpMs,
       });
     }
-  }
-
-  /**
-   * True when this server is a secondary, and all replicas answered far later than its own disk.
-   * A server that only leads is not concerned, because its own entries may fill its link.
-   */
-  private seesAllLate(): boolean {
-    const replicas = Array.from(this.mates.values()).filter(({ isReplica }) => isReplica);
-    const ownMs = this.own.trips.medianMs ?? Infinity;
-    const leastMs = FAR * ownMs + LASTING_SHARE * this.host.view.parameters.slowAfterMs;
-    const isLate = ({ trips }: Mate): boolean => (trips.medianMs ?? 0) > leastMs;
-    return replicas.some(({ leads }) => leads) && replicas.every(isLate);
-  }
-
-  /** True when the mate was far behind for most of the last window. */
-  private isBehind(mate: Mate): boolean {
-    const { now, view } = this.host;
-    const { medianMs, wasWorking } = mate.trips;
-    // A primary that is busy with clients answers late, and so would its successor.
-    if (medianMs === null || (wasWorking && mate.leads)) return false;
-    const patience = Math.min(1, this.patienceWith(mate));
-    mate.othersMs = this.ofOthers(mate, (other) => other.medianMs ?? other.recentMs(now));
-    const leastMs = FAR * mate.othersMs + patience * LASTING_SHARE * view.parameters.slowAfterMs;
-    const tailMs = this.ofOthers(mate, (other) => other.tailMs);
-    return medianMs > leastMs && medianMs > (this.patienceWith(mate) * tailMs) / 2;
   }
 
   /** Sends a report, and repeats it in each epoch and after each `slowAfterMs`. */
@@ -343,7 +325,6 @@ export class PaceMonitor {
       epoch: view.epoch,
       lagMs: lag,
       othersMs: others,
-      windows: mate.windowsBehind,
       keptUpMs: 0,
     });
   }

@@ -6,10 +6,10 @@ const BURST_S = 0.02;
 /** Smallest and largest chunk of a move, as multiples of the `chunkBytes` setting. */
 const CHUNK = { least: 0.25, most: 4 } as const;
 /**
- * Bytes per second of a move without a fixed limit. It begins with the least, which a busy machine
- * gets, too: until the move ends, a lost replica is missing.
+ * Bytes per second of a move without a fixed limit. It begins with `least`, and only overload takes
+ * it below that: until the move ends, a lost replica is missing.
  */
-const RATE = { least: 24 * 2 ** 20, most: 2 ** 31 } as const;
+const RATE = { overloaded: 8 * 2 ** 20, least: 24 * 2 ** 20, most: 2 ** 31 } as const;
 /** Without a fixed limit, each record counts as this many bytes more, which is its CPU time. */
 const RECORD_BYTES = 768;
 /** The rate is judged at this interval, ms. */
@@ -34,6 +34,8 @@ export class TransferThrottle {
   private judgedMs: number;
   /** True when a primary has reported late commits since the rate was last judged. */
   private isLate = false;
+  /** True when load has delayed this server or a replica of its logs since then. */
+  private isOverloaded = false;
   /** True when the budget was used up since then. */
   private isBinding = false;
   readonly commits = new CommitLatency();
@@ -89,6 +91,11 @@ export class TransferThrottle {
     this.isLate = true;
   }
 
+  /** Call when load delays a server for a good part of `slowAfterMs`. */
+  onOverload(): void {
+    this.isOverloaded = true;
+  }
+
   tick(now: number, { parameters, change }: View): void {
     this.commits.tick(now, change.phase === ChangePhase.Move);
     if (now - this.judgedMs >= JUDGE_MS) this.judge(now);
@@ -103,10 +110,13 @@ export class TransferThrottle {
   }
 
   private judge(now: number): void {
-    if (this.isLate || this.commits.isLate) this.rate = Math.max(RATE.least, this.rate * SLOWER);
+    if (this.isOverloaded) this.rate = Math.max(RATE.overloaded, this.rate * SLOWER);
+    else if (this.rate < RATE.least) this.rate = Math.min(RATE.least, this.rate * FASTER);
+    else if (this.isLate || this.commits.isLate) this.rate = Math.max(RATE.least, this.rate * SLOWER);
     else if (this.isBinding) this.rate = Math.min(RATE.most, this.rate * FASTER);
     this.judgedMs = now;
     this.isLate = false;
+    this.isOverloaded = false;
     this.isBinding = false;
   }
 }

@@ -39,6 +39,8 @@ export class HeartbeatSender {
   private beatMs = -Infinity;
   /** When the next heartbeat should leave, monotonic ms. */
   private dueMs = Infinity;
+  /** The load clock at the last heartbeat, and its time. */
+  private load = { ms: 0, atMs: 0 };
   private censusMs = -Infinity;
   /** The totals of the last heartbeat that counted them, and its time. */
   private totals = { records: 0, bytes: 0, primaryRecords: 0, highestVersion: 0 };
@@ -55,7 +57,7 @@ export class HeartbeatSender {
   private readonly peers = new Map<Ordinal, number>();
 
   constructor(
-    private readonly host: LogHostWith<'integrity' | 'lease'> & { readonly isBusy: boolean },
+    private readonly host: LogHostWith<'integrity' | 'lease'> & { readonly isBusy: boolean; readonly loadMs: () => number },
     private readonly incarnation: number,
     private readonly checks: {
       readonly integrity: ServerIntegrity;
@@ -156,9 +158,17 @@ export class HeartbeatSender {
         wallMs: host.wallMs,
         usages: this.nearlyFull(primaries),
         lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
+        loadPercent: this.takeLoadPercent(),
       }),
     );
     this.dueMs = host.now + host.settings.heartbeatIntervalMs;
+  }
+
+  private takeLoadPercent(): number {
+    const before = this.load;
+    this.load = { ms: this.host.loadMs(), atMs: this.host.now };
+    const share = (this.load.ms - before.ms) / Math.max(1, this.load.atMs - before.atMs);
+    return Math.round(100 * Math.min(1, Math.max(0, share)));
   }
 
   private count({ all, primaries }: Replicas): void {

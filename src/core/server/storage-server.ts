@@ -76,8 +76,8 @@ export class StorageServer implements Environment {
   readonly fetches: Fetches = new Fetches(this);
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
-  /** Set it to true while this process has a CPU load that explains late answers. */
-  isWorking = false;
+  /** Set it to the load clock: the time in which this process has used a CPU or waited for one. */
+  loadMs: () => number = () => 0;
   /** Set it to true while too much waits to be written to the state store. */
   isDiskBehind = false;
   /** Set it to report the space of the data directory. */

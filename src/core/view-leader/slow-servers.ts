@@ -171,7 +171,7 @@ export class SlowServers {
    * change places with a learner on probation, the evidence must grow with each strike of that
    * learner, or the two would take turns on an overloaded machine.
    */
-  private isWorthMarking(member: Member, { lagMs, windows }: PaceReport): boolean {
+  private isWorthMarking(member: Member, { lagMs }: PaceReport): boolean {
     const { draft } = this;
     const { ordinal } = member;
     if (member.slowness?.epoch === draft.nextEpoch) return false;
@@ -184,7 +184,7 @@ export class SlowServers {
       .map((learner) => draft.member(learner)?.slowness?.strikes ?? 0);
     if (rivals.length === 0) return isNew;
     const strikes = Math.min(...rivals);
-    return windows > 2 * strikes || lagMs >= draft.parameters.slowAfterMs * 2 ** (strikes + 1);
+    return lagMs >= draft.parameters.slowAfterMs * 2 ** (strikes + 1);
   }
 
   /** Servers of all logs that the server holds, should hold or is leaving, including itself. */

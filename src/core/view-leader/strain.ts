@@ -1,10 +1,13 @@
 import type { Ordinal } from '../common/ids.js';
+import type { Heartbeat } from '../protocol/messages.js';
 
 /** A heartbeat that is late by no more than this is on time, because it waits for a tick, ms. */
 const USUAL_MS = 100;
 const HALF_LIFE_MS = 30_000;
 /** Most time that a server gets in addition, as a multiple of `downAfterMs`. */
 const MOST = 4;
+/** Least extra time of a saturated server, whose first long turn comes without a warning, ms. */
+const SATURATED_MS = 1000;
 
 /**
  * Gives servers more time while they are short of CPU time or their disks are slow, as Lifeguard
@@ -14,13 +17,16 @@ const MOST = 4;
 export class Strain {
   /** Sum of the delays of each server, which decays, as of its last heartbeat. */
   private readonly sums = new Map<Ordinal, { readonly ms: number; readonly atMs: number }>();
+  /** The extra time that the load in the last heartbeat of each server justifies. */
+  private readonly leastMs = new Map<Ordinal, number>();
   /** The lower median of the sums: the part that is not the trouble of one server. */
   private commonMs = 0;
 
   constructor(private readonly downAfterMs: number) {}
 
   /** Takes the delay of a heartbeat. One long pause counts no more than `downAfterMs`. */
-  note(server: Ordinal, lateMs: number, now: number): void {
+  note(server: Ordinal, { lateMs, loadPercent }: Heartbeat, now: number): void {
+    this.leastMs.set(server, (SATURATED_MS * loadPercent) / 100);
     const addedMs = Math.min(this.downAfterMs, Math.max(0, lateMs - USUAL_MS));
     const ms = Math.min(2 * MOST * this.downAfterMs, this.sumOf(server, now) + addedMs);
     this.sums.set(server, { ms, atMs: now });
@@ -34,7 +40,8 @@ export class Strain {
 
   /** Time that the server gets in addition before any verdict, ms. */
   extraMs(server: Ordinal, now: number): number {
-    return Math.min(MOST * this.downAfterMs, (this.sumOf(server, now) + this.commonMs) / 2);
+    const ms = (this.sumOf(server, now) + this.commonMs) / 2;
+    return Math.min(MOST * this.downAfterMs, Math.max(ms, this.leastMs.get(server) ?? 0));
   }
 
   private sumOf(server: Ordinal, now: number): number {

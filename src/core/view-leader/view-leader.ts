@@ -452,7 +452,7 @@ export class ViewLeader {
     this.reports.set(from, beat);
     if (beat.wallMs > 0) this.skews.note(from, beat.wallMs - now - this.wallOffsetMs, now);
     this.deaths.heard(from, now);
-    this.detector.strain.note(from, beat.lateMs, now);
+    this.detector.strain.note(from, beat, now);
     for (const count of beat.census) this.census.set(count.bucket, count);
     this.sizes.onReport(from, beat.sizes, this.draft.view);
     this.reachability.heard(from, beat.unheard, now);

@@ -20,6 +20,8 @@ const CAPACITY = { inFlight: 64, forMs: 10_000 } as const;
 const LOAD_SHARE = 1 / 4;
 /** Most records that may be copied for each one that has to be. */
 const MOST_COPIED = 1.2;
+/** In a join or drain without faults, a copy must be missing for less than this share of the time. */
+const MOST_SHORT = 0.02;
 const NOISE_BYTES = 16 * 2 ** 20;
 
 export const STEPS = [
@@ -46,7 +48,7 @@ export interface GrowthOptions {
 /**
  * Changes the servers of a large cluster with default settings, under a quarter of the writes that
  * it can take (M1 to M3). Throws if a step does not end by itself, an operation fails, too much is
- * copied, or a record differs afterwards.
+ * copied, healthy replicas fall out of sync, or a record differs afterwards.
  */
 export async function grow(
   cluster: LocalCluster,
@@ -78,6 +80,9 @@ export async function grow(
       const least = change.planned * (1 - (records.writes - writesBefore) / options.records);
       if (change.copied < least) throw new Error(`V4: ${step} counted too little`);
       if (change.copied > MOST_COPIED * needed) throw new Error(`M1: ${step} copied too much`);
+      if ((step === 'join' || step === 'drain') && change.shortShare >= MOST_SHORT) {
+        throw new Error(`H2: healthy replicas were out of sync during the ${step}`);
+      }
       const copies = step === SHRINK ? REPLICAS - 1 : REPLICAS;
       await cluster.waitForStatus(`${copies} copies of each record`, STEP_MS, ({ members }) => {
         return members.reduce((sum, one) => sum + one.records, 0) === copies * options.records;
@@ -107,6 +112,10 @@ class Change {
 
   get copied(): number {
     return Array.from(this.moved.values()).reduce((sum, records) => sum + records, 0);
+  }
+
+  get shortShare(): number {
+    return this.shortLooks / this.looks;
   }
 
   get marks(): string {

@@ -18,6 +18,7 @@ import { faultMatrix, type MatrixOptions } from './files/matrix.js';
 import { fuzz, type FuzzOptions, MemoryCells, PROTOCOL } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
+import { idleBesideBusy } from './idle.js';
 import { Islands } from './islands.js';
 import { mixedLoad, type MixedOptions } from './mixed/run.js';
 import { killMovers, MOVE_OPTIONS } from './moves.js';
@@ -88,6 +89,11 @@ program
   .action(async ({ times }: { times: number }) => {
     for (let left = times; left > 0; left -= 1) await run((cluster) => burst(cluster, say));
   });
+program
+  .command('idle')
+  .description('an idle cluster beside four busy processes; no server may be slow or down')
+  .option('--seconds <n>', 'how long', Number, 600)
+  .action(({ seconds }: { seconds: number }) => run((cluster) => idleBesideBusy(cluster, seconds, say)));
 program
   .command('stall')
   .description('kill -9 of servers while all processes often stand still for half a second')

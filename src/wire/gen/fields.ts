@@ -1013,6 +1013,7 @@ export const FIELDS = {
     keptForDamage: [53, 'uint32', 'repeated'],
     handsOverTo: [60, 'uint32', 'repeated'],
     lastCausalWrite: [61, 'uint64'],
+    loadPercent: [62, 'uint32'],
   },
   CommitStall: {
     buckets: [1, 'uint32', 'repeated'],
@@ -1062,8 +1063,7 @@ export const FIELDS = {
     epoch: [2, 'uint64'],
     lagMs: [3, 'uint64'],
     othersMs: [4, 'uint64'],
-    windows: [5, 'uint64'],
-    keptUpMs: [6, 'uint64'],
+    keptUpMs: [5, 'uint64'],
   },
   Reconfigure: {
     log: [1, 'uint32'],
@@ -1372,7 +1372,7 @@ export const FIELDS = {
   },
   PulseAnswer: {
     sentMs: [1, 'double'],
-    isWorking: [2, 'bool'],
+    loadMs: [2, 'double'],
   },
   LearnProbe: {
     log: [1, 'uint32'],

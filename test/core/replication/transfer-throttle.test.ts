@@ -11,12 +11,12 @@ function learner() {
   const throttle = new TransferThrottle({ transfersAtOnce: 4, chunkBytes: 65_536 }, 0);
   let now = 0;
   /** Returns the MiB of the last of these seconds. */
-  const run = (seconds: number, commitMs: number, view = MOVING, isPeerLate = false): number => {
+  const run = (seconds: number, commitMs: number, view = MOVING, signal?: 'onLate' | 'onOverload'): number => {
     let bytes = 0;
     for (let tick = 0; tick < 100 * seconds; tick += 1) {
       if (tick % 100 === 0) bytes = 0;
       throttle.commits.note(commitMs);
-      if (isPeerLate) throttle.onLate();
+      if (signal !== undefined) throttle[signal]();
       throttle.tick((now += 10), view);
       if (view === NO_VIEW) continue;
       for (const size = throttle.chunkBytes(view.parameters); throttle.left >= 0; bytes += size) {
@@ -34,7 +34,12 @@ test('a move speeds up while commits are on time, and yields when they are late'
   expect(run(5, 12)).toBeGreaterThan(200);
   expect(run(4, 100)).toBe(24);
   expect(run(5, 12)).toBeGreaterThan(200);
-  expect(run(4, 12, MOVING, true)).toBe(24);
+  expect(run(4, 12, MOVING, 'onLate')).toBe(24);
+});
+
+test('a move yields further while a server is overloaded', () => {
+  const run = learner();
+  expect([run(2, 100, MOVING, 'onOverload'), run(3, 100)]).toEqual([8, 24]);
 });
 
 test('commits that stay late at the least rate become the usual ones', () => {

@@ -253,7 +253,7 @@ describe.each([1, 2])('server %d of a set of two reports the other one as slow',
 
   /** Returns the replica sets after `forMs`. */
   function setsAfterReport(harness: LeaderHarness, forMs: number): Set<string> {
-    const evidence = { lagMs: 80, othersMs: 2, windows: 0, keptUpMs: 0 };
+    const evidence = { lagMs: 80, othersMs: 2, keptUpMs: 0 };
     const report = { server: other, epoch: harness.view.epoch, ...evidence };
     harness.leader.step(reporter, { type: 'paceReport', ...report }, harness.now, harness);
     harness.pass(forMs);

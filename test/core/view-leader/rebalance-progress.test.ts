@@ -54,7 +54,7 @@ describe('a counted view change (V4)', () => {
     const { replicasPlanned, replicasLeast } = harness.view.change;
     harness.admit(harness.logs().find((row) => learnersOf(row).includes(4))!);
     const report = (lagMs: number, keptUpMs: number): void => {
-      const pace = { server: 4, epoch: harness.view.epoch, lagMs, othersMs: 2, windows: 0 };
+      const pace = { server: 4, epoch: harness.view.epoch, lagMs, othersMs: 2 };
       harness.leader.step(1, { type: 'paceReport', ...pace, keptUpMs }, harness.now, harness);
       harness.pass(5000);
     };
@@ -93,7 +93,7 @@ describe('a counted view change (V4)', () => {
       [80, 0],
       [0, 5000],
     ] as const) {
-      const pace = { server: 3, epoch: harness.view.epoch, lagMs, othersMs: 2, windows: 0 };
+      const pace = { server: 3, epoch: harness.view.epoch, lagMs, othersMs: 2 };
       const reporter = harness.logs().find(({ replicas }) => replicas[0] !== 3)!.replicas[0]!;
       harness.leader.step(
         reporter,

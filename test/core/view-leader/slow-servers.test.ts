@@ -9,7 +9,7 @@ function pairs(): LeaderHarness {
 }
 
 function reportSlow(harness: LeaderHarness, reporter: number, server = 1): void {
-  const evidence = { lagMs: 80, othersMs: 2, windows: 0, keptUpMs: 0 };
+  const evidence = { lagMs: 80, othersMs: 2, keptUpMs: 0 };
   const report = { server, epoch: harness.view.epoch, ...evidence };
   harness.leader.step(reporter, { type: 'paceReport', ...report }, harness.now, harness);
   harness.pass(100);

@@ -119,8 +119,7 @@ describe('a view leader that lost its disk', () => {
 
 describe('a fourth server', () => {
   test('joins under load: no request fails, and only its share moves (V4)', async () => {
-    // The return of a slow server would count as a further move.
-    const cluster = newCluster(undefined, ['--slow-after', 'off']);
+    const cluster = newCluster();
     await cluster.start(3);
     await cluster.settled(3);
     const client = await clientOf(cluster, THROUGH_FAULTS_MS);

@@ -178,7 +178,7 @@ export class Stage {
       directory: join(this.directory, `cluster-${this.clusters}`),
       certsDir: this.certsDir,
       // A server that a busy machine holds up must not cause an event of its own.
-      leaderOptions: [...listen(0), '--down-after', '3s', '--slow-after', 'off'],
+      leaderOptions: [...listen(0), '--down-after', '3s'],
     });
     this.cluster = cluster;
     await cluster.start(0);

@@ -98,8 +98,7 @@ async function scanByGateway(address: string, namespace: string, limit: number, 
 }
 
 test('with damage on every replica, only a key without an intact copy fails, also after a move', async () => {
-  // A server that is taken out as slow may have the only intact copy of a key.
-  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off']);
+  const cluster = newCluster(temporaryDirectory());
   await cluster.start(3);
   await cluster.settled(3);
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);
@@ -174,10 +173,9 @@ test('with damage on every replica, only a key without an intact copy fails, als
 });
 
 test('damaged and lost rows are fetched from another replica; other differences alarm', async () => {
-  // The copy that a slow server gets at its return would replace the rows before the scrub does.
   const cluster = newCluster(
     temporaryDirectory(),
-    ['--slow-after', 'off'],
+    [],
     ['--scrub-interval', '50ms'],
   );
   await cluster.start(3);
@@ -246,7 +244,7 @@ test('damaged and lost rows are fetched from another replica; other differences 
 });
 
 test("a server does not start after a bit has flipped in its engine's write-ahead file", async () => {
-  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off']);
+  const cluster = newCluster(temporaryDirectory());
   await cluster.start(3);
   await cluster.settled(3);
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);

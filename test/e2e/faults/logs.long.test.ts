@@ -42,7 +42,7 @@ async function start(server: Daemon): Promise<void> {
 
 test('the logs tell a start, a clean stop, a crash and a lost view leader apart', async () => {
   // A stall of the test machine must not add a warning to the logs, which are the subject.
-  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off', '--down-after', '10s']);
+  const cluster = newCluster(temporaryDirectory(), ['--down-after', '10s']);
   const { leader, servers } = cluster;
   const named = (server: Daemon): string => String.raw`server \d \(${server.lastPorts!.listen}\)`;
   const inSync = () =>

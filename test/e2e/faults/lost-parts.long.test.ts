@@ -18,8 +18,7 @@ function partOf(server: Daemon, name: string): string {
 /** On a slow machine one server may come later, and get its copies by snapshots. */
 async function foundedTogether(): Promise<LocalCluster> {
   for (;;) {
-    // So may a server that counts as slow.
-    const cluster = newCluster(undefined, ['--slow-after', 'off']);
+    const cluster = newCluster();
     await cluster.start(3);
     await cluster.settled(3);
     if (cluster.daemons.some((one) => one.logTail().includes('founded with 3 servers'))) {

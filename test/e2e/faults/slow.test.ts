@@ -13,7 +13,7 @@ test('writes and reads continue without a stopped secondary that is not down', a
   // The stopped server must count as slow, not as down, and must be the first slow one.
   const cluster = newCluster(temporaryDirectory(), [
     '--slow-after',
-    'off',
+    '2s',
     '--down-after',
     '10m',
     '--replace-after',
@@ -28,8 +28,6 @@ test('writes and reads continue without a stopped secondary that is not down', a
   const { address } = members.get(server)!;
   const daemon = cluster.servers.find(({ listen }) => listen === address)!;
   daemon.signal('SIGSTOP');
-  // Set only now, so that no stall of another server comes first.
-  await client.admin.settings.change({ slowAfterMs: 2000 });
 
   await client.set('k', 'after');
   expect(Buffer.from((await client.get('k'))?.value ?? '').toString()).toBe('after');

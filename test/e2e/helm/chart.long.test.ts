@@ -85,6 +85,13 @@ describeWith('helm')('the chart', () => {
     await expect(lint(values)).rejects.toThrow('1 chart(s) failed');
   });
 
+  test('gives the servers a CPU limit beside that of their memory', async () => {
+    const pods = podsOf(await render({ servers: { resources: { limits: { cpu: '500m' } } } }));
+    expect(pods.map(({ spec }) => spec.containers[0]['resources'])).toContainEqual(
+      expect.objectContaining({ limits: { cpu: '500m', memory: '2Gi' } }),
+    );
+  });
+
   test('can be a dependency, also twice', async () => {
     const parent = temporaryDirectory();
     const kvs = { name: 'kvs', version: '*', repository: `file://${CHART}` };

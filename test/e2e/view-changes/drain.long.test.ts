@@ -5,7 +5,7 @@ import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../
 const WAIT_MS = 120_000;
 
 test('a drain waits for a dead holder until it is removed, and then the server may die (D5)', async () => {
-  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off']);
+  const cluster = newCluster(temporaryDirectory());
   await cluster.start(4);
   await cluster.settled(4);
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);

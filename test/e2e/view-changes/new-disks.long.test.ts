@@ -6,8 +6,8 @@ import { clientOf, newCluster, says, THROUGH_FAULTS_MS } from '../support.js';
 jest.setTimeout(180_000);
 
 test('servers with empty disks take over at the former addresses, and nothing is lost', async () => {
-  // The test counts in-sync copies, which a server that is called slow or down would change.
-  const cluster = newCluster(undefined, ['--slow-after', 'off', '--down-after', '10s']);
+  // The test counts in-sync copies, which a server that is called down would change.
+  const cluster = newCluster(undefined, ['--down-after', '10s']);
   await cluster.start(0);
   const first = await Promise.all([0, 1, 2].map((at) => cluster.addServer(['--zone', `z${at}`])));
   await cluster.settled(3);

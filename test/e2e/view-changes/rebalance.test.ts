@@ -17,9 +17,9 @@ afterEach(async () => {
 
 describe('kvs-client', () => {
   test('previews a join, pauses and resumes it, and drains a server, under load', async () => {
-    // On a machine that stands still for a second, a server that is taken for down or slow
+    // On a machine that stands still for a second, a server that is taken for down
     // would be one more change, which no preview could know.
-    const options = ['--rebalance-rate', '256KiB', '--down-after', '15s', '--slow-after', 'off'];
+    const options = ['--rebalance-rate', '256KiB', '--down-after', '15s'];
     const cluster = newCluster(temporaryDirectory(), options);
     await cluster.start(3);
     await cluster.settled(3);

@@ -15,9 +15,8 @@ interface ShardRow {
 }
 
 test('six servers in three shards, then two, and never four', async () => {
-  // The shards must be at rest as soon as a move is done, and a slow server would begin another.
   // Two and three shards both divide 48 buckets evenly.
-  const options = ['--slow-after', 'off', '--buckets', '48', '--policy', 'shards', '--shards', '3'];
+  const options = ['--buckets', '48', '--policy', 'shards', '--shards', '3'];
   const cluster = newCluster(temporaryDirectory(), options);
   await cluster.start(6);
   await cluster.settled(6);

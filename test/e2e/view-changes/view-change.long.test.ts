@@ -17,8 +17,7 @@ afterEach(async () => {
 describe('kvs-client view change', () => {
   test('previews, moves, counts and goes back, under load, asked of a server', async () => {
     const directory = temporaryDirectory();
-    // The moves must equal their preview, which cannot include the return of a slow server.
-    const cluster = newCluster(directory, ['--replicas', '2', '--slow-after', 'off']);
+    const cluster = newCluster(directory, ['--replicas', '2']);
     await cluster.start(4);
     await cluster.settled(4);
     load = new Writers(await clientOf(cluster, THROUGH_FAULTS_MS), RECORDS, 512);

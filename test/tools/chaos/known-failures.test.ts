@@ -20,6 +20,10 @@ test('each known failure is an exception of its promises, and each exception is 
   expect(exceptions.toSorted()).toEqual(listed.toSorted());
 });
 
+test('the list may be empty', () => {
+  expect(knownFailures('# Known failures\n\nNone.\n')).toEqual([]);
+});
+
 test('a check must be a command, with the message of its failure', () => {
   const entry = '## A\n- Promises: D1\n- Cause: b\n- Check: ';
   expect(() => knownFailures(`${entry}later`)).toThrow('lacks "Check"');

@@ -24,12 +24,16 @@ function slowDisk(extraMs: number): Fault {
 const STUTTER = stutter(300, 700);
 const SLOWNESS: readonly (readonly [string, Fault])[] = [
   ['is paused for 300 ms of each second', STUTTER],
-  ['runs 5 ms of every 50', stutter(45, 5)],
-  ['needs 20 ms more for a flush', slowDisk(20)],
   ['needs 100 ms more for a flush', slowDisk(100)],
   ['needs 400 ms more for a flush', slowDisk(400)],
   ['receives messages 750 ms late', (weather, server) => weather.delay(server, 750, false)],
   ['has a link with 750 ms of delay', (weather, server) => weather.delay(server, 750, true)],
+];
+/** Delays below `slowAfterMs`. */
+const SLIGHT: readonly (readonly [string, Fault])[] = [
+  ['runs 5 ms of every 50', stutter(45, 5)],
+  ['needs 20 ms more for a flush', slowDisk(20)],
+  ['is paused for 60 ms of each second', stutter(60, 940)],
 ];
 const KILL: Fault = (weather, server) => weather.host(server).crash();
 const DEATH: readonly (readonly [string, Fault])[] = [
@@ -40,13 +44,13 @@ const DEATH: readonly (readonly [string, Fault])[] = [
 const CALM_MS = 40;
 
 describe('a secondary', () => {
-  test.each([...SLOWNESS, ...DEATH])('that %s delays writes once, for 150 ms', (_, fault) => {
+  test.each([...SLOWNESS, ...DEATH])('that %s delays writes once, for under 500 ms', (_, fault) => {
     const weather = new Weather();
     const calm = weather.pass(2000);
     const { replicas } = weather.row;
     fault(weather, replicas[2]!);
     const first = weather.pass(3000);
-    expect(first.longest).toBeLessThan(150);
+    expect(first.longest).toBeLessThan(500);
     expect(first.longestRead).toBeLessThan(CALM_MS);
     const { epoch } = weather;
     const later = weather.pass(7000);
@@ -58,13 +62,13 @@ describe('a secondary', () => {
     expect(weather.row.replicas).toEqual(replicas);
   });
 
-  test('delays the first write after an idle time for 150 ms', () => {
+  test('delays the first write after an idle time for under 500 ms', () => {
     const weather = new Weather();
     weather.writeEveryMs = Infinity;
     weather.pass(5000);
     weather.host(weather.row.replicas[1]!).process?.pause(900);
     weather.writeEveryMs = 5;
-    expect(weather.pass(2000).longest).toBeLessThan(150);
+    expect(weather.pass(2000).longest).toBeLessThan(500);
   });
 
   test('is also found by a primary that has returned from a long stall', () => {
@@ -77,18 +81,18 @@ describe('a secondary', () => {
     weather.pass(30_000);
     expect(weather.row.replicas).toEqual(replicas);
     STUTTER(weather, replicas[1]!);
-    expect(weather.pass(3000).longest).toBeLessThan(150);
+    expect(weather.pass(3000).longest).toBeLessThan(500);
   });
 
-  test('that is far away stays out until the setting is 25 times its round trip', () => {
+  test('that is far away stays out until the setting exceeds its round trip', () => {
     const weather = new Weather();
     weather.readEveryMs = Infinity;
     weather.writeEveryMs = 20;
     const server = weather.row.replicas[1]!;
-    weather.delay(server, 20, false);
+    weather.delay(server, 120, false);
     weather.pass(4000);
     expect(weather.slow).toEqual([server]);
-    weather.world.leader.changeSettings({ slowAfterMs: 25 * 20 });
+    weather.world.leader.changeSettings({ slowAfterMs: 150 });
     weather.pass(10_000);
     expect(weather.row.replicas).toContain(server);
   });
@@ -176,7 +180,7 @@ describe('a primary', () => {
   test('that answers late because it is busy with clients stays', () => {
     const weather = new Weather();
     const { epoch, row } = weather;
-    weather.host(row.replicas[0]!).process!.machine.isWorking = true;
+    weather.saturate(row.replicas[0]!);
     stutter(45, 5)(weather, row.replicas[0]!);
     weather.pass(6000);
     expect(weather.epoch).toBe(epoch);
@@ -198,14 +202,64 @@ describe('a primary', () => {
     weather.readEveryMs = Infinity;
     weather.writeEveryMs = 20;
     for (const { process } of weather.world.hosts) {
-      Object.assign(process!.machine, { isWorking: true, isBusy: true });
+      process!.machine.isBusy = true;
+      weather.saturate(process!.machine.self);
     }
     weather.pass(12_000);
     expect(new Set(weather.world.view.rows.map(({ replicas }) => replicas[0])).size).toBe(3);
-    weather.delay(2, 60, false);
+    weather.delay(2, 500, false);
     weather.pass(6000);
     expect(weather.slow).toEqual([2]);
   });
+});
+
+describe.each([0, 2])('replica %d', (place) => {
+  test.each(SLIGHT)('that %s stays, and delays no write for 100 ms', (_, fault) => {
+    const weather = new Weather();
+    weather.readEveryMs = Infinity;
+    const { epoch, row } = weather;
+    fault(weather, row.replicas[place]!);
+    expect(weather.pass(4000).longest).toBeLessThan(100);
+    weather.writeEveryMs = Infinity;
+    weather.pass(5000);
+    expect(weather.epoch).toBe(epoch);
+  });
+
+  test.each([
+    [75, 25],
+    [240, 2],
+    [1000, 5],
+    [1000, 3000],
+  ])('stays if load holds it up for %d ms after each %d ms', (turnMs, runMs) => {
+    const weather = new Weather();
+    weather.writeEveryMs = weather.readEveryMs = 20;
+    const { epoch, row } = weather;
+    weather.saturate(row.replicas[place]!);
+    weather.pass(1000);
+    stutter(turnMs, runMs)(weather, row.replicas[place]!);
+    weather.pass(10_000);
+    expect(weather.epoch).toBe(epoch);
+  });
+});
+
+test.each<readonly [string, Fault | null]>([
+  ['is stopped for 300 ms of each second', null],
+  ['needs 500 ms more for a flush', slowDisk(500)],
+  ['receives messages 500 ms late', (weather, server) => weather.delay(server, 500, false)],
+  ...DEATH,
+])('a secondary of a saturated cluster that %s leaves, and stays out', (_, fault) => {
+  const weather = new Weather();
+  weather.writeEveryMs = weather.readEveryMs = 20;
+  const { replicas } = weather.row;
+  const stop = replicas.map((server) => weather.saturate(server))[2]!;
+  weather.pass(2000);
+  fault?.(weather, replicas[2]!);
+  const sets = Array.from({ length: 12 }, () => {
+    if (fault === null) stop(300);
+    weather.pass(1000);
+    return weather.row.replicas;
+  });
+  for (const set of sets.slice(4)) expect(set).toEqual(replicas.slice(0, 2));
 });
 
 describe('the probation', () => {
@@ -283,13 +337,13 @@ describe('the probation', () => {
     const [primary, other = 0, server = 0] = weather.row.replicas;
     weather.host(server).process?.pause(300);
     weather.pass(1000);
-    slowDisk(40)(weather, other);
+    slowDisk(140)(weather, other);
     weather.pass(4500);
     expect(weather.row.replicas).toEqual([primary, server]);
   });
 });
 
-test('a learner that stops when commits begin to wait for it delays them for 150 ms', () => {
+test('a learner that stops when commits begin to wait for it delays them for under 500 ms', () => {
   const weather = new Weather();
   weather.pass(1000);
   const server = weather.row.replicas[2]!;
@@ -300,7 +354,7 @@ test('a learner that stops when commits begin to wait for it delays them for 150
     network.onArrival = null;
     weather.host(server).process?.pause(400);
   };
-  expect(weather.pass(9000).longest).toBeLessThan(150);
+  expect(weather.pass(9000).longest).toBeLessThan(500);
   expect(weather.world.view.members.get(server)?.slowness?.strikes).toBe(2);
 });
 

@@ -134,6 +134,18 @@ export class Weather {
     pause();
   }
 
+  /** Lets the load clock of a server run from now on. Call the result to stop it for a time. */
+  saturate(server: number): (stoppedMs: number) => void {
+    const { clock } = this.world;
+    const process = this.host(server).process!;
+    let fromMs = clock.now;
+    process.machine.loadMs = () => Math.max(0, clock.now - fromMs);
+    return (stoppedMs) => {
+      fromMs += stoppedMs;
+      process.pause(stoppedMs);
+    };
+  }
+
   /** Delays the messages to a server, and if `isBothWays` those from it. */
   delay(server: number, ms: number, isBothWays: boolean): void {
     const { network } = this.world;

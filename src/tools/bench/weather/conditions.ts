@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect } from '../../../client/index.js';
 import { AdvertisedRelay } from '../../harness/relay.js';
-import { Spawned } from '../../harness/spawned.js';
+import { besideBusyLoops } from '../../harness/busy-loops.js';
 import type { Figures } from '../figures.js';
 import { clock, finish, need, noteEpochs, type Trial, warmLoad } from './trial.js';
 import type { Third, Trio, Victim } from './trios.js';
@@ -40,6 +40,10 @@ const stutter: Condition['begin'] = (victim, { trial }) => throttle(trial, victi
 export const CONDITIONS = {
   calm: { role: 'primary', begin: () => undefined },
   'stutter: a secondary pauses 300 ms of each second': { role: 'secondary', begin: stutter },
+  'brief: a secondary pauses 60 ms of each second': {
+    role: 'secondary',
+    begin: (victim, { trial }) => throttle(trial, victim, 60, 940),
+  },
   'slow: a secondary runs 5 ms of every 50': {
     role: 'secondary',
     begin: (victim, { trial }) => throttle(trial, victim, 45, 5),
@@ -101,11 +105,7 @@ export async function besideBusy(trial: Trial, { busy, minutes }: Busy): Promise
   trial.defer(() => client.close({ timeoutMs: 0 }));
   const load = await warmLoad(trial, client);
   const before = await cluster.status();
-  // The loops also end if this process is killed.
-  const loop = ['-c', 'while kill -0 $PPID; do :; done'];
-  const loops = Array.from({ length: busy }, () => new Spawned('sh', loop));
-  const operations = await load.saturate(BUSY_CALLERS, minutes * 60_000);
-  await Promise.all(loops.map((one) => one.stop('SIGKILL')));
+  const operations = await besideBusyLoops(busy, () => load.saturate(BUSY_CALLERS, minutes * 60_000));
   const epochs = (await cluster.status()).epoch - before.epoch;
   const { failed = 0 } = await finish(trial, load);
   const failedReads = load.samples.filter((one) => one.hasFailed && !one.isWrite).length;

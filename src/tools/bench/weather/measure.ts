@@ -16,7 +16,7 @@ const MOST_EPOCHS = 20;
 
 export const WEATHER: Scenario<{ seconds: number }> = {
   title: 'When one machine is slow or gone',
-  options: [ONLY, option('--seconds <n>', 'of each condition', Number, 10)],
+  options: [ONLY, option('--seconds <n>', 'of each condition', Number, 60)],
   extentOf: ({ seconds }) => `${seconds} s`,
   async measure(runner, { seconds }) {
     runner.uses(`etcd ${etcdVersion()}`);

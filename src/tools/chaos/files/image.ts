@@ -97,7 +97,7 @@ export class ClusterImage {
   private async start(): Promise<KvsClient> {
     const replicas = this.setup.servers;
     const minInSync = Math.min(2, replicas);
-    await this.leader.start({ buckets: BUCKETS, replicas, minInSync, slowAfterMs: 0 });
+    await this.leader.start({ buckets: BUCKETS, replicas, minInSync });
     // A server that is short of space takes a checkpoint every few seconds.
     const { bavail, bsize } = statfsSync(this.directory);
     const minFreeBytes = Math.floor(0.7 * bavail * bsize);

@@ -20,4 +20,4 @@ function verdictOf({ check }: KnownFailure): string {
 const lines = knownFailures().map((failure) => {
   return `${verdictOf(failure).padEnd(19)}${failure.title} (${failure.promises.join(', ')})\n`;
 });
-process.stdout.write(lines.join(''));
+process.stdout.write(lines.join('') || 'There are no known failures.\n');

@@ -510,6 +510,8 @@ export interface Heartbeat {
   handsOverTo: number[];
   /** No causal write of the server has a higher number. */
   lastCausalWrite: number;
+  /** Share of the time since the last heartbeat in which the server used a CPU or waited for one. */
+  loadPercent: number;
 }
 
 /**
@@ -603,8 +605,6 @@ export interface PaceReport {
   /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
   lagMs: number;
   othersMs: number;
-  /** Number of consecutive windows, of a second or more, in which it was far behind. */
-  windows: number;
   /** Time since the server last lagged. */
   keptUpMs: number;
 }
@@ -5100,6 +5100,7 @@ function createBaseHeartbeat(): Heartbeat {
     keptForDamage: [],
     handsOverTo: [],
     lastCausalWrite: 0,
+    loadPercent: 0,
   };
 }
 
@@ -5226,6 +5227,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.lastCausalWrite !== 0) {
       writer.uint32(488).uint64(message.lastCausalWrite);
+    }
+    if (message.loadPercent !== 0) {
+      writer.uint32(496).uint32(message.loadPercent);
     }
     return writer;
   },
@@ -5563,6 +5567,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.lastCausalWrite = longToNumber(reader.uint64());
             continue;
           }
+          case 62: {
+            if (tag !== 496) {
+              break;
+            }
+
+            message.loadPercent = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5612,6 +5624,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.keptForDamage = object.keptForDamage?.map((e) => e) || [];
     message.handsOverTo = object.handsOverTo?.map((e) => e) || [];
     message.lastCausalWrite = object.lastCausalWrite ?? 0;
+    message.loadPercent = object.loadPercent ?? 0;
     return message;
   },
 };
@@ -6294,7 +6307,7 @@ export const TransferCount: MessageFns<TransferCount> = {
 };
 
 function createBasePaceReport(): PaceReport {
-  return { server: 0, epoch: 0, lagMs: 0, othersMs: 0, windows: 0, keptUpMs: 0 };
+  return { server: 0, epoch: 0, lagMs: 0, othersMs: 0, keptUpMs: 0 };
 }
 
 export const PaceReport: MessageFns<PaceReport> = {
@@ -6311,11 +6324,8 @@ export const PaceReport: MessageFns<PaceReport> = {
     if (message.othersMs !== 0) {
       writer.uint32(32).uint64(message.othersMs);
     }
-    if (message.windows !== 0) {
-      writer.uint32(40).uint64(message.windows);
-    }
     if (message.keptUpMs !== 0) {
-      writer.uint32(48).uint64(message.keptUpMs);
+      writer.uint32(40).uint64(message.keptUpMs);
     }
     return writer;
   },
@@ -6370,14 +6380,6 @@ export const PaceReport: MessageFns<PaceReport> = {
               break;
             }
 
-            message.windows = longToNumber(reader.uint64());
-            continue;
-          }
-          case 6: {
-            if (tag !== 48) {
-              break;
-            }
-
             message.keptUpMs = longToNumber(reader.uint64());
             continue;
           }
@@ -6402,7 +6404,6 @@ export const PaceReport: MessageFns<PaceReport> = {
     message.epoch = object.epoch ?? 0;
     message.lagMs = object.lagMs ?? 0;
     message.othersMs = object.othersMs ?? 0;
-    message.windows = object.windows ?? 0;
     message.keptUpMs = object.keptUpMs ?? 0;
     return message;
   },

@@ -262,8 +262,8 @@ export interface Pulse {
 /** Sent when all that the sender had logged before the pulse is durable. */
 export interface PulseAnswer {
   sentMs: number;
-  /** The CPU load of the sender may explain a late answer. */
-  isWorking: boolean;
+  /** CPU time of the sender since its start, plus the time that it has waited for a CPU. */
+  loadMs: number;
 }
 
 export interface LearnProbe {
@@ -2993,7 +2993,7 @@ export const Pulse: MessageFns<Pulse> = {
 };
 
 function createBasePulseAnswer(): PulseAnswer {
-  return { sentMs: 0, isWorking: false };
+  return { sentMs: 0, loadMs: 0 };
 }
 
 export const PulseAnswer: MessageFns<PulseAnswer> = {
@@ -3001,8 +3001,8 @@ export const PulseAnswer: MessageFns<PulseAnswer> = {
     if (message.sentMs !== 0) {
       writer.uint32(9).double(message.sentMs);
     }
-    if (message.isWorking !== false) {
-      writer.uint32(16).bool(message.isWorking);
+    if (message.loadMs !== 0) {
+      writer.uint32(17).double(message.loadMs);
     }
     return writer;
   },
@@ -3029,11 +3029,11 @@ export const PulseAnswer: MessageFns<PulseAnswer> = {
             continue;
           }
           case 2: {
-            if (tag !== 16) {
+            if (tag !== 17) {
               break;
             }
 
-            message.isWorking = reader.bool();
+            message.loadMs = reader.double();
             continue;
           }
         }
@@ -3054,7 +3054,7 @@ export const PulseAnswer: MessageFns<PulseAnswer> = {
   fromPartial(object: DeepPartial<PulseAnswer>): PulseAnswer {
     const message = createBasePulseAnswer();
     message.sentMs = object.sentMs ?? 0;
-    message.isWorking = object.isWorking ?? false;
+    message.loadMs = object.loadMs ?? 0;
     return message;
   },
 };
