@@ -138,7 +138,8 @@ export class PaceMonitor {
     const { lagMs, explainedMs } = trips.judge(answer.sentMs - this.deferralMs(mate));
     if (mate === undefined) return;
     if (mate.isReplica && explainedMs >= YIELD_SHARE * slowAfterMs) throttle.onOverload();
-    if (mate.slowEpoch > 0 || now - this.usedMs < UNUSED_MS) mate.lagMs = Math.max(mate.lagMs, lagMs);
+    if (mate.slowEpoch > 0 || now - this.usedMs < UNUSED_MS)
+      mate.lagMs = Math.max(mate.lagMs, lagMs);
   }
 
   /**
@@ -250,7 +251,9 @@ export class PaceMonitor {
     if (lateMs >= slowAfterMs) {
       const othersMs = this.ofOthers(mate, (other) => other.presentMs(this.awakeMs));
       const tailMs = this.ofOthers(mate, (other) => other.tailMs);
-      if (lateMs >= FAR * othersMs && lateMs >= BEYOND_TAIL * tailMs) this.report(mate, lateMs, othersMs);
+      // Under load the others are often late, too, which must not end a probation.
+      const isFar = lateMs >= FAR * othersMs || (mate.slowEpoch > 0 && !isSilent);
+      if (isFar && lateMs >= BEYOND_TAIL * tailMs) this.report(mate, lateMs, othersMs);
     }
     // The answer to a later pulse makes up for one that was lost.
     if (waitedMs >= PULSE_MS && mate.slowEpoch === 0) this.owed ||= 1;

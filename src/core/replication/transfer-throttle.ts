@@ -112,7 +112,8 @@ export class TransferThrottle {
   private judge(now: number): void {
     if (this.isOverloaded) this.rate = Math.max(RATE.overloaded, this.rate * SLOWER);
     else if (this.rate < RATE.least) this.rate = Math.min(RATE.least, this.rate * FASTER);
-    else if (this.isLate || this.commits.isLate) this.rate = Math.max(RATE.least, this.rate * SLOWER);
+    else if (this.isLate || this.commits.isLate)
+      this.rate = Math.max(RATE.least, this.rate * SLOWER);
     else if (this.isBinding) this.rate = Math.min(RATE.most, this.rate * FASTER);
     this.judgedMs = now;
     this.isLate = false;

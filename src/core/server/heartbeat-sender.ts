@@ -57,7 +57,10 @@ export class HeartbeatSender {
   private readonly peers = new Map<Ordinal, number>();
 
   constructor(
-    private readonly host: LogHostWith<'integrity' | 'lease'> & { readonly isBusy: boolean; readonly loadMs: () => number },
+    private readonly host: LogHostWith<'integrity' | 'lease'> & {
+      readonly isBusy: boolean;
+      readonly loadMs: () => number;
+    },
     private readonly incarnation: number,
     private readonly checks: {
       readonly integrity: ServerIntegrity;

@@ -93,7 +93,9 @@ program
   .command('idle')
   .description('an idle cluster beside four busy processes; no server may be slow or down')
   .option('--seconds <n>', 'how long', Number, 600)
-  .action(({ seconds }: { seconds: number }) => run((cluster) => idleBesideBusy(cluster, seconds, say)));
+  .action(({ seconds }: { seconds: number }) =>
+    run((cluster) => idleBesideBusy(cluster, seconds, say)),
+  );
 program
   .command('stall')
   .description('kill -9 of servers while all processes often stand still for half a second')

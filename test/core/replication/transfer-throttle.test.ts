@@ -11,7 +11,12 @@ function learner() {
   const throttle = new TransferThrottle({ transfersAtOnce: 4, chunkBytes: 65_536 }, 0);
   let now = 0;
   /** Returns the MiB of the last of these seconds. */
-  const run = (seconds: number, commitMs: number, view = MOVING, signal?: 'onLate' | 'onOverload'): number => {
+  const run = (
+    seconds: number,
+    commitMs: number,
+    view = MOVING,
+    signal?: 'onLate' | 'onOverload',
+  ): number => {
     let bytes = 0;
     for (let tick = 0; tick < 100 * seconds; tick += 1) {
       if (tick % 100 === 0) bytes = 0;

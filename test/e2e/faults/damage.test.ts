@@ -173,11 +173,7 @@ test('with damage on every replica, only a key without an intact copy fails, als
 });
 
 test('damaged and lost rows are fetched from another replica; other differences alarm', async () => {
-  const cluster = newCluster(
-    temporaryDirectory(),
-    [],
-    ['--scrub-interval', '50ms'],
-  );
+  const cluster = newCluster(temporaryDirectory(), [], ['--scrub-interval', '50ms']);
   await cluster.start(3);
   await cluster.settled(3);
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);

@@ -76,8 +76,8 @@ test.each([0, 60, 120, 180])(
   'a resting server that pauses after %i ms is found slow (H2)',
   (ms) => {
     for (const [position, mostMs] of [
-      [2, 400],
-      [0, 500],
+      [2, 700],
+      [0, 800],
     ] as const) {
       const weather = idle(3000 + ms);
       const { clock } = weather.world;

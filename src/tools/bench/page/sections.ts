@@ -107,7 +107,7 @@ TLS. A server of kvs may use 2 GiB; etcd has no limit. Meanwhile a probe sends s
     notes: `A client starts 200 writes and 200 reads per second, whether or not earlier ones have
 ended, and checks every read. For etcd, the primary is its leader. Its client here repeats writes at
 a new leader, which etcd's own client does not. kvs commits on all replicas, so writes wait until
-a slow one is taken out. A replica whose delays are below `--slow-after` stays.`,
+a slow one is taken out. A replica whose delays are below \`--slow-after\` stays.`,
     charts: [{ name: 'faults', title: 'All operations', figure: 'longestMs' }],
     table: ['writeP99Ms'],
     others: ['etcd'],

@@ -105,7 +105,9 @@ export async function besideBusy(trial: Trial, { busy, minutes }: Busy): Promise
   trial.defer(() => client.close({ timeoutMs: 0 }));
   const load = await warmLoad(trial, client);
   const before = await cluster.status();
-  const operations = await besideBusyLoops(busy, () => load.saturate(BUSY_CALLERS, minutes * 60_000));
+  const operations = await besideBusyLoops(busy, () =>
+    load.saturate(BUSY_CALLERS, minutes * 60_000),
+  );
   const epochs = (await cluster.status()).epoch - before.epoch;
   const { failed = 0 } = await finish(trial, load);
   const failedReads = load.samples.filter((one) => one.hasFailed && !one.isWrite).length;
