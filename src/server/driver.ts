@@ -278,6 +278,7 @@ export class Driver implements Outbox {
             const isCounted = next.isCounted && operation.hops === 0;
             const served = new ServedRequest(operation, answers, ids[index]!, arrivedMs, isCounted);
             this.requests.set(request, served);
+            this.load.onOperation(operation);
             if (operation.ordered !== null) this.monitor.watches.onRequest(operation, now);
             this.machine.submit(request, operation, now, this);
             toLook -= 1;
@@ -555,6 +556,7 @@ export class Driver implements Outbox {
       this.load.tick(now);
       this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;
+      this.machine.isSaturated = this.load.isSaturated;
       this.machine.tick(now, this);
       const { housekeeping } = this.storage.store;
       housekeeping.isMoving = this.machine.integrity.scrub.isMoving;
