@@ -586,7 +586,7 @@ export class Heartbeat {
   readonly stall: CommitStall | null = null;
   /** Time by which its own CPU or disk delayed this heartbeat, ms. */
   readonly lateMs: number = 0;
-  /** Share of the time since the last heartbeat in which the server used a CPU or waited for one. */
+  /** Share of the time since the last heartbeat in which the server used or awaited a CPU. */
   readonly loadPercent: number = 0;
   /** Highest version in the logs that it holds. */
   readonly highestVersion: Version = 0;

@@ -39,8 +39,8 @@ class Window {
 }
 
 /**
- * The times in which one server answers pulses: see `PaceMonitor`. All in monotonic ms. The *lag* of
- * a round trip is the part that the load of that server does not explain.
+ * The times in which one server answers pulses: see `PaceMonitor`. All in monotonic ms. The *lag*
+ * of a round trip is the part that the load of that server does not explain.
  */
 export class RoundTrips {
   answeredMs = -Infinity;

@@ -20,7 +20,7 @@ const CAPACITY = { inFlight: 64, forMs: 10_000 } as const;
 const LOAD_SHARE = 1 / 4;
 /** Most records that may be copied for each one that has to be. */
 const MOST_COPIED = 1.2;
-/** In a join or drain without faults, a copy must be missing for less than this share of the time. */
+/** In a calm join or drain, a copy must be missing for less than this share of the time. */
 const MOST_SHORT = 0.02;
 const NOISE_BYTES = 16 * 2 ** 20;
 
