@@ -80,6 +80,7 @@ describe('to the view leader', () => {
           lastCausalWrite: small,
           keptForDamage: some(small),
           isRepairing: fc.boolean(),
+          loadPercent: fc.nat(100),
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),

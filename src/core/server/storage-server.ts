@@ -78,8 +78,8 @@ export class StorageServer implements Environment {
   isSaturated = false;
   /** Set it to true while the other servers of its team should lead a part of its buckets. */
   isBusy = false;
-  /** Set it to true while this process has a CPU load that explains late answers. */
-  isWorking = false;
+  /** Set it to the load clock: the time in which this process has used a CPU or waited for one. */
+  loadMs: () => number = () => 0;
   /** Set it to true while too much waits to be written to the state store. */
   isDiskBehind = false;
   /** Set it to report the space of the data directory. */
