@@ -1,5 +1,5 @@
 import type { Code } from '../core/common/codes.js';
-import { Entry, EntryKind, type TransactionBody } from '../core/protocol/entry.js';
+import { Entry, EntryKind, type GroupMember, type TransactionBody } from '../core/protocol/entry.js';
 import { EntryRun } from '../core/protocol/entry-run.js';
 import type { Sequence } from '../core/common/ids.js';
 import type { ReplicaMeta } from '../core/protocol/messages.js';
@@ -83,6 +83,14 @@ export function entryFromWire(entry: wire.Entry): Entry {
   return draft;
 }
 
+export function groupMemberToWire(member: GroupMember): wire.GroupMember {
+  return { ...member, client: fromBinary(member.client) };
+}
+
+export function groupMemberFromWire(member: wire.GroupMember): GroupMember {
+  return { ...member, client: toBinary(member.client) };
+}
+
 function bodyToWire(body: TransactionBody): wire.TransactionBody {
   return {
     coordinatorBucket: body.coordinatorBucket,
@@ -95,7 +103,7 @@ function bodyToWire(body: TransactionBody): wire.TransactionBody {
     commit: body.commit,
     detail: body.detail,
     refusal: (body.refusal ?? 0) as number,
-    fingerprint: body.fingerprint ?? 0,
+    group: body.group && { name: fromBinary(body.group.name), members: body.group.members.map(groupMemberToWire), versions: [...body.group.versions] },
   };
 }
 
@@ -110,7 +118,7 @@ function bodyFromWire(body: wire.TransactionBody): TransactionBody {
     commit: body.commit,
     detail: body.detail,
     ...(body.refusal > 0 && { refusal: body.refusal as number as Code }),
-    ...(body.fingerprint > 0 && { fingerprint: body.fingerprint }),
+    ...(body.group && { group: { name: toBinary(body.group.name), members: body.group.members.map(groupMemberFromWire), versions: body.group.versions } }),
   };
 }
 

@@ -1,6 +1,5 @@
 import { Buffer } from 'node:buffer';
 
-import { Code } from '../core/common/codes.js';
 import {
   type PeerMessage,
   Prepare,
@@ -9,7 +8,7 @@ import {
 } from '../core/protocol/messages.js';
 import { fromBinary, required, toBinary } from './binary.js';
 import * as causal from './convert-causal.js';
-import { entryFromWire, entryToWire, metaFromWire, metaToWire, runOf } from './convert-entry.js';
+import { entryFromWire, entryToWire, groupMemberFromWire, groupMemberToWire, metaFromWire, metaToWire, runOf } from './convert-entry.js';
 import {
   codeFromWire,
   recordFromWire,
@@ -41,6 +40,14 @@ function plain<K extends Kind>(type: K) {
   return {
     toWire: (message: MessageOf[K]) => message,
     fromWire: (value: WireOf[K]) => ({ type, ...value }),
+  };
+}
+
+/** Like `plain`, for a message with the name of a group of transactions. */
+function ofGroup<K extends 'groupProbe' | 'voteProgress' | 'decide' | 'decideAck'>(type: K) {
+  return {
+    toWire: <M extends { group: string }>({ group, ...rest }: M) => ({ ...rest, group: fromBinary(group) }),
+    fromWire: <W extends { group: Buffer }>({ group, ...rest }: W) => ({ type, ...rest, group: toBinary(group) }),
   };
 }
 
@@ -134,43 +141,23 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },
   voteRequest: {
-    toWire: (message) => ({
-      ...message,
-      client: fromBinary(message.client),
-      participants: [...message.participants],
-      writes: message.writes.map(writeToWire),
-    }),
-    fromWire: (value) => ({
-      type: 'voteRequest',
-      ...value,
-      client: toBinary(value.client),
-      writes: value.writes.map(writeFromWire),
-    }),
+    toWire: (message) => ({ ...message, group: fromBinary(message.group), participants: [...message.participants], members: message.members.map(groupMemberToWire), writes: message.writes.map(writeToWire) }),
+    fromWire: (value) => ({ type: 'voteRequest', ...value, group: toBinary(value.group), members: value.members.map(groupMemberFromWire), writes: value.writes.map(writeFromWire) }),
   },
   vote: {
-    toWire: (vote) => ({ ...vote, client: fromBinary(vote.client), code: vote.code as number }),
-    fromWire: (value) => {
-      const code = value.yes ? Code.Ok : codeFromWire(value.code);
-      return { type: 'vote', ...value, client: toBinary(value.client), code };
-    },
+    toWire: (vote) => ({ ...vote, group: fromBinary(vote.group), prepared: [...vote.prepared], deleted: [...vote.deleted], refusals: vote.refusals.map((one) => ({ ...one, code: one.code as number })) }),
+    fromWire: (value) => ({ type: 'vote', ...value, group: toBinary(value.group), refusals: value.refusals.map((one) => ({ ...one, code: codeFromWire(one.code) })) }),
   },
-  voteProgress: {
-    toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
-    fromWire: (value) => ({ type: 'voteProgress', ...value, client: toBinary(value.client) }),
-  },
+  groupProbe: ofGroup('groupProbe'),
+  voteProgress: ofGroup('voteProgress'),
   decide: {
-    toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
-    fromWire: (value) => ({ type: 'decide', ...value, client: toBinary(value.client) }),
+    ...ofGroup('decide'),
+    toWire: (one) => ({ ...one, group: fromBinary(one.group), versions: [...one.versions] }),
   },
-  decideAck: {
-    toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
-    fromWire: (value) => ({ type: 'decideAck', ...value, client: toBinary(value.client) }),
-  },
+  decideAck: ofGroup('decideAck'),
   decisionQuery: {
-    toWire: ({ client, participants, ...rest }) => {
-      return { ...rest, client: fromBinary(client), participants: [...participants] };
-    },
-    fromWire: (value) => ({ type: 'decisionQuery', ...value, client: toBinary(value.client) }),
+    toWire: (query) => ({ ...query, group: fromBinary(query.group), participants: [...query.participants], members: query.members.map(groupMemberToWire) }),
+    fromWire: (value) => ({ type: 'decisionQuery', ...value, group: toBinary(value.group), members: value.members.map(groupMemberFromWire) }),
   },
   causalPush: { toWire: causal.pushToWire, fromWire: causal.pushFromWire },
   causalProbe: { toWire: (probe) => probe, fromWire: causal.probeFromWire },

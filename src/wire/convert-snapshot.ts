@@ -11,16 +11,16 @@ import type * as wire from './gen/kvs/v1/kv.js';
 
 function committedToWire({
   transaction,
-  version,
+  versions,
 }: CommittedTransaction): wire.CommittedTransaction {
-  return { transaction: fromBinary(transaction), version };
+  return { transaction: fromBinary(transaction), versions: [...versions] };
 }
 
 function committedFromWire({
   transaction,
-  version,
+  versions,
 }: wire.CommittedTransaction): CommittedTransaction {
-  return { transaction: toBinary(transaction), version };
+  return { transaction: toBinary(transaction), versions };
 }
 
 export function snapshotToWire(request: SnapshotRequest): wire.SnapshotRequest {

@@ -103,6 +103,8 @@ const VALUE = size(0, LIMITS.valueBytes, Code.TooLarge);
 const ROW_NAME = size(0, 2 * LIMITS.keyBytes + 32);
 const ROW = size(0, LIMITS.orderedBytes);
 const CLIENT: Size = { ...size(16, 16), isOptional: true };
+/** One for each member of a group of transactions. */
+const VERSIONS = many(LIMITS.groupWrites, NUMBER);
 const ID = size(1, 64);
 const ID_OR_NONE = size(0, 64);
 const NAME = size(0, 255);
@@ -296,7 +298,7 @@ const OPERATIONS = {
     keys: many(LIMITS.snapshotKeys, ROW_NAME),
     pauseMs: WAIT,
   },
-  CommittedTransaction: { transaction: ID, version: NUMBER },
+  CommittedTransaction: { transaction: ID, versions: VERSIONS },
   KeyRange: { start: KEY, end: KEY },
   DeletedRange: { start: KEY, end: KEY },
   Comparison: { field: NAMED, relation: NAMED, value: VALUE },
@@ -499,9 +501,11 @@ const LEADER = {
 } as const satisfies Partial<Ranges>;
 
 const ROLE = { log: LOG, ballot: NUMBER } as const;
+const GROUP = many(LIMITS.groupWrites);
+const GROUP_INDEX = whole(0, LIMITS.groupWrites - 1);
+const WRITE_COUNT = whole(0, LIMITS.setrWrites);
 const TRANSACTION = {
-  client: size(16, 16),
-  clientSequence: NUMBER,
+  group: ID,
   coordinatorBucket: BUCKET,
   bucket: BUCKET,
 } as const;
@@ -534,7 +538,7 @@ const PEERS = {
     // A transaction of an ordered namespace is one value.
     value: ROW,
     previous: NUMBER,
-    replaced: many(Math.max(LIMITS.setrWrites, LIMITS.clearedKeys)),
+    replaced: many(Math.max(LIMITS.groupWrites, LIMITS.clearedKeys)),
     revision: NUMBER,
     deleted: NUMBER,
     intent: NUMBER,
@@ -547,8 +551,9 @@ const PEERS = {
     writes: ROWS,
     detail: TEXT,
     refusal: NAMED_OR_NONE,
-    fingerprint: SMALL,
   },
+  GroupBody: { name: ID, members: GROUP, versions: VERSIONS },
+  GroupMember: { client: CLIENT, clientSequence: NUMBER, resolvedBelow: NUMBER, home: BUCKET, writes: WRITE_COUNT, deleted: SMALL },
   Prepare: {
     ...ROLE,
     previousSequence: NUMBER,
@@ -629,30 +634,14 @@ const PEERS = {
     damaged: RECORDS,
     sequence: NUMBER,
   },
-  VoteRequest: {
-    ...TRANSACTION,
-    resolvedBelow: NUMBER,
-    participants: PARTICIPANTS,
-    writes: many(LIMITS.setrWrites),
-    log: LOG,
-    waitedMs: whole(0, 2 ** 32 - 1),
-    batch: NAME,
-    fingerprint: SMALL,
-  },
+  VoteRequest: { ...TRANSACTION, log: LOG, participants: PARTICIPANTS, members: GROUP, writes: GROUP, waitedMs: whole(0, 2 ** 32 - 1) },
+  GroupProbe: TRANSACTION,
   VoteProgress: TRANSACTION,
-  Vote: {
-    ...TRANSACTION,
-    version: NUMBER,
-    code: NAMED_OR_NONE,
-    detail: TEXT,
-    deleted: whole(0, LIMITS.setrWrites),
-    writes: whole(0, LIMITS.setrWrites),
-    batch: NAME,
-    fingerprint: SMALL,
-  },
-  Decide: { ...TRANSACTION, version: NUMBER },
+  Vote: { ...TRANSACTION, version: NUMBER, prepared: many(LIMITS.groupWrites, GROUP_INDEX), deleted: many(LIMITS.groupWrites, WRITE_COUNT), refusals: GROUP },
+  MemberRefusal: { member: GROUP_INDEX, code: NAMED, detail: TEXT },
+  Decide: { ...TRANSACTION, versions: VERSIONS },
   DecideAck: TRANSACTION,
-  DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, fingerprint: SMALL },
+  DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, members: GROUP },
   Release: { since: EPOCH, buckets: STORE_IDS, damaged: STORE_IDS },
   DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
   CausalRecord: {

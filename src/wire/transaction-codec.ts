@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
 
-import type { EntryWrite, TransactionBody } from '../core/protocol/entry.js';
+import { type EntryWrite, type GroupBody, type GroupMember, MEMBER_BYTES, type TransactionBody } from '../core/protocol/entry.js';
 import type { BucketId, Key, Version } from '../core/common/ids.js';
 import { sizeOf } from '../core/common/operation.js';
 import type { ProtobufReader } from './protobuf-reader.js';
@@ -13,10 +13,11 @@ import { RANGES } from './ranges.js';
  */
 
 /** Tags: field number times eight, plus the wire type (0 a number, 2 bytes). */
-const Tag = { participants: 18, writes: 26, detail: 42 } as const;
+const Tag = { participants: 18, writes: 26, detail: 42, group: 66 } as const;
 /** Upper limit for all fields except writes, participants and the detail. */
 const OVERHEAD_BYTES = 64;
 const NUMBER_BYTES = 5;
+const VERSION_BYTES = 8;
 const WRITE_BYTES = 6;
 const MOST_BUCKET = 2 ** 32 - 1;
 const EMPTY_VALUE = new Uint8Array(0);
@@ -36,8 +37,32 @@ export function writeTransaction(out: ProtobufWriter, tag: number, body: Transac
   out.bytes(Tag.detail, detail);
   // Refusals are rare, so `readTransaction` leaves them to the generated code.
   out.number(48, body.refusal ?? 0);
-  out.number(56, body.fingerprint ?? 0);
+  if (body.group !== undefined) writeGroup(out, body.group);
   out.end(start, guess);
+}
+
+function writeGroup(out: ProtobufWriter, { name, members, versions }: GroupBody): void {
+  const guess = name.length + members.length * MEMBER_BYTES + versions.length;
+  out.reserve(OVERHEAD_BYTES + name.length);
+  const start = out.begin(Tag.group, guess);
+  out.binary(10, name);
+  for (const member of members) writeMember(out, 18, member);
+  // Also for the fields of the entry that follow.
+  out.reserve(2 * OVERHEAD_BYTES + versions.length * VERSION_BYTES);
+  out.packed(26, versions);
+  out.end(start, guess);
+}
+
+export function writeMember(out: ProtobufWriter, tag: number, member: GroupMember): void {
+  out.reserve(OVERHEAD_BYTES + member.client.length);
+  const start = out.begin(tag, MEMBER_BYTES);
+  out.binary(10, member.client);
+  out.number(16, member.clientSequence);
+  out.number(24, member.resolvedBelow);
+  out.number(32, member.home);
+  out.number(40, member.writes);
+  out.number(48, member.deleted);
+  out.end(start, MEMBER_BYTES);
 }
 
 /** Writes a write of an entry or of an operation. Without a condition both fields of it are 0. */
@@ -65,7 +90,7 @@ export function readTransaction(input: ProtobufReader): TransactionBody | null {
   let coordinatorBucket = 0;
   let commit = false;
   let detail = '';
-  let fingerprint = 0;
+  let group: GroupBody | null = null;
   const participants: BucketId[] = [];
   const writes: EntryWrite[] = [];
   while (input.at < end) {
@@ -97,23 +122,64 @@ export function readTransaction(input: ProtobufReader): TransactionBody | null {
       case Tag.detail:
         detail = input.text();
         break;
-      case 56:
-        fingerprint = input.varint();
-        if (fingerprint > MOST.fingerprint) return null;
+      case Tag.group:
+        if (group !== null) return null;
+        group = readGroup(input);
+        if (group === null) return null;
         break;
       default:
         return null;
     }
   }
-  const body = { coordinatorBucket, participants, writes, commit, detail };
-  return fingerprint === 0 ? body : { ...body, fingerprint };
+  if (group === null) return { coordinatorBucket, participants, writes, commit, detail };
+  return { coordinatorBucket, participants, writes, commit, detail, group };
+}
+
+function readGroup(input: ProtobufReader): GroupBody | null {
+  const end = input.lengthEnd();
+  let name = '';
+  const members: GroupMember[] = [];
+  const versions: Version[] = [];
+  while (input.at < end) {
+    const tag = input.varint();
+    if (tag === 10) name = input.binary();
+    else if (tag === 18) {
+      const member = readMember(input);
+      if (member === null) return null;
+      members.push(member);
+    } else if (tag === 26) readNumbers(input, versions);
+    else return null;
+  }
+  return input.at === end ? { name, members, versions } : null;
+}
+
+/** Appends a packed list whose tag was just read. */
+export function readNumbers(input: ProtobufReader, numbers: number[]): void {
+  const end = input.lengthEnd();
+  while (input.at < end) numbers.push(input.varint());
+}
+
+/** Reads a member whose tag was just read. Returns null if the generated code must decode it. */
+export function readMember(input: ProtobufReader): GroupMember | null {
+  const end = input.lengthEnd();
+  const one = { client: '', clientSequence: 0, resolvedBelow: 0, home: 0, writes: 0, deleted: 0 };
+  while (input.at < end) {
+    const tag = input.varint();
+    if (tag === 10) one.client = input.client();
+    else if (tag === 16) one.clientSequence = input.varint();
+    else if (tag === 24) one.resolvedBelow = input.varint();
+    else if (tag === 32) one.home = input.varint();
+    else if (tag === 40) one.writes = input.varint();
+    else if (tag === 48) one.deleted = input.varint();
+    else return null;
+  }
+  return input.at === end && Math.max(one.home, one.writes, one.deleted) < 2 ** 32 ? one : null;
 }
 
 /** Most participants and writes of a body that `isPlainBody` accepts. */
 const PLAIN_COUNT = 64;
 const MOST = {
   bucket: RANGES.TransactionBody.coordinatorBucket.most,
-  fingerprint: RANGES.TransactionBody.fingerprint.most,
   key: RANGES.EntryWrite.key.most,
   value: RANGES.EntryWrite.value.most,
 } as const;
@@ -139,8 +205,6 @@ export function isPlainBody(input: ProtobufReader): boolean {
     } else if (tag === Tag.writes) {
       count += 1;
       if (!isPlainWrite(input, input.lengthEnd())) return false;
-    } else if (tag === 56) {
-      if (input.varint() > MOST.fingerprint) return false;
     } else if (tag === 32) input.varint();
     else return false;
   }

@@ -9,6 +9,8 @@ export const LIMITS = {
   valueBytes: 1.5 * 1024 * 1024,
   setrWrites: 256,
   setrBytes: 3 * 1024 * 1024,
+  /** Writes of the transactions that commit as one group, and so also its members. */
+  groupWrites: 512,
   getrKeys: 256,
   getrBytes: 3 * 1024 * 1024,
   scanRecords: 1024,

@@ -19,11 +19,12 @@ export type SnapshotStep = (typeof SnapshotStep)[keyof typeof SnapshotStep];
  */
 export const PAUSE_MS = { least: 90, most: 2000 } as const;
 
-/** A transaction that its coordinator has committed. A participant may not have resolved it. */
+/** A group that its coordinator has committed. A participant may not have resolved it. */
 export interface CommittedTransaction {
-  /** See `transactionName`. */
+  /** Name of the group. */
   readonly transaction: string;
-  readonly version: Version;
+  /** See `GroupBody.versions`. */
+  readonly versions: readonly Version[];
 }
 
 /** One step of a snapshot of the cluster: see `SnapshotRequest` in `kv.proto`. */

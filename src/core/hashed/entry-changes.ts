@@ -1,7 +1,7 @@
 import type { Change, KeyVersion } from '../common/ordered.js';
 import type { Key, Sequence, Version } from '../common/ids.js';
 import { KeptVersion } from '../common/kept-version.js';
-import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
+import { type CommittedWrite, committedWrites, type Entry, EntryKind } from '../protocol/entry.js';
 import { bare } from '../records/stored-value.js';
 import { isOrdered } from '../view/namespace.js';
 
@@ -19,12 +19,13 @@ export function intentFor({ transaction, intent }: Entry): Sequence {
 }
 
 /** Returns the records that a committed entry wrote or deleted. `intent`: see `intentFor`. */
-function writesIn(entry: Entry, intent: Entry | null): readonly EntryWrite[] {
+function writesIn(entry: Entry, intent: Entry | null): readonly CommittedWrite[] {
   const { kind, transaction } = entry;
   const { Add, Commit, Delete, Resolve, Set } = EntryKind;
   if (kind === Set || kind === Add || kind === Delete) return [entry];
   if ((kind !== Commit && kind !== Resolve) || transaction?.commit !== true) return [];
-  return (kind === Commit ? entry : intent)?.transaction?.writes ?? [];
+  const source = kind === Commit ? entry : intent;
+  return source === null ? [] : committedWrites(source, transaction.group?.versions);
 }
 
 /**
@@ -35,10 +36,14 @@ export function versionsIn(entry: Entry, intent: Entry | null): LoggedVersion[] 
   if (entry.kind === EntryKind.Delete && entry.previous === 0) return [];
   const versions: LoggedVersion[] = writesIn(entry, intent)
     .filter(({ key }) => !isOrdered(key))
-    .map(({ key, value }) => versionOf(key, value, entry.version));
+    .map(({ key, value, version }) => versionOf(key, value, version));
   if (versions.length === 0) return versions;
   const { replaced } = entry.kind === EntryKind.Resolve ? (intent ?? entry) : entry;
+  if (replaced.length === 0) return versions;
+  // An intent also has the records of members that did not commit.
+  const changed = new Set(versions.map(({ key }) => key));
   for (const { key, value, version } of replaced) {
+    if (!changed.has(key)) continue;
     versions.push({ ...versionOf(key, null, version), value, isReplaced: true });
   }
   return versions;

@@ -1,5 +1,5 @@
 import type { Current } from '../common/condition.js';
-import type { Key } from '../common/ids.js';
+import type { Key, Version } from '../common/ids.js';
 import { isOfBucket, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
   type ConditionalWrite,
@@ -46,7 +46,8 @@ export class HashedRecords {
     const { store } = this.host;
     if (prepared === undefined)
       return isHead ? state.headOf(key, store) : state.recordOf(key, store);
-    return prepared.exists ? writtenIn(state.prepared.get(prepared.sequence)!, key) : undefined;
+    const { exists, sequence, version } = prepared;
+    return exists ? writtenIn(state.prepared.get(sequence)!, key, version) : undefined;
   }
 
   current(key: Key): Current {
@@ -196,8 +197,8 @@ export class HashedRecords {
   }
 }
 
-function writtenIn({ value, version, transaction }: Entry, key: Key): StoredRecord {
-  const write = transaction?.writes.find((one) => one.key === key);
+function writtenIn({ value, transaction }: Entry, key: Key, version: Version): StoredRecord {
+  const write = transaction?.writes.findLast((one) => one.key === key);
   return { key, value: write?.value ?? value ?? EMPTY, version };
 }
 

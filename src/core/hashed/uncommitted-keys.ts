@@ -1,4 +1,4 @@
-import { type Entry, EntryKind } from '../protocol/entry.js';
+import { committedWrites, type Entry, EntryKind } from '../protocol/entry.js';
 import type { Key, Sequence, Version } from '../common/ids.js';
 import { UntilCommitted } from '../common/until-committed.js';
 import type { PreparedEntries } from '../replication/prepared-entries.js';
@@ -29,14 +29,15 @@ export class UncommittedKeys {
     return this.keys.get(key, base);
   }
 
-  private note({ kind, key, version, sequence, transaction }: Entry, commitPoint: Sequence): void {
+  private note(entry: Entry, commitPoint: Sequence): void {
+    const { kind, sequence } = entry;
     const { Set, Delete, Commit, Add } = EntryKind;
-    const set = (written: Key, exists: boolean): void =>
+    const set = (written: Key, exists: boolean, version: Version): void =>
       this.keys.set(written, { version: exists ? version : 0, exists, sequence }, commitPoint);
     if (kind === Set || kind === Delete || kind === Add) {
-      set(key, kind !== Delete);
-    } else if (kind === Commit && transaction !== null) {
-      for (const write of transaction.writes) set(write.key, write.value !== null);
+      set(entry.key, kind !== Delete, entry.version);
+    } else if (kind === Commit) {
+      for (const { key, value, version } of committedWrites(entry)) set(key, value !== null, version);
     }
   }
 }

@@ -8,6 +8,7 @@ import {
   type SnapshotRequest,
   SnapshotStep,
 } from '../common/snapshot.js';
+import { committedWrites } from '../protocol/entry.js';
 import type { DamagedBucket, KeptWrite } from '../protocol/outbox.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { SCAN_BYTES } from '../records/scan-pages.js';
@@ -136,7 +137,8 @@ export class LogSnapshots {
     }
     // A decision stays until all participants have committed their resolves.
     const committed = Array.from(decisions).flatMap(([transaction, entry]) => {
-      return entry.transaction?.commit === true ? { transaction, version: entry.version } : [];
+      const { commit, group } = entry.transaction ?? {};
+      return commit && group ? { transaction, versions: group.versions } : [];
     });
     this.answer(request, operation, state, committed);
   }
@@ -160,10 +162,11 @@ export class LogSnapshots {
 
   /** Returns the writes of the committed transactions of which this log only has the intent. */
   private unresolved(state: ReplicaState, committed: readonly CommittedTransaction[]): KeptWrite[] {
-    // The transactions of a batch share keys.
+    // The members of a group may share keys.
     const newest = new Map<Key, KeptWrite>();
-    for (const { transaction, version } of committed.toSorted((a, b) => a.version - b.version)) {
-      for (const { key, value } of state.intents.get(transaction)?.transaction?.writes ?? []) {
+    for (const { transaction, versions } of committed) {
+      const intent = state.intents.get(transaction);
+      for (const { key, value, version } of intent ? committedWrites(intent, versions) : []) {
         newest.set(key, {
           key,
           bucket: state.bucketOf(key),

@@ -14,6 +14,7 @@ import {
   Entry,
   type EntryDetails,
   EntryKind,
+  membersOf,
   NO_REQUEST,
   type TransactionBody,
 } from '../protocol/entry.js';
@@ -64,6 +65,7 @@ export class Serving {
       | 'running'
       | 'history'
       | 'caches'
+      | 'commits'
     >,
   ) {
     this.newClients = new NewClients(primary.state, host, () => this.note(EntryKind.Begin));
@@ -126,6 +128,7 @@ export class Serving {
     this.replaced.onLogged(entry);
     this.host.quotas.onLogged(entry);
     if (client !== '') this.newClients.onLogged(client);
+    for (const one of membersOf(entry)) if (one.client !== '') this.newClients.onLogged(one.client);
     if (request instanceof Operation) this.admission.onLogged(entry, request);
     this.primary.append(entry);
     return entry;
@@ -146,6 +149,7 @@ export class Serving {
     if (entry.client !== '') this.pending.remove(entry);
     this.host.quotas.release(entry);
     this.newClients.onCommitted(entry.client);
+    for (const { client } of membersOf(entry)) this.newClients.onCommitted(client);
     if (kind === EntryKind.Digest) this.host.integrity.onDigestEntry(this.primary.state, entry);
     this.hashed.onCommitted(entry);
     this.ordered.onCommitted(entry);

@@ -11,7 +11,7 @@ export const EntryKind = {
   Intent: 3,
   Resolve: 4,
   Decision: 5,
-  /** Drops confirmed decisions. The key of each of its writes is a `transactionName`. */
+  /** Drops confirmed decisions. The key of each of its writes is the name of a group. */
   Forget: 6,
   /** Changes nothing: every replica digests its records as they are here. */
   Digest: 7,
@@ -52,14 +52,71 @@ export interface TransactionBody {
   readonly participants: readonly BucketId[];
   /** Writes that an intent prepares, or that a commit applies in its own bucket. */
   readonly writes: readonly EntryWrite[];
-  /** Outcome; set for a resolve, a decision and a commit. */
+  /** Outcome; set for a resolve, a decision and a commit. For a group: a member commits. */
   readonly commit: boolean;
   /** Reason of a decision or commit that aborts, for people. */
   readonly detail: string;
   /** Answer to a commit that aborts; absent in all other entries. */
   readonly refusal?: Code;
-  /** See `fingerprintOf`. Set for an intent, and for the decision of a two-phase commit. */
-  readonly fingerprint?: number;
+  /** Set for the intent, the decision and the resolve of a two-phase commit. */
+  readonly group?: GroupBody;
+}
+
+/** One transaction of a group. It has the same index in all entries and messages of the group. */
+export interface GroupMember {
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly resolvedBelow: number;
+  /** Bucket of its first key, with which its result moves to other logs. */
+  readonly home: BucketId;
+  /** Number of its writes in the entry or message. They follow those of the previous member. */
+  readonly writes: number;
+  /** Number of existing keys that it deletes: in an intent those of the log, in a decision all. */
+  readonly deleted: number;
+}
+
+export interface GroupBody {
+  readonly name: string;
+  /** Empty in a resolve, because the intent has them. */
+  readonly members: readonly GroupMember[];
+  /** Version of each member; 0 or absent if it does not commit. Empty in an intent. */
+  readonly versions: readonly Version[];
+}
+
+const NO_MEMBERS: readonly GroupMember[] = [];
+/** Most bytes of an encoded member or version. */
+export const MEMBER_BYTES = 48;
+const VERSION_BYTES = 8;
+
+export function membersOf({ transaction }: Entry): readonly GroupMember[] {
+  return transaction?.group?.members ?? NO_MEMBERS;
+}
+
+/** Returns the writes of each member. */
+export function byMember<T>(members: readonly GroupMember[], writes: readonly T[]): T[][] {
+  let end = 0;
+  return members.map((member) => writes.slice(end, (end += member.writes)));
+}
+
+export interface CommittedWrite extends EntryWrite {
+  readonly version: Version;
+}
+
+/**
+ * Returns the writes of a commit, or those of an intent that `versions` commit, oldest first.
+ * Several members of a group may write the same key.
+ */
+export function committedWrites(
+  entry: Entry,
+  versions = entry.transaction?.group?.versions ?? [],
+): CommittedWrite[] {
+  const { writes = [], group } = entry.transaction ?? {};
+  const committed: CommittedWrite[] = [];
+  for (const [at, own] of (group ? byMember(group.members, writes) : [writes]).entries()) {
+    const version = group ? (versions[at] ?? 0) : entry.version;
+    if (version > 0) for (const { key, value } of own) committed.push({ key, value, version });
+  }
+  return committed;
 }
 
 /**
@@ -79,7 +136,7 @@ export class Entry {
   readonly previous: Version;
   /** Revision of the ordered namespace, with which a retry finds its answer. */
   readonly revision: Revision;
-  /** Number of existing hashed keys that an intent or commit deletes. */
+  /** Number of existing hashed keys that a commit within one log deletes. */
   readonly deleted: number;
   /** For a resolve, the sequence of the intent, which has the writes. */
   readonly intent: Sequence;
@@ -140,7 +197,10 @@ export function hasFound({ previous }: Entry): boolean {
 /** Approximate size of an entry in a message: the bytes of its values and keys. */
 export function entryBytes({ key, value, transaction, replaced }: Entry): number {
   const bytes = key.length + (value?.length ?? 0) + (replaced.length > 0 ? sizeOf(replaced) : 0);
-  return transaction === null ? bytes : bytes + sizeOf(transaction.writes);
+  if (transaction === null) return bytes;
+  const { writes, group } = transaction;
+  const ofGroup = group && MEMBER_BYTES * group.members.length + VERSION_BYTES * group.versions.length;
+  return bytes + sizeOf(writes) + (ofGroup ?? 0);
 }
 
 /** Bytes of the keys and values that the entries store. Deletes count as 0. */
@@ -168,18 +228,13 @@ export function checkSize(entry: Entry): void {
   );
 }
 
-/** Copies a commit without its writes, to be kept after these were applied. */
+/** Copies a decision without its writes and members, to be kept after these were applied. */
 export function withoutWrites(entry: Entry): Entry {
   const { transaction } = entry;
   const draft = Entry.draft(entry.kind, entry.sequence, entry.ballot);
   draft.version = entry.version;
-  draft.deleted = entry.deleted;
   draft.atMs = entry.atMs;
-  draft.client = entry.client;
-  draft.clientSequence = entry.clientSequence;
-  draft.resolvedBelow = entry.resolvedBelow;
-  draft.key = entry.key;
-  draft.value = entry.value;
-  draft.transaction = transaction === null ? null : { ...transaction, writes: [] };
+  const group = transaction?.group && { group: { ...transaction.group, members: NO_MEMBERS } };
+  draft.transaction = transaction && { ...transaction, writes: [], ...group };
   return draft;
 }

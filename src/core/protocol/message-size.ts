@@ -1,6 +1,6 @@
 import { type CausalPull, type CausalStamps, isCausal } from './causal-messages.js';
 import { recordWireBytes } from './causal-record.js';
-import { entryBytes } from './entry.js';
+import { entryBytes, MEMBER_BYTES } from './entry.js';
 import type { PeerMessage } from './messages.js';
 import { pieceBytes } from './meta-pieces.js';
 import { sizeOf } from '../common/operation.js';
@@ -14,7 +14,9 @@ export function messageBytes(message: PeerMessage): number {
       run.encoded?.length ?? run.entries.reduce((sum, entry) => sum + 100 + entryBytes(entry), 50)
     );
   }
-  if (message.type === 'voteRequest') return 100 + sizeOf(message.writes);
+  if (message.type === 'voteRequest') {
+return 100 + MEMBER_BYTES * message.members.length + sizeOf(message.writes);
+}
   if (message.type === 'sizeReport') return 100 + 20 * message.sizes.length;
   if (isCausal(message)) {
     const {

@@ -1,7 +1,7 @@
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
 import type { CommitStall } from './commit-stall.js';
-import type { Entry } from './entry.js';
+import type { Entry, GroupMember } from './entry.js';
 import type { EntryRun } from './entry-run.js';
 import type {
   Ballot,
@@ -355,76 +355,80 @@ export interface TransactionId {
   readonly clientSequence: number;
 }
 
-/** Names a transaction, and one of its participants. */
-interface TransactionPart {
-  readonly client: ClientId;
-  readonly clientSequence: number;
+/** Names a group of transactions, and one of its participants. */
+export interface GroupPart {
+  readonly group: string;
   readonly coordinatorBucket: BucketId;
   readonly bucket: BucketId;
 }
 
-/** Coordinator to a participant's primary: requests a vote on these writes. */
-export interface VoteRequest extends TransactionPart {
+/** Coordinator to a participant's primary: requests a vote on the writes of each member. */
+export interface VoteRequest extends GroupPart {
   readonly type: 'voteRequest';
-  readonly resolvedBelow: number;
   /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
   readonly log: LogId;
   readonly participants: readonly BucketId[];
+  readonly members: readonly GroupMember[];
   readonly writes: readonly ConditionalWrite[];
-  /** Age of the transaction, ms. The oldest one gets a key first. */
+  /** Age of the oldest member, ms. The oldest group gets a key first. */
   readonly waitedMs: number;
   /** True if another log is asked as soon as this one has locked its keys. */
   readonly hasNext: boolean;
-  /** Name of the transactions that share their locks with this one (`Batches`); '' if none do. */
-  readonly batch: string;
-  /** Covers the writes in all logs: see `fingerprintOf`. */
-  readonly fingerprint: number;
+  /** True: the group waits for all its keys. False: a member that would have to wait leaves it. */
+  readonly mayWait: boolean;
 }
 
-/** Participant to coordinator, before its vote. */
-export interface VoteProgress extends TransactionId {
+/** Coordinator to a participant whose vote or confirmation is late: requests its state. */
+export interface GroupProbe extends GroupPart {
+  readonly type: 'groupProbe';
+  readonly isDecided: boolean;
+}
+
+/** Participant to coordinator, before its vote or confirmation. */
+export interface VoteProgress extends GroupPart {
   readonly type: 'voteProgress';
-  readonly coordinatorBucket: BucketId;
-  readonly bucket: BucketId;
   /** True: the keys are locked, and the intent is being logged. False: the request waits. */
   readonly isLocked: boolean;
   /** True if it waits for other transactions, and not for the log. */
   readonly isQueued: boolean;
+  /** Answer to a probe: the participant lacks the request or the decision. */
+  readonly isMissing: boolean;
 }
 
-export interface Vote extends TransactionPart {
-  readonly type: 'vote';
-  readonly yes: boolean;
-  /** Least version that the commit may have; set for a yes. */
-  readonly version: Version;
-  /** Number of existing keys that the writes delete; set for a yes. */
-  readonly deleted: number;
-  /** Number of writes that a yes is for. */
-  readonly writes: number;
-  /** The batch in which a yes shares its locks; '' if it does not. */
-  readonly batch: string;
-  /** Reason for a no. */
+export interface MemberRefusal {
+  /** Index in the group. */
+  readonly member: number;
   readonly code: Code;
   readonly detail: string;
-  /** Fingerprint of the transaction that a yes is for. */
-  readonly fingerprint: number;
 }
 
-export interface Decide extends TransactionPart {
-  readonly type: 'decide';
-  readonly commit: boolean;
+/** A member that is neither prepared nor refused leaves the group. */
+export interface Vote extends GroupPart {
+  readonly type: 'vote';
+  /** Least version that a member may get. */
   readonly version: Version;
+  /** Indexes of the members that get a yes, ascending. */
+  readonly prepared: readonly number[];
+  /** For each of these, the number of existing keys that it deletes. */
+  readonly deleted: readonly number[];
+  readonly refusals: readonly MemberRefusal[];
 }
 
-export interface DecideAck extends TransactionPart {
+export interface Decide extends GroupPart {
+  readonly type: 'decide';
+  /** See `GroupBody.versions`. */
+  readonly versions: readonly Version[];
+}
+
+export interface DecideAck extends GroupPart {
   readonly type: 'decideAck';
 }
 
 /** Participant with an unresolved intent to the coordinator's bucket: requests the decision. */
-export interface DecisionQuery extends TransactionPart {
+export interface DecisionQuery extends GroupPart {
   readonly type: 'decisionQuery';
   readonly participants: readonly BucketId[];
-  readonly fingerprint: number;
+  readonly members: readonly GroupMember[];
 }
 
 /** A view, whole or as a delta; from the view leader, or from a peer that is ahead. */
@@ -466,6 +470,7 @@ export type PeerMessage =
   | CopyRequest
   | CopyPage
   | VoteRequest
+  | GroupProbe
   | VoteProgress
   | Vote
   | Decide

@@ -158,7 +158,16 @@ export interface Peers {
   hastenReport(): void;
 }
 
+/** What the coordinators of a server share. */
+export interface Commits {
+  /** Returns a name for a group of transactions that no other group ever has. */
+  newName(): string;
+  /** Calls `flush` at the end of this batch of inputs, before the logs send their entries. */
+  flushLater(lanes: { flush(): void }): void;
+}
+
 export interface ServerParts {
+  readonly commits: Commits;
   readonly requests: Requests;
   readonly peers: Peers;
   readonly integrity: Integrity;

@@ -1,13 +1,15 @@
 import { violated } from '../common/assert.js';
 import { RequestResults, withOptional } from '../protocol/request-results.js';
 import {
+  byMember,
   type Entry,
   EntryKind,
   type EntryWrite,
   hasFound,
+  membersOf,
   withoutWrites,
 } from '../protocol/entry.js';
-import { isDecision, nameIn } from '../protocol/transaction-identity.js';
+import { fingerprintOf, isDecision, nameIn } from '../protocol/transaction-identity.js';
 import type { EntryRun } from '../protocol/entry-run.js';
 import {
   type Ballot,
@@ -347,10 +349,6 @@ export class ReplicaState {
       case EntryKind.Resolve:
         this.resolve(entry, store);
         break;
-      case EntryKind.Decision:
-        this.decisions.set(nameIn(entry), entry);
-        this.recordOutcome(entry);
-        break;
       case EntryKind.Forget:
         for (const { key } of entry.transaction?.writes ?? []) this.decisions.delete(key);
         break;
@@ -364,10 +362,16 @@ export class ReplicaState {
       case EntryKind.Propose:
         this.decisions.set(decisionKey(entry), entry);
         break;
+      case EntryKind.Decision:
       case EntryKind.Commit:
-        this.applyWrites(entry.transaction?.writes ?? [], entry.version, store);
-        if (isDecision(entry)) this.decisions.set(nameIn(entry), withoutWrites(entry));
-        this.recordOutcome(entry);
+        if (isDecision(entry)) {
+          this.applyGroup(entry, entry, store);
+          this.decisions.set(nameIn(entry), withoutWrites(entry));
+        } else if (entry.transaction !== null) {
+          const { writes, coordinatorBucket, commit, participants } = entry.transaction;
+          this.applyWrites(writes, entry.version, store);
+          this.recordResult(entry, coordinatorBucket, commit, participants.length);
+        }
         break;
     }
   }
@@ -407,23 +411,37 @@ export class ReplicaState {
     const key = nameIn(entry);
     const intent = this.intents.get(key);
     this.intents.delete(key);
-    const commit = entry.transaction?.commit ?? false;
-    if (commit && intent?.transaction) {
-      this.applyWrites(intent.transaction.writes, entry.version, store);
-    }
-    this.recordOutcome(entry, intent?.transaction);
+    if (intent !== undefined) this.applyGroup(entry, intent, store);
   }
 
-  /** All logs that take part record the same result, so that it is one when they are joined. */
-  private recordOutcome(entry: Entry, body = entry.transaction): void {
-    const { commit = false, coordinatorBucket = 0 } = entry.transaction ?? {};
-    this.recordResult(
-      entry,
-      coordinatorBucket,
-      commit,
-      body?.participants.length ?? 0,
-      body?.fingerprint,
-    );
+  /**
+   * Applies a decision or a resolve. `source` has the members and their writes. All logs record the
+   * same commit, so that it is one when they are joined. Only the coordinator records a refusal,
+   * because a participant cannot tell it from a member that continues in another group.
+   */
+  private applyGroup(outcome: Entry, source: Entry, store: RecordWriter): void {
+    const { writes = [], participants = [] } = source.transaction ?? {};
+    const members = membersOf(source);
+    const fingerprint = fingerprintOf(nameIn(outcome));
+    const isCoordinator = outcome === source;
+    for (const [at, own] of byMember(members, writes).entries()) {
+      const { client, clientSequence, resolvedBelow, home, deleted } = members[at]!;
+      const version = outcome.transaction?.group?.versions[at] ?? 0;
+      if (version > 0) this.applyWrites(own, version, store);
+      else if (!isCoordinator) continue;
+      const plain = {
+        version: version || outcome.version,
+        previous: 0,
+        revision: 0,
+        found: false,
+        committed: version > 0,
+        participants: participants.length,
+        bucket: home,
+        fingerprint,
+      };
+      const result = withOptional(plain, 0, isCoordinator ? deleted : 0, 0);
+      this.dedup.record(client, clientSequence, resolvedBelow, outcome.atMs, result);
+    }
   }
 
   private applyTransaction(
@@ -473,13 +491,12 @@ export class ReplicaState {
     bucket: BucketId,
     committed: boolean,
     participants: number,
-    fingerprint = 0,
   ): void {
     const { client, clientSequence, resolvedBelow, atMs, version, revision } = entry;
     const previous = this.previousOf(entry);
     const found = hasFound(entry);
     const plain = { version, previous, revision, found, committed, participants, bucket };
-    const result = withOptional(plain, fingerprint, entry.deleted, 0);
+    const result = withOptional(plain, 0, entry.deleted, 0);
     this.dedup.record(client, clientSequence, resolvedBelow, atMs, result);
   }
 

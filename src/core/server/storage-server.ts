@@ -100,6 +100,7 @@ export class StorageServer implements Environment {
   readonly causal: CausalServer;
   readonly throttle: TransferThrottle;
   readonly history: ChangeHistory;
+  readonly commits: TransactionRouter;
   readonly caches: CacheBudget;
 
   private readonly heldLog = (log: LogId) => this.replicas.get(log)?.state;
@@ -114,7 +115,6 @@ export class StorageServer implements Environment {
   private readonly reporter: HeartbeatSender;
   private readonly multiReads = new SnapshotReads(this);
   private readonly snapshots: LogSnapshots;
-  private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
   private readonly early = new EarlyMessages(this);
   private readonly coldMessages = new ColdMessages(this, (from, message) =>
     this.causal.onMessage(from, message),
@@ -172,6 +172,8 @@ export class StorageServer implements Environment {
     this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
     const { causal, multiReads, history, snapshots } = this;
     const primaryOf = (log: LogId) => this.primaryOf(log);
+    const unique = `${this.self}-${this.incarnation}-${draw().toString(36)}`;
+    this.commits = new TransactionRouter(this, primaryOf, unique);
     const parts = { causal, repair, multiReads, history, snapshots, primaryOf };
     const router = new OperationRouter(this, parts);
     this.requests = new ServerRequests(this, router, causal, this.parking, this.stalls);
@@ -282,11 +284,16 @@ export class StorageServer implements Environment {
     this.integrity.repair.flush();
     this.snapshots.flush();
     this.quotas.flush();
+    while (this.commits.isDue) {
+      this.commits.flush();
+      this.leave();
+    }
     this.replicas.flush();
     this.pace.flush();
     this.integrity.guarded(() => this.causal.flush());
     if (this.requests.slices.resume()) outbox.flushIn(0);
     this.leave();
+    if (this.commits.isDue) outbox.flushIn(0);
     this.caches.trim();
   }
 
@@ -477,7 +484,8 @@ export class StorageServer implements Environment {
       case 'decide':
       case 'decideAck':
       case 'decisionQuery':
-        // The sender repeats a message that gets no answer.
+      case 'groupProbe':
+        // A later probe finds a message that a damaged record has stopped.
         this.integrity.guarded(() => this.commits.deliver(message));
         break;
       case 'digestReport':

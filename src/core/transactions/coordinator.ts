@@ -5,16 +5,10 @@ import {
   nameIn,
   transactionName,
 } from '../protocol/transaction-identity.js';
-import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
+import { type Entry, EntryKind, type EntryWrite, NO_REQUEST } from '../protocol/entry.js';
 import type { HostWith } from '../protocol/server-context.js';
-import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
-import type {
-  DecideAck,
-  DecisionQuery,
-  TransactionId,
-  Vote,
-  VoteProgress,
-} from '../protocol/messages.js';
+import type { BucketId, Version } from '../common/ids.js';
+import type { DecideAck, DecisionQuery, Vote, VoteProgress } from '../protocol/messages.js';
 import {
   changesOf,
   type ConditionalWrite,
@@ -22,237 +16,211 @@ import {
   type Operation,
   Result,
 } from '../common/operation.js';
-import { logFor } from '../view/log-layout.js';
+import { logOf } from '../view/log-layout.js';
 import { isUp } from '../view/view.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
-import { Batches, isBlind } from './batches.js';
+import { Group, isBlind, type Part, type Refusal, Transaction } from './group.js';
+import { Lanes } from './lanes.js';
+import { LIMITS } from '../common/limits.js';
 import { MOST_RESENDS, resendPauseMs } from './resend-pause.js';
-import { REUSED } from '../protocol/request-results.js';
-import { REGROUPED, type ServedLog } from './served-log.js';
+import { REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
 import { stillQueued } from './waiting-votes.js';
-
-/** The writes of a transaction in one log. */
-interface Part {
-  readonly log: LogId;
-  readonly writes: ConditionalWrite[];
-}
-
-/** A transaction that this log coordinates. */
-interface Transaction {
-  readonly id: TransactionId & { readonly resolvedBelow: number };
-  readonly name: string;
-  readonly fingerprint: number;
-  /** First key that is written, or '' if only the participants have the transaction. */
-  readonly key: Key;
-  /** Bucket of that key, by which participants find this log. */
-  readonly home: BucketId;
-  /** One bucket of each log that takes part, by ascending log. Messages go to its primary. */
-  readonly participants: readonly BucketId[];
-  /** Empty once it is decided, because a participant may not confirm that for a long time. */
-  parts: ReadonlyMap<BucketId, Part>;
-  /** See `Batches`. */
-  blindKeys: readonly Key[];
-  batch: string;
-  readonly requests: { request: number; operation: Operation }[];
-  /** voting · deciding: the decision is being logged · decided: it is being sent to participants */
-  phase: 'voting' | 'deciding' | 'decided';
-  /** Number of participants that were asked. All but the last of them have locked their keys. */
-  asked: number;
-  /** True while the last of them reports that it waits. */
-  isWaiting: boolean;
-  /** True if it has got locks or waited for others since the client last learned that. */
-  isAlive: boolean;
-  /** Number of reports of the others that they wait again. */
-  relapses: number;
-  readonly votes: Set<BucketId>;
-  readonly confirmed: Set<BucketId>;
-  version: Version;
-  /** Number of existing keys that the writes of the yes votes delete. */
-  deleted: number;
-  commit: boolean;
-  code: Code;
-  detail: string;
-  toldMs: number;
-  /** Votes are requested again after this time. It grows, because requests carry all writes. */
-  askAgainMs: number;
-  /** Epoch of the last request. A newer view may have other primaries, which are asked at once. */
-  askedEpoch: Epoch;
-  /** When it, or the oldest one of its batch, began. */
-  beganMs: number;
-  /** When a query was last answered by a vote request, by the index of the participant. */
-  readonly remindedMs: number[];
-  /** When a participant last reported progress. */
-  heardMs: number;
-  /** When the last of `requests` times out. */
-  deadlineMs: number;
-}
 
 /** Longest silence of the participants, ms. An unreachable one must not keep the others' locks. */
 const SILENCE_MS = 5000;
-/** Before the decision, one query in this time is answered, well before it is a stall, ms. */
-const LONG_MS = 4000;
-/** Most transactions of one Forget entry, and how long it waits for more, ms. */
+/** Most groups of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED = 'its time ended in the queue of a key; no key was changed; allow more time';
-const UNBATCHED = 'a failover has separated it from transactions that share its locks';
+/** Stands in a decision for a member that has left, and so gets no result. */
+const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
 /**
  * The coordinator's half of a two-phase commit (D3): the primary of the first key's log, or of the
- * log that has the lock on which the transaction depends (L1). The
- * transaction takes effect when the decision entry is committed on this log's replicas. Then the
- * client is answered, and the decision is resent until every participant has confirmed it. The
- * first no decides at once. An abort is logged before it is sent, so no late message revives it.
+ * log that has the lock on which the transaction depends (L1). Transactions commit in groups: see
+ * `Lanes`. They take effect when the group's decision entry is committed on this log's replicas.
  *
- * The logs lock their keys one after the other, in ascending order. So a transaction waits only in
- * a higher log than those in which it holds keys, and no cycle of waits exists (T1).
+ * - A member commits only if every participant has prepared it in this group.
+ * - A transaction is in one group at a time. The decision records its result, and no client gets a
+ *   result before that is committed. So a retry finds the transaction or its result, or else no
+ *   earlier group can commit it any more (D4).
+ * - The logs lock their keys one after the other, in ascending order. So a group waits only in a
+ *   higher log than those in which it holds keys, and no cycle of waits exists (T1).
+ * - A request or a decision is sent again only to a participant that reports that it lacks it.
  */
 export class Coordinator {
   private readonly transactions = new Map<string, Transaction>();
-  /** Transactions that all participants have confirmed, for the next Forget entry. */
+  private readonly groups = new Map<string, Group>();
+  private readonly lanes: Lanes;
+  private arrivals = 0;
+  /** Groups that all participants have confirmed, for the next Forget entry. */
   private finished: string[] = [];
   private finishedMs = 0;
   /** The newest epoch that a tick has seen, and when the first one did. */
   private seen = { epoch: 0, ms: 0 };
-  private readonly batches: Batches<Transaction>;
 
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
-    private readonly host: HostWith<'requests' | 'peers'>,
+    private readonly host: HostWith<'requests' | 'peers' | 'commits'>,
   ) {
-    this.batches = new Batches(primary.state.id, (members, batch) => {
-      for (const transaction of members) {
-        transaction.batch = batch;
-        transaction.beganMs = members[0]!.beganMs;
-        transaction.heardMs = host.now;
-        this.askNext(transaction);
-      }
-    });
+    const begin = (members: readonly Transaction[], mayWait: boolean): Group => {
+      const group = this.groupOf(members);
+      group.mayWait = mayWait;
+      this.askNext(group);
+      return group;
+    };
+    this.lanes = new Lanes(host, begin, () => host.commits.flushLater(this.lanes));
   }
 
   /** Takes over decisions that not every participant has confirmed. */
   begin(): void {
     for (const [name, entry] of this.primary.state.decisions) {
-      if (!isDecision(entry) || this.transactions.has(name)) continue;
-      const { participants, coordinatorBucket: home, fingerprint = 0 } = entry.transaction!;
-      const transaction = this.create(entry, { key: entry.key, home, participants, fingerprint });
-      transaction.phase = 'decided';
-      transaction.commit = entry.transaction?.commit ?? false;
-      transaction.version = entry.version;
-      this.tell(transaction);
+      if (!isDecision(entry) || this.groups.has(name)) continue;
+      const { participants, coordinatorBucket, group: body } = entry.transaction!;
+      const group = new Group(name, coordinatorBucket, participants, []);
+      group.versions = body?.versions ?? [];
+      this.groups.set(name, group);
+      this.announce(group);
     }
   }
 
   /** Starts a transaction whose first key is in this log. D4's table has filtered duplicates. */
   start(request: number, operation: Operation): void {
-    const { key } = operation;
-    const home = this.primary.state.bucketOf(key);
-    const known = this.transactions.get(transactionName(operation, home));
-    if (known !== undefined) {
-      if (known.isAlive && operation.isQueued && this.mayCommit(known)) {
-        known.isAlive = false;
-        this.host.requests.answer(request, stillQueued(this.host, known.home));
-      } else known.requests.push({ request, operation });
-      known.deadlineMs = Math.max(known.deadlineMs, this.host.now + operation.timeoutMs);
-      return;
-    }
-    const writes = changesOf(operation);
-    const parts = this.partsOf(writes);
-    const participants = Array.from(parts.keys());
-    const fingerprint = fingerprintOf(operation.writes!);
-    const transaction = this.create(operation, { key, home, participants, fingerprint }, parts);
+    const home = this.primary.state.bucketOf(operation.key);
+    const name = transactionName(operation, home);
+    const transaction = this.transactions.get(name) ?? this.create(name, operation, home);
+    if (transaction.isAlive && operation.isQueued && this.isServed(transaction)) {
+      transaction.isAlive = false;
+      this.host.requests.answer(request, stillQueued(this.host, home));
+    } else transaction.requests.push({ request, operation });
     // After that the client does not wait any more, but other operations may wait for its keys.
-    transaction.deadlineMs = this.host.now + operation.timeoutMs;
-    transaction.requests.push({ request, operation });
-    if (writes.every((write) => isBlind(write) && !this.serving.replaced.logs(write.key))) {
-      transaction.blindKeys = writes.map((write) => write.key);
+    transaction.deadlineMs = Math.max(transaction.deadlineMs, this.host.now + operation.timeoutMs);
+  }
+
+  private create(name: string, operation: Operation, home: BucketId): Transaction {
+    const { replaced } = this.serving;
+    const writes = changesOf(operation);
+    const transaction = new Transaction(name, operation, home, this.partsOf(writes));
+    transaction.keys = writes.map(({ key }) => key);
+    transaction.isBlind = writes.every((write) => isBlind(write) && !replaced.logs(write.key));
+    transaction.number = ++this.arrivals;
+    transaction.beganMs = this.host.now;
+    this.transactions.set(name, transaction);
+    this.lanes.add(transaction);
+    return transaction;
+  }
+
+  /** Divides writes by log, in ascending order. */
+  private partsOf(writes: readonly ConditionalWrite[]): Part[] {
+    const { view } = this.host;
+    const parts: Part[] = [];
+    for (const write of writes) {
+      const bucket = bucketOf(write.key, view);
+      const log = logOf(bucket, view);
+      let at = 0;
+      while (at < parts.length && parts[at]!.log < log) at += 1;
+      if (parts[at]?.log === log) parts[at]!.writes.push(write);
+      else parts.splice(at, 0, { log, bucket, writes: [write] });
     }
-    // Until it is asked for, it is like one that waits in a queue.
-    transaction.isWaiting = true;
-    this.batches.add(transaction);
+    return parts;
+  }
+
+  private groupOf(members: readonly Transaction[]): Group {
+    const { home, parts } = members[0]!;
+    const participants = parts.map(({ bucket }) => bucket);
+    const group = new Group(this.host.commits.newName(), home, participants, members);
+    group.heardMs = this.host.now;
+    for (const member of members) {
+      member.group = group;
+      member.deleted = 0;
+    }
+    this.groups.set(group.name, group);
+    return group;
   }
 
   /** False if a participant is down. Then a longer wait would only keep other keys locked. */
-  private mayCommit({ phase, participants }: Transaction): boolean {
+  private isServed({ parts }: Transaction): boolean {
     const { view } = this.host;
-    const isServed = (bucket: BucketId): boolean => isUp(view, view.rows[bucket]?.replicas[0] ?? 0);
-    return phase !== 'decided' && participants.every(isServed);
+    return parts.every(({ bucket }) => isUp(view, view.rows[bucket]?.replicas[0] ?? 0));
   }
 
   onProgress(message: VoteProgress): void {
-    const transaction = this.find(message);
-    if (transaction?.phase !== 'voting' || transaction.votes.has(message.bucket)) return;
-    transaction.heardMs = this.host.now;
-    transaction.isAlive ||= message.isQueued || message.isLocked;
-    const isLast = message.bucket === transaction.participants[transaction.asked - 1];
-    if (isLast && message.isLocked) this.askNext(transaction);
-    else if (isLast) transaction.isWaiting = true;
-    // A failover has lost its intent. A single report may have been overtaken by a later one.
-    else if (!message.isLocked && ++transaction.relapses > 1) this.abortUnordered(transaction);
-  }
-
-  /** Ends a transaction that waits in a lower log than one in which it holds keys. */
-  private abortUnordered(transaction: Transaction): void {
-    transaction.code = Code.Conflict;
-    transaction.detail = 'a failover has released some of its keys';
-    this.decide(transaction, false);
-  }
-
-  onVote(message: Vote): void {
-    const transaction = this.find(message);
-    if (transaction?.phase !== 'voting') return;
-    const part = transaction.parts.get(message.bucket);
-    // A repeated yes is no progress, and must not hide the silence of another participant.
-    if (part === undefined || (message.yes && transaction.votes.has(message.bucket))) return;
-    const mismatch = message.yes ? this.mismatchOf(message, transaction, part) : '';
-    if (!message.yes || mismatch !== '') {
-      transaction.code = message.yes ? Code.Conflict : message.code;
-      transaction.detail = message.yes ? mismatch : message.detail;
-      this.decide(transaction, false);
-      return;
+    const { bucket, isLocked, isQueued } = message;
+    const group = this.groups.get(message.group);
+    if (group === undefined || group.answered.has(bucket)) return;
+    if (message.isMissing) this.repeat(group, bucket);
+    if (message.isMissing || group.phase !== 'voting') return;
+    group.heardMs = this.host.now;
+    if (isQueued || isLocked) for (const member of group.members) member.isAlive = true;
+    const isLast = bucket === group.participants[group.asked - 1];
+    if (isLast && isLocked) this.askNext(group);
+    else if (isLast) {
+      group.isWaiting = true;
+      this.lanes.onWaiting(group);
+    } else if (!isLocked && ++group.relapses > 1) {
+      // A failover has lost its intent, so it waits in a lower log than one in which it holds keys.
+      // A single report may have been overtaken by a later one.
+      for (const member of group.members.filter(group.mayCommit)) this.regroup(member);
+      this.decide(group);
     }
-    transaction.deleted += message.deleted;
-    transaction.isAlive = true;
-    transaction.votes.add(message.bucket);
-    transaction.version = Math.max(transaction.version, message.version);
-    transaction.heardMs = this.host.now;
-    const { participants, asked } = transaction;
-    if (message.bucket === participants[asked - 1]) this.askNext(transaction);
-    if (transaction.votes.size < participants.length) return;
-    const { code, detail } = this.objection(transaction);
-    transaction.code = code;
-    transaction.detail = detail;
-    this.decide(transaction, code === Code.Ok);
   }
 
-  /** Returns why a yes for the intent of an earlier coordinator does not count, or ''. */
-  private mismatchOf(yes: Vote, { fingerprint, batch }: Transaction, part: Part): string {
-    if (yes.fingerprint !== fingerprint) return REUSED;
-    // The writes were grouped by other logs. Intents of different logs share no key, so equal
-    // numbers show that none is missing.
-    if (yes.writes !== part.writes.length) return REGROUPED;
-    // The others of an earlier batch may be decided in another log, and get the same version.
-    return yes.batch !== '' && yes.batch !== batch ? UNBATCHED : '';
+  private repeat(group: Group, bucket: BucketId): void {
+    if (!group.probed.delete(bucket)) return;
+    if (group.phase === 'decided') this.sendDecision(group, bucket);
+    if (group.phase !== 'voting') return;
+    group.misses += 1;
+    this.askVote(group, group.participants.indexOf(bucket));
   }
 
-  /** Why a transaction cannot take effect although all have agreed; `Code.Ok` if it can. */
-  private objection({ requests }: Transaction): {
-    readonly code: Code;
-    readonly detail: string;
-  } {
-    const { primary, serving } = this;
+  onVote(vote: Vote): void {
+    const group = this.groups.get(vote.group);
+    // A repeated vote is no progress, and must not hide the silence of another participant.
+    if (group?.phase !== 'voting' || group.answered.has(vote.bucket)) return;
+    const { members, participants, answered } = group;
+    const at = participants.indexOf(vote.bucket);
+    if (at < 0 || at >= group.asked) return;
+    this.count(vote, group);
+    answered.add(vote.bucket);
+    group.version = Math.max(group.version, vote.version);
+    group.heardMs = this.host.now;
+    if (answered.size === participants.length || !members.some(group.mayCommit)) this.decide(group);
+    else if (at === group.asked - 1) this.askNext(group);
+  }
+
+  private count({ prepared, deleted, refusals }: Vote, { members, mayCommit }: Group): void {
+    for (const refusal of refusals) {
+      const member = members[refusal.member];
+      if (member !== undefined && mayCommit(member)) member.refusal = refusal;
+    }
+    let next = 0;
+    for (const [at, member] of members.entries()) {
+      const isPrepared = prepared[next] === at;
+      if (isPrepared) next += 1;
+      if (!mayCommit(member)) continue;
+      member.isAlive = true;
+      if (isPrepared) member.deleted += deleted[next - 1] ?? 0;
+      else this.regroup(member);
+    }
+  }
+
+  /** Takes a member out of its group. It keeps its age, so it goes before newer transactions. */
+  private regroup(member: Transaction): void {
+    member.group = null;
+    member.departures += 1;
+    this.lanes.add(member);
+  }
+
+  /** Returns why a transaction cannot take effect although all have agreed; null if it can. */
+  private objection({ requests }: Transaction): Refusal | null {
     const revocation = this.revocationOf(requests);
     if (revocation !== null) return revocation;
-    if (!primary.writable) {
-      return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
-    }
+    if (!this.primary.writable) return TOO_FEW;
     // The decision is the moment at which the transaction takes effect, so the lock counts now.
-    if (requests.some(({ operation }) => serving.hasLost(operation))) {
-      return { code: Code.LockLost, detail: LOCK_LOST };
-    }
-    return { code: Code.Ok, detail: '' };
+    const isLost = requests.some(({ operation }) => this.serving.hasLost(operation));
+    return isLost ? { code: Code.LockLost, detail: LOCK_LOST } : null;
   }
 
   private revocationOf(requests: Transaction['requests']): Result | null {
@@ -264,61 +232,48 @@ export class Coordinator {
   }
 
   /** Answers a participant that holds an intent and has not received the decision. */
-  onQuery(message: DecisionQuery): void {
+  onQuery({ group: name, coordinatorBucket, bucket, participants, members }: DecisionQuery): void {
     if (!this.primary.ready) return;
-    const transaction = this.find(message);
-    if (transaction !== undefined) {
-      const { phase, participants, asked, isWaiting, commit, version } = transaction;
-      const isSame = transaction.fingerprint === message.fingerprint;
-      if (phase === 'decided') this.answerQuery(message, commit && isSame, version);
-      if (phase !== 'voting') return;
-      const at = participants.slice(0, asked).indexOf(message.bucket);
-      // The intent is from an earlier coordinator.
-      if (at < 0 && isWaiting) this.abortUnordered(transaction);
-      // The repeated request shows that the transaction waits in another log, and is not stuck.
-      const { now } = this.host;
-      if (at < 0 || now - (transaction.remindedMs[at] ?? transaction.beganMs) < LONG_MS) return;
-      transaction.remindedMs[at] = now;
-      this.askVote(transaction, at);
+    const known = this.groups.get(name);
+    if (known !== undefined) {
+      if (!known.participants.includes(bucket) || known.phase === 'deciding') return;
+      // After a confirmation, a late copy of the request has made another intent.
+      if (known.phase === 'decided' && known.answered.has(bucket)) this.sendDecision(known, bucket);
+      // The decision may be on its way. Before it, the probe shows that the group is not stuck.
+      else this.probe(known, bucket);
       return;
     }
-    const { client, clientSequence, coordinatorBucket: home, participants, fingerprint } = message;
-    const verdict = this.primary.state.dedup.lookup(client, clientSequence);
-    if (typeof verdict !== 'string' && verdict.fingerprint === fingerprint) {
+    const group = new Group(name, coordinatorBucket, participants, []);
+    const fingerprint = fingerprintOf(name);
+    group.versions = members.map(({ client, clientSequence }) => {
+      const result = this.primary.state.dedup.lookup(client, clientSequence);
+      const isOwn = typeof result !== 'string' && result.fingerprint === fingerprint;
+      return isOwn && result.committed ? result.version : 0;
+    });
+    if (group.versions.some((version) => version > 0)) {
       // All participants have confirmed. The query is late, or its bucket went back to an older
       // copy (D6), whose intent still waits for the outcome.
-      this.answerQuery(message, verdict.committed, verdict.version);
+      group.phase = 'decided';
+      this.sendDecision(group, bucket);
       return;
     }
-    // Also if the number counts as resolved here, because another replica may take it for new.
-    const id = { client, clientSequence, resolvedBelow: 0 };
-    const abandoned = this.create(id, { key: '', home, participants, fingerprint });
-    abandoned.code = Code.Conflict;
-    abandoned.detail = 'its coordinator was lost before it decided';
-    this.decide(abandoned, false);
+    // The abort is logged first, because this primary may be deposed. It records no results,
+    // because the members may be in other groups by now.
+    group.asked = participants.length;
+    this.groups.set(name, group);
+    this.decide(group);
   }
 
-  private answerQuery(query: DecisionQuery, commit: boolean, version: Version): void {
-    const { client, clientSequence, bucket, coordinatorBucket } = query;
-    this.host.peers.sendToPrimary(bucket, {
-      type: 'decide',
-      client,
-      clientSequence,
-      coordinatorBucket,
-      bucket,
-      commit,
-      version,
-    });
+  onConfirmed({ group: name, bucket }: DecideAck): void {
+    const group = this.groups.get(name);
+    if (group?.phase !== 'decided' || !group.participants.includes(bucket)) return;
+    group.answered.add(bucket);
+    this.finishIfConfirmed(group);
   }
 
-  onConfirmed(message: DecideAck): void {
-    const transaction = this.find(message);
-    if (transaction?.phase !== 'decided') return;
-    const { participants, confirmed, name } = transaction;
-    if (confirmed.has(message.bucket) || !participants.includes(message.bucket)) return;
-    confirmed.add(message.bucket);
-    if (confirmed.size < participants.length) return;
-    this.transactions.delete(name);
+  private finishIfConfirmed({ name, answered, participants }: Group): void {
+    if (answered.size < participants.length) return;
+    this.groups.delete(name);
     if (this.finished.push(name) === 1) this.finishedMs = this.host.now;
     this.forgetIfDue();
   }
@@ -336,249 +291,217 @@ export class Coordinator {
 
   onCommitted(entry: Entry): void {
     if (!isDecision(entry)) return;
-    const transaction = this.transactions.get(nameIn(entry));
-    if (transaction === undefined) return;
-    transaction.phase = 'decided';
-    for (const { request, operation } of transaction.requests) {
-      // With too few replicas the client is answered when more have the entry (D2).
-      if (!transaction.commit || this.primary.hasEnough) {
-        this.host.requests.answer(request, this.outcome(transaction, operation.key));
-      } else this.host.requests.reroute(request, operation);
+    const group = this.groups.get(nameIn(entry));
+    if (group === undefined) return;
+    this.announce(group);
+    this.lanes.onDecided(group);
+    this.answer(group);
+    group.members = [];
+  }
+
+  private answer(group: Group): void {
+    const { host, primary } = this;
+    assert(group.phase === 'decided', 'a client receives only a committed decision');
+    for (const [at, member] of group.members.entries()) {
+      if (member.group !== group) continue;
+      this.transactions.delete(member.name);
+      const { home, code, refusal, deleted, parts } = member;
+      for (const { request, operation } of member.requests) {
+        const result = Result.from(host, home, code);
+        result.version = group.versions[at] || group.version;
+        result.count = refusal === null ? deleted : 0;
+        result.detail = refusal?.detail ?? '';
+        result.participants = parts.length;
+        // With too few replicas the client is answered when more have the entry (D2).
+        if (refusal !== null || primary.hasEnough) host.requests.answer(request, result);
+        else host.requests.reroute(request, operation);
+      }
     }
-    transaction.requests.length = 0;
-    this.tell(transaction);
   }
 
   /** True while votes count. */
-  isVoting(transaction: string): boolean {
-    return this.transactions.get(transaction)?.phase === 'voting';
+  isVoting(group: string): boolean {
+    return this.groups.get(group)?.phase === 'voting';
   }
 
   get quiet(): boolean {
-    return this.transactions.size === 0 && this.finished.length === 0;
+    return this.transactions.size === 0 && this.groups.size === 0 && this.finished.length === 0;
   }
 
   tick(): void {
     const { now, settings, view } = this.host;
     this.forgetIfDue();
-    this.batches.askIfOlder(now - MOST_RESENDS * settings.resendMs);
+    this.refuseOverdue();
+    this.lanes.tick();
     const leastMs = this.leastPauseMs();
-    for (const transaction of this.transactions.values()) {
-      const revocation = this.revocationOf(transaction.requests);
-      const isLate = now >= Math.min(transaction.deadlineMs, transaction.heardMs + SILENCE_MS);
-      if (transaction.phase === 'voting' && (revocation !== null || isLate)) {
-        transaction.code = revocation?.code ?? Code.Unavailable;
-        const why = transaction.isWaiting ? WAITED : 'a participant did not vote in time';
-        transaction.detail = revocation?.detail ?? why;
-        this.decide(transaction, false);
-      } else if (this.delaysEnd(transaction)) {
-        transaction.code = Code.Conflict;
-        transaction.detail = REGROUPED;
-        this.decide(transaction, false);
+    for (const group of this.groups.values()) {
+      const { phase, participants, asked, misses } = group;
+      const pauseMs = Math.max(leastMs, Math.min(misses, MOST_RESENDS) * settings.resendMs);
+      if (group.sentEpoch < view.epoch) group.misses = 0;
+      else if (now - group.sentMs < pauseMs) continue;
+      if (phase === 'deciding') continue;
+      this.noteSent(group);
+      for (const bucket of phase === 'voting' ? participants.slice(0, asked) : participants) {
+        if (!group.answered.has(bucket)) this.probe(group, bucket);
       }
-      const { phase, toldMs, askedEpoch } = transaction;
-      const askAgainMs = askedEpoch < view.epoch ? 0 : Math.max(leastMs, transaction.askAgainMs);
-      if (phase === 'voting' && now - toldMs >= askAgainMs) {
-        const pauseMs = Math.max(2 * askAgainMs, settings.resendMs);
-        transaction.askAgainMs = Math.min(pauseMs, MOST_RESENDS * settings.resendMs);
-        transaction.askedEpoch = view.epoch;
-        this.askVotes(transaction);
-      }
-      if (phase === 'decided' && now - toldMs >= leastMs) this.tell(transaction);
     }
   }
 
-  /** True if it waits in a queue while one of its logs is to end, and refuses others meanwhile. */
-  private delaysEnd({ phase, isWaiting, parts }: Transaction): boolean {
-    if (phase !== 'voting' || !isWaiting) return false;
-    const { logs } = this.host.view;
-    return this.primary.isEnding || Array.from(parts.values()).some(({ log }) => !logs.has(log));
+  /** Refuses the transactions that may wait no longer. The rest of their groups continues. */
+  private refuseOverdue(): void {
+    const refused: Transaction[] = [];
+    for (const transaction of this.transactions.values()) {
+      if (!isUndecided(transaction)) continue;
+      const refusal = this.reasonToEnd(transaction);
+      if (refusal === null) continue;
+      transaction.refusal ??= refusal;
+      refused.push(transaction);
+    }
+    for (const group of new Set(refused.map((one) => one.group))) {
+      if (group !== null && !group.members.some(group.mayCommit)) this.decide(group);
+    }
+    const rest = refused.filter(isUndecided);
+    while (rest.length > 0) this.decide(this.groupOf(rest.splice(0, LIMITS.groupWrites)));
   }
 
-  /** The first repeat in a new view is early, because primaries drop messages until they serve. */
+  private reasonToEnd({ group, requests, deadlineMs, parts }: Transaction): Refusal | null {
+    const { now, view } = this.host;
+    const revocation = this.revocationOf(requests);
+    if (revocation !== null) return revocation;
+    const isWaiting = group?.isWaiting ?? true;
+    if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
+      const detail = isWaiting ? WAITED : 'a participant did not vote in time';
+      return { code: Code.Unavailable, detail };
+    }
+    if (!isWaiting) return null;
+    // A log that is to end refuses other transactions meanwhile.
+    return this.primary.isEnding || parts.some(({ log }) => !view.logs.has(log)) ? REGROUPED : null;
+  }
+
+  /** The first probes in a new view are early, because primaries drop messages until they serve. */
   private leastPauseMs(): number {
     const { now, settings, view } = this.host;
     if (view.epoch > this.seen.epoch) this.seen = { epoch: view.epoch, ms: now };
     if (now - this.seen.ms < 2 * settings.resendMs) return settings.resendMs;
-    return resendPauseMs(this.transactions.size, settings.resendMs);
+    return resendPauseMs(this.groups.size, settings.resendMs);
   }
 
-  /** Ends the role. The next primary finds the decision, or aborts the transaction. */
+  /** Ends the role. The next primary finds the decision of a group, or aborts it. */
   end(): void {
     for (const { requests } of this.transactions.values()) {
       for (const { request, operation } of requests) this.host.requests.reroute(request, operation);
     }
     this.transactions.clear();
+    this.groups.clear();
     this.finished = [];
-    this.batches.clear();
+    this.lanes.clear();
   }
 
-  private create(
-    { client, clientSequence, resolvedBelow }: Transaction['id'],
-    fields: Pick<Transaction, 'key' | 'home' | 'participants' | 'fingerprint'>,
-    parts: Transaction['parts'] = new Map(),
-  ): Transaction {
-    const { key, home, participants, fingerprint } = fields;
-    const id = { client, clientSequence, resolvedBelow };
-    const name = transactionName(id, home);
-    const transaction: Transaction = {
-      id,
-      name,
-      fingerprint,
-      key,
-      home,
-      participants,
-      parts,
-      blindKeys: [],
-      batch: '',
-      requests: [],
-      phase: 'voting',
-      asked: 0,
-      isWaiting: false,
-      isAlive: false,
-      relapses: 0,
-      votes: new Set(),
-      confirmed: new Set(),
-      version: 0,
-      deleted: 0,
-      commit: false,
-      code: Code.Ok,
-      detail: '',
-      toldMs: this.host.now,
-      askAgainMs: this.host.settings.resendMs,
-      askedEpoch: this.host.view.epoch,
-      beganMs: this.host.now,
-      remindedMs: [],
-      heardMs: this.host.now,
-      deadlineMs: Infinity,
-    };
-    this.transactions.set(name, transaction);
-    return transaction;
+  private noteSent(group: Group): void {
+    group.sentMs = this.host.now;
+    group.sentEpoch = this.host.view.epoch;
   }
 
-  private find(id: TransactionId & { coordinatorBucket: BucketId }): Transaction | undefined {
-    return this.transactions.get(transactionName(id, id.coordinatorBucket));
+  private askNext(group: Group): void {
+    group.isWaiting = false;
+    if (group.asked === group.participants.length) return;
+    this.noteSent(group);
+    this.askVote(group, group.asked++);
   }
 
-  /** Groups writes by log, in ascending order. Each group has the bucket of its first key. */
-  private partsOf(writes: readonly ConditionalWrite[]): Map<BucketId, Part> {
-    const { view } = this.host;
-    const byLog = new Map<LogId, ConditionalWrite[]>();
-    for (const write of writes) {
-      const log = logFor(write.key, view);
-      const list = byLog.get(log);
-      if (list === undefined) byLog.set(log, [write]);
-      else list.push(write);
-    }
-    return new Map(
-      Array.from(byLog)
-        .toSorted(([one], [other]) => one - other)
-        .map(([log, part]) => [bucketOf(part[0]?.key ?? '', view), { log, writes: part }]),
-    );
-  }
-
-  private askNext(transaction: Transaction): void {
-    const { participants, votes } = transaction;
-    transaction.isWaiting = false;
-    // A yes may come unasked, for the intent of an earlier coordinator.
-    while (transaction.asked < participants.length) {
-      transaction.asked += 1;
-      if (votes.has(participants[transaction.asked - 1]!)) continue;
-      transaction.toldMs = this.host.now;
-      transaction.askAgainMs = this.host.settings.resendMs;
-      this.askVote(transaction, transaction.asked - 1);
-      return;
-    }
-  }
-
-  private askVotes(transaction: Transaction): void {
-    transaction.toldMs = this.host.now;
-    for (let at = 0; at < transaction.asked; at += 1) {
-      if (!transaction.votes.has(transaction.participants[at]!)) this.askVote(transaction, at);
-    }
-  }
-
-  private askVote(transaction: Transaction, at: number): void {
-    const { id, parts, participants, home, beganMs, batch, fingerprint } = transaction;
-    const bucket = participants[at]!;
-    const { log, writes } = parts.get(bucket)!;
-    const left = participants.length - 1 - at;
+  private askVote(group: Group, at: number): void {
+    const { participants } = group;
+    const { parts, beganMs } = group.members[0]!;
+    const { log, bucket } = parts[at]!;
+    const writes: ConditionalWrite[] = [];
+    const members = group.members.map((member) => {
+      const own = group.mayCommit(member) ? member.parts[at]!.writes : [];
+      for (const write of own) writes.push(write);
+      return member.asMember(own.length);
+    });
     // This log locks its keys without a message, so as the last one it waits for the votes.
-    const isOwnLast = parts.get(participants.at(-1)!)!.log === this.primary.state.id;
+    const isOwnLast = parts.at(-1)!.log === this.primary.state.id;
     this.host.peers.sendToPrimary(bucket, {
       type: 'voteRequest',
-      client: id.client,
-      clientSequence: id.clientSequence,
-      resolvedBelow: id.resolvedBelow,
-      coordinatorBucket: home,
+      group: group.name,
+      coordinatorBucket: group.home,
       bucket,
       log,
       participants,
+      members,
       writes,
       waitedMs: Math.round(this.host.now - beganMs),
-      hasNext: left > Number(isOwnLast),
-      batch,
-      fingerprint,
+      hasNext: participants.length - 1 - at > Number(isOwnLast),
+      mayWait: group.mayWait,
     });
   }
 
-  private decide(transaction: Transaction, commit: boolean): void {
+  private probe({ name, home, phase, probed }: Group, bucket: BucketId): void {
+    probed.add(bucket);
+    const part = { group: name, coordinatorBucket: home, bucket };
+    const isDecided = phase === 'decided';
+    this.host.peers.sendToPrimary(bucket, { type: 'groupProbe', ...part, isDecided });
+  }
+
+  /** Logs the outcome of each member. Those that commit get consecutive versions. */
+  private decide(group: Group): void {
     const { state } = this.primary;
-    assert(transaction.phase === 'voting', 'a transaction is decided once');
-    const isUnanimous = transaction.votes.size === transaction.participants.length;
+    assert(group.phase === 'voting', 'a group is decided once');
+    const first = Math.max(group.version, state.version + 1);
+    let next = first;
+    const writes: EntryWrite[] = [];
+    const versions: Version[] = [];
+    const members = group.members.map((member) => {
+      if (group.mayCommit(member)) member.refusal = this.objection(member);
+      versions.push(group.mayCommit(member) ? next++ : 0);
+      if (!group.mayCommit(member)) return member.group === group ? member.asMember(0) : DEPARTED;
+      const own = member.parts.find(({ log }) => log === state.id)?.writes ?? [];
+      // Reads records, and throws if one is damaged. Then the voting ends at its deadline.
+      for (const write of this.serving.records.stored(own)) writes.push(write);
+      return member.asMember(own.length, member.deleted);
+    });
+    const commit = next > first;
+    const isUnanimous = group.answered.size === group.participants.length;
     assert(isUnanimous || !commit, 'a transaction commits only if all participants voted yes');
-    // Reads records, and throws if one is damaged. Then the voting ends at its deadline.
-    const { id, name, fingerprint } = transaction;
-    const writes = this.serving.participant.decideClaim(name, commit);
-    transaction.version = Math.max(transaction.version, state.version + 1);
-    const { participants, version, detail, home } = transaction;
-    const kind = commit ? EntryKind.Commit : EntryKind.Decision;
-    const body = { coordinatorBucket: home, participants, writes, commit, detail, fingerprint };
-    this.serving.log(
-      kind,
-      version,
-      commit ? { deleted: transaction.deleted } : null,
-      id,
-      transaction.key,
-      null,
-      body,
-    );
-    transaction.phase = 'deciding';
-    transaction.parts = new Map();
-    transaction.commit = commit;
-    this.batches.onDecided(transaction);
+    const participants = group.participants.slice(0, group.asked);
+    const version = Math.max(first, next - 1);
+    this.serving.log(commit ? EntryKind.Commit : EntryKind.Decision, version, null, NO_REQUEST, '', null, {
+      coordinatorBucket: group.home,
+      participants,
+      writes,
+      commit,
+      detail: '',
+      group: { name: group.name, members, versions },
+    });
+    group.phase = 'deciding';
+    group.participants = participants;
+    group.version = version;
+    group.versions = versions;
   }
 
-  private tell(transaction: Transaction): void {
-    transaction.toldMs = this.host.now;
-    for (const bucket of transaction.participants) {
-      if (!transaction.confirmed.has(bucket)) this.sendDecisionTo(transaction, bucket);
-    }
+  /** Call when the decision is committed. */
+  private announce(group: Group): void {
+    group.phase = 'decided';
+    group.answered.clear();
+    group.probed.clear();
+    group.misses = 0;
+    this.noteSent(group);
+    for (const bucket of group.participants) this.sendDecision(group, bucket);
+    this.finishIfConfirmed(group);
   }
 
-  private sendDecisionTo(transaction: Transaction, bucket: BucketId): void {
-    assert(transaction.phase === 'decided', 'a participant receives only a committed decision');
-    const { id, home, commit, version } = transaction;
+  private sendDecision({ name, home, phase, versions }: Group, bucket: BucketId): void {
+    assert(phase === 'decided', 'a participant receives only a committed decision');
     this.host.peers.sendToPrimary(bucket, {
       type: 'decide',
-      client: id.client,
-      clientSequence: id.clientSequence,
+      group: name,
       coordinatorBucket: home,
       bucket,
-      commit,
-      version,
+      versions,
     });
   }
+}
 
-  private outcome(transaction: Transaction, key: Key): Result {
-    const { host, primary } = this;
-    assert(transaction.phase === 'decided', 'a client receives only a committed decision');
-    const { commit, code, detail, version, participants } = transaction;
-    const result = Result.from(host, primary.state.bucketOf(key), commit ? Code.Ok : code);
-    result.version = version;
-    result.count = commit ? transaction.deleted : 0;
-    result.detail = detail;
-    result.participants = participants.length;
-    return result;
-  }
+function isUndecided({ group }: Transaction): boolean {
+  return group === null || group.phase === 'voting';
 }

@@ -1,47 +1,30 @@
 import type { Key } from '../common/ids.js';
 
-interface KeyLock {
-  /** See `VoteRequest.batch`. */
-  readonly batch: string;
-  readonly holders: Set<string>;
-}
-
-/** Keys locked by transactions that are not resolved here. Only those of a batch share a key. */
+/** Keys locked by groups of transactions that are not resolved here. */
 export class KeyLocks {
-  private readonly locks = new Map<Key, KeyLock>();
+  private readonly holders = new Map<Key, string>();
 
-  /** Returns the first of the transactions that hold the key. */
+  /** Returns the name of the group that holds the key. */
   holder(key: Key): string | undefined {
-    return this.locks.size === 0 ? undefined : this.locks.get(key)?.holders.values().next().value;
+    return this.holders.size === 0 ? undefined : this.holders.get(key);
   }
 
-  /** True if a transaction of this batch may lock the key. */
-  admits(key: Key, batch: string): boolean {
-    return this.holder(key) === undefined || (batch !== '' && this.locks.get(key)!.batch === batch);
-  }
-
-  isShared(key: Key): boolean {
-    return (this.locks.get(key)?.holders.size ?? 0) > 1;
-  }
-
-  /** Locks the keys that a transaction writes. Returns false if another batch held any of them. */
-  lock(writes: readonly { readonly key: Key }[], transaction: string, batch = ''): boolean {
+  /** Locks the keys that a group writes. Returns false if another one held any of them. */
+  lock(writes: readonly { readonly key: Key }[], group: string): boolean {
     let wereFree = true;
     for (const { key } of writes) {
-      const lock = this.locks.get(key);
-      if (lock === undefined) this.locks.set(key, { batch, holders: new Set([transaction]) });
-      else {
-        wereFree &&= lock.holders.has(transaction) || (batch !== '' && lock.batch === batch);
-        lock.holders.add(transaction);
-      }
+      wereFree &&= (this.holders.get(key) ?? group) === group;
+      this.holders.set(key, group);
     }
     return wereFree;
   }
 
-  release(writes: readonly { readonly key: Key }[], transaction: string): void {
+  /** Returns those of the keys that the group held. */
+  release(writes: readonly { readonly key: Key }[], group: string): Key[] {
+    const keys: Key[] = [];
     for (const { key } of writes) {
-      const holders = this.locks.get(key)?.holders;
-      if (holders?.delete(transaction) === true && holders.size === 0) this.locks.delete(key);
+      if (this.holders.get(key) === group && this.holders.delete(key)) keys.push(key);
     }
+    return keys;
   }
 }

@@ -1,52 +1,65 @@
 import { assert } from '../common/assert.js';
 import { REUSED } from '../protocol/request-results.js';
-import { isDecision, nameIn, transactionName } from '../protocol/transaction-identity.js';
+import { isDecision, nameIn } from '../protocol/transaction-identity.js';
 import { met } from '../common/condition.js';
 import { unmetVersion } from '../view/unmet-condition.js';
 import {
+  byMember,
+  committedWrites,
+  type GroupMember,
+  membersOf,
+  NO_REQUEST,
   type Entry,
   entryBytes,
   EntryKind,
   type EntryWrite,
-  type TransactionBody,
 } from '../protocol/entry.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
-import type { Decide, DecideAck, Vote, VoteRequest } from '../protocol/messages.js';
+import type { Decide, GroupPart, GroupProbe, MemberRefusal, VoteRequest } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceOf } from '../view/namespace.js';
 import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
-import { ownerOf, Shares } from '../common/shares.js';
+import { Shares } from '../common/shares.js';
 import { resendPauseMs } from './resend-pause.js';
-import { REGROUPED, type ServedLog } from './served-log.js';
-import { type WaitingVote, WaitingVotes } from './waiting-votes.js';
+import { REGROUPED, type ServedLog, TOO_FEW } from './served-log.js';
+import type { Refusal } from './group.js';
+import type { Waiter } from './key-queues.js';
+import { userOf, type WaitingVote, WaitingVotes } from './waiting-votes.js';
 import { MANY_ROWS } from '../protocol/fetches.js';
 
-/** The writes in this log of a transaction that it also coordinates. The decision applies them. */
+/** The writes in this log of a group that it also coordinates. The decision applies them. */
 interface Claim {
-  readonly writes: readonly ConditionalWrite[];
+  readonly writes: readonly EntryWrite[];
   /** The decision has this version or a later one. */
   readonly version: Version;
 }
 
-/** The batch of intents that shared a key under an earlier primary. No coordinator has it. */
-const INHERITED = '?';
+/** Why a member cannot commit; null if it can; 'wait' if this is not known yet. */
+type Objection = Refusal | null | 'wait';
 
-/** A transaction whose intent is in this log. */
+/** What a log has found for the members of a request. Only prepared members have writes. */
+interface Judgement {
+  readonly members: GroupMember[];
+  readonly writes: EntryWrite[];
+  readonly refusals: MemberRefusal[];
+}
+
+/** A group whose intent is in this log. */
 interface Held {
   readonly intent: Entry;
-  /** See `VoteRequest.batch`. */
-  batch: string;
+  /** A later primary lacks them. Then these members leave, and are judged in their next group. */
+  readonly refusals: readonly MemberRefusal[];
   /** True when the intent is on every replica, so the vote was sent. */
   durable: boolean;
   /** The decision. An abort may arrive before the intent is durable, and waits for that. */
   decided: Decide | null;
   resolving: boolean;
   askedMs: number;
-  /** Time without a decision or a request of the coordinator, ms. Only `countSilence` reads it. */
+  /** Time without a decision or a probe of the coordinator, ms. Only `countSilence` reads it. */
   silentMs: number;
 }
 
@@ -75,7 +88,7 @@ export class Participant {
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
-    private readonly host: LogHostWith<'peers' | 'parking' | 'quotas' | 'running'>,
+    private readonly host: LogHostWith<'peers' | 'parking' | 'quotas' | 'running' | 'integrity'>,
   ) {
     this.prepared = Shares.of('prepared', host.settings.bounds);
     this.waiting = new WaitingVotes(host, this.locks);
@@ -93,138 +106,157 @@ export class Participant {
         if (held.decided !== null) this.onDecide(held.decided);
         continue;
       }
-      this.hold(key, intent, '', true);
+      this.hold(key, intent, [], true);
       this.locks.lock(writesOf(intent), key);
       this.hasten(key);
-    }
-    for (const held of this.held.values()) {
-      if (writesOf(held.intent).some(({ key }) => this.locks.isShared(key)))
-        held.batch ||= INHERITED;
     }
   }
 
   onVoteRequest(message: VoteRequest): void {
-    const { primary } = this;
-    // The coordinator repeats the request.
-    if (!primary.ready) return;
-    const key = transactionName(message, message.coordinatorBucket);
-    const isRepeated = this.waiting.has(key) || message.waitedMs >= this.host.settings.resendMs;
-    const place = this.waiting.placeOf(key, message);
-    if (this.judge(place)) this.waiting.delete(key);
-    else {
-      this.waiting.add(place);
-      if (isRepeated && place.heardMs === this.host.now) {
-        this.report(message, false, !this.waiting.isDue(place));
-      }
+    // The coordinator's next probe finds that the request is missing.
+    if (!this.primary.ready) return;
+    const { waiting, host } = this;
+    const isNew = !waiting.has(message.group);
+    const place = waiting.placeOf(message);
+    if (this.judge(place)) {
+      waiting.delete(message.group);
+      return;
+    }
+    waiting.add(place);
+    if (!isNew) return;
+    if (!waiting.isDue(place)) this.report(message, 'queued');
+    else if (!waiting.has(place.name) && message.waitedMs >= host.settings.resendMs) {
+      this.report(message, 'waiting');
+    }
+  }
+
+  /** Repeats the last answer, or reports that the request or the decision has not arrived. */
+  onProbe(probe: GroupProbe): void {
+    const { group, isDecided } = probe;
+    if (isDecided) this.waiting.delete(group);
+    if (!this.primary.ready) return;
+    const held = this.held.get(group);
+    if (isDecided) {
+      if (held === undefined) this.confirm(probe);
+      else if (held.decided === null) this.report(probe, 'missing');
+    } else if (held !== undefined) {
+      held.silentMs = 0;
+      held.askedMs = this.host.now;
+      if (held.durable) this.voteFor(held);
+    } else {
+      const place = this.waiting.renew(group);
+      if (place === undefined) this.report(probe, 'missing');
+      else if (this.judge(place)) this.waiting.delete(group);
+      else this.report(probe, this.waiting.isDue(place) ? 'waiting' : 'queued');
     }
   }
 
   /** Votes, or logs the intent. Returns false if the request has to wait. */
   private judge(place: WaitingVote): boolean {
-    const { primary } = this;
-    const { name: key, request: message } = place;
-    const { client, clientSequence } = message;
-    const held = this.held.get(key);
-    if (held !== undefined) {
-      held.silentMs = 0;
-      if (held.durable) this.voteYes(held.intent, held.batch);
-      return true;
-    }
-    const verdict = primary.state.dedup.lookup(client, clientSequence);
-    // Without a vote, the other logs would keep their keys locked until the timeout.
-    if (verdict !== 'new') {
-      const why = verdict === 'resolved' ? 'the request is outdated' : REUSED;
-      this.vote(message, null, Code.Conflict, why);
-      return true;
-    }
-    const isOurs = this.isHere(message.coordinatorBucket);
-    // This log has voted already, or the transaction is decided.
-    if (isOurs && (this.claims.has(key) || !this.serving.coordinator.isVoting(key))) return true;
-    if (primary.isEnding && !isOurs) {
-      this.vote(message, null, Code.Conflict, 'a log that takes part is about to end');
-      return true;
-    }
-    if (message.log !== primary.state.id) {
-      this.vote(message, null, Code.Conflict, REGROUPED);
-      return true;
-    }
-    const no = this.objection(place);
-    if (no === 'wait') return false;
-    if (no !== null) {
-      this.vote(message, null, no.code, no.detail);
-      return true;
-    }
-    const deleted = this.serving.records.deletedBy(message.writes);
-    const intent = isOurs ? null : this.logIntent(message, deleted);
-    const { batch, fingerprint } = message;
-    const wereFree = this.locks.lock(message.writes, key, batch);
-    assert(wereFree, 'a key is locked by at most one transaction or batch');
-    if (intent === null) {
-      const version = primary.state.version + 1;
-      this.claims.set(key, { writes: message.writes, version });
-      const yes = { version, deleted, writes: message.writes.length, batch, fingerprint };
-      this.vote(message, yes, Code.Ok, '');
+    const { name, request } = place;
+    if (this.held.has(name)) return true;
+    const isOurs = this.isHere(request.coordinatorBucket);
+    // This log has voted already, or the group is decided.
+    if (isOurs && (this.claims.has(name) || !this.serving.coordinator.isVoting(name))) return true;
+    const judgement = this.judgeMembers(place, isOurs);
+    if (judgement === null) return false;
+    const { members, writes, refusals } = judgement;
+    const version = this.primary.state.version + 1;
+    if (writes.length > 0 && !isOurs) {
+      this.hold(name, this.logIntent(request, judgement), refusals, false);
+      if (request.hasNext) this.report(request, 'locked');
     } else {
-      this.hold(key, intent, batch, false);
-      if (message.hasNext) this.report(message, true);
+      if (isOurs) this.claims.set(name, { writes, version });
+      this.vote(request, version, members, refusals);
     }
+    const wereFree = this.locks.lock(writes, name);
+    assert(wereFree, 'a key is locked by at most one group');
     return true;
   }
 
-  private report(request: VoteRequest, isLocked: boolean, isQueued = false): void {
-    const { client, clientSequence, coordinatorBucket, bucket } = request;
-    const progress = { client, clientSequence, coordinatorBucket, bucket, isLocked, isQueued };
-    this.host.peers.sendToPrimary(coordinatorBucket, { type: 'voteProgress', ...progress });
+  /** Returns null if the whole group waits. */
+  private judgeMembers(place: WaitingVote, isOurs: boolean): Judgement | null {
+    const { request } = place;
+    const { mayWait } = request;
+    const { records, replaced } = this.serving;
+    const parts = byMember(request.members, request.writes);
+    const early = parts.map((own, at) =>
+      this.earlyObjection(request, request.members[at]!, own, isOurs),
+    );
+    if (mayWait && early.includes('wait')) return null;
+    const isOpen = parts.some((own, at) => own.length > 0 && early[at] === null);
+    if (isOpen && this.mustWait(place)) return null;
+    const found: Judgement = { members: [], writes: [], refusals: [] };
+    for (const [at, own] of parts.entries()) {
+      const { client, clientSequence, resolvedBelow, home } = request.members[at]!;
+      const member = { client, clientSequence, resolvedBelow, home, writes: 0, deleted: 0 };
+      found.members.push(member);
+      if (own.length === 0) continue;
+      try {
+        const no = early[at] ?? this.objection(own, place);
+        if (no === 'wait' && mayWait) return null;
+        if (no !== 'wait' && no !== null) found.refusals.push({ member: at, ...no });
+        if (no !== null) continue;
+        member.deleted = records.deletedBy(own);
+        // Also for a claim among others, so that a damaged record does not stop their decision.
+        for (const write of isOurs && mayWait ? own : records.stored(own)) found.writes.push(write);
+        member.writes = own.length;
+      } catch (error) {
+        if (mayWait) throw error;
+        this.host.integrity.note(error);
+      }
+    }
+    // The values that they replace may only fit into separate entries.
+    const fits = parts.length === 1 || replaced.excessOf(found.writes) === '';
+    return fits ? found : { ...found, members: [], writes: [] };
   }
 
-  /** Call when this log has decided a transaction. Returns the writes for the entry. */
-  decideClaim(transaction: string, commit: boolean): readonly EntryWrite[] {
-    const claim = this.claims.get(transaction);
-    if (claim === undefined) return [];
-    return commit ? this.serving.records.stored(claim.writes) : [];
+  private report(
+    { group, coordinatorBucket, bucket }: GroupPart,
+    state: 'locked' | 'queued' | 'waiting' | 'missing',
+  ): void {
+    this.host.peers.sendToPrimary(coordinatorBucket, {
+      type: 'voteProgress',
+      group,
+      coordinatorBucket,
+      bucket,
+      isLocked: state === 'locked',
+      isQueued: state === 'queued',
+      isMissing: state === 'missing',
+    });
   }
 
   onDecide(message: Decide): void {
-    const key = transactionName(message, message.coordinatorBucket);
-    this.waiting.delete(key);
+    this.waiting.delete(message.group);
     if (!this.primary.ready) return;
-    const held = this.held.get(key);
-    if (held === undefined) {
-      this.confirm(message, message.bucket);
-      return;
-    }
-    // A commit that has counted this intent has at least its version. So not even a client that
-    // forges fingerprints lowers the version of a key.
-    held.decided = message.version < held.intent.version ? { ...message, commit: false } : message;
-    if (held.batch === '') this.resolve(held);
-    else this.resolveBatch(held.batch);
-  }
-
-  /** Resolves the writes of each key in the order of their versions, once that is known. */
-  private resolveBatch(batch: string): void {
-    const open = Array.from(this.held.values()).filter((held) => held.batch === batch);
-    open.sort((one, other) => (one.decided?.version ?? 0) - (other.decided?.version ?? 0));
-    const awaited = new Set<Key>();
-    for (const held of open) {
-      const keys = writesOf(held.intent).map(({ key }) => key);
-      const { decided } = held;
-      if (decided !== null && !(decided.commit && keys.some((key) => awaited.has(key)))) {
-        this.resolve(held);
-      } else if (!held.resolving) for (const key of keys) awaited.add(key);
+    const held = this.held.get(message.group);
+    if (held === undefined) this.confirm(message);
+    else {
+      held.decided = message;
+      if (held.durable && !held.resolving) this.resolve(held, message);
     }
   }
 
-  private resolve(held: Held): void {
-    if (!held.durable || held.resolving) return;
+  private resolve(held: Held, { group: name, coordinatorBucket, versions: all }: Decide): void {
     held.resolving = true;
-    const { intent, decided } = held;
+    const { intent } = held;
     assert(
       this.isCommitted(intent),
       'a transaction is resolved only after its intent is committed',
     );
-    const body = resolution(decided!.coordinatorBucket, decided!.commit);
+    // A commit that has counted this intent has at least its version. So the intent of a late copy
+    // of the request never lowers the version of a key.
+    const versions = all.map((version) => (version < intent.version ? 0 : version));
+    const commit = versions.some((version) => version > 0);
+    const group = { name, members: [], versions };
+    const body = { coordinatorBucket, participants: [], writes: [], commit, detail: '', group };
+    const version = Math.max(intent.version, ...versions);
     const details = { intent: intent.sequence };
-    this.serving.log(EntryKind.Resolve, decided!.version, details, intent, '', null, body);
+    this.serving.log(EntryKind.Resolve, version, details, NO_REQUEST, '', null, body);
+    if (!versions.includes(0)) return;
+    // A member that has left must not meet its own locks in its next group.
+    const changed = new Set(committedWrites(intent, versions).map(({ key }) => key));
+    this.release(writesOf(intent).filter(({ key }) => !changed.has(key)), name);
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */
@@ -254,32 +286,29 @@ export class Participant {
     if (held === undefined) return;
     if (kind === EntryKind.Intent) {
       held.durable = true;
-      if (held.decided === null) this.voteYes(entry, held.batch);
+      if (held.decided === null) this.voteFor(held);
       else this.onDecide(held.decided);
       return;
     }
     this.held.delete(key);
-    this.prepared.add(ownerOf(entry.client), -entryBytes(held.intent));
+    this.prepared.add(userOf(membersOf(held.intent)), -entryBytes(held.intent));
     const writes = writesOf(held.intent);
     for (const write of writes) this.host.quotas.onWritten(write.key);
-    this.locks.release(writes, key);
-    const { client, clientSequence } = entry;
-    const { coordinatorBucket = 0 } = entry.transaction ?? {};
-    this.confirm({ client, clientSequence, coordinatorBucket }, this.placeIn(held.intent));
-    this.letOthers(writes);
+    this.confirm(this.partOf(held.intent));
+    this.release(writes, key);
   }
 
   private endClaim(key: string): void {
     const claim = this.claims.get(key);
     if (claim === undefined) return;
     this.claims.delete(key);
-    this.locks.release(claim.writes, key);
-    this.letOthers(claim.writes);
+    this.release(claim.writes, key);
   }
 
   /** Retries what waits for the keys. Single operations first, or commits would starve them. */
-  private letOthers(writes: readonly { readonly key: Key }[]): void {
-    const keys = writes.map(({ key }) => key).filter((key) => this.locks.holder(key) === undefined);
+  private release(writes: readonly EntryWrite[], group: string): void {
+    const keys = this.locks.release(writes, group);
+    if (keys.length === 0) return;
     this.host.parking.retry(this.primary.state.id, keys);
     this.waiting.wake(keys);
   }
@@ -291,18 +320,12 @@ export class Participant {
     const { now, settings } = this.host;
     if (now - held.askedMs < resendPauseMs(this.held.size, settings.resendMs)) return;
     held.askedMs = now;
-    const { client, clientSequence, transaction: body } = held.intent;
-    if (body === null) return;
-    const { coordinatorBucket, participants, fingerprint = 0 } = body;
-    const place = this.placeIn(held.intent);
-    this.host.peers.sendToPrimary(coordinatorBucket, {
+    const part = this.partOf(held.intent);
+    this.host.peers.sendToPrimary(part.coordinatorBucket, {
       type: 'decisionQuery',
-      client,
-      clientSequence,
-      coordinatorBucket,
-      bucket: place,
-      participants,
-      fingerprint,
+      ...part,
+      participants: held.intent.transaction?.participants ?? [],
+      members: membersOf(held.intent),
     });
   }
 
@@ -328,45 +351,59 @@ export class Participant {
     this.waiting.tick();
   }
 
-  private hold(key: string, intent: Entry, batch: string, durable: boolean): void {
+  private hold(key: string, intent: Entry, refusals: Held['refusals'], durable: boolean): void {
     const askedMs = durable ? -Infinity : this.host.now;
     const open = { decided: null, resolving: false, silentMs: 0 };
-    this.held.set(key, { intent, batch, durable, askedMs, ...open });
-    this.prepared.add(ownerOf(intent.client), entryBytes(intent));
+    this.held.set(key, { intent, refusals, durable, askedMs, ...open });
+    this.prepared.add(userOf(membersOf(intent)), entryBytes(intent));
   }
 
-  /** Why the writes cannot commit; null if they can; 'wait' if this is not known yet. */
-  private objection(place: WaitingVote): { code: Code; detail: string } | null | 'wait' {
-    const { request: message } = place;
-    if (!this.primary.writable) {
-      return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
-    }
-    const detail = this.primary.noSpaceFor(message.writes);
+  /** Returns the objections that need neither locks nor records. */
+  private earlyObjection(
+    { log }: VoteRequest,
+    { client, clientSequence }: GroupMember,
+    writes: readonly ConditionalWrite[],
+    isOurs: boolean,
+  ): Objection {
+    const { primary, serving, host } = this;
+    const verdict = primary.state.dedup.lookup(client, clientSequence);
+    if (verdict === 'resolved') return conflict('the request is outdated');
+    if (verdict !== 'new') return conflict(REUSED);
+    if (primary.isEnding && !isOurs) return conflict('a log that takes part is about to end');
+    if (log !== primary.state.id) return REGROUPED;
+    if (!primary.writable) return TOO_FEW;
+    const detail = primary.noSpaceFor(writes);
     if (detail !== '') return { code: Code.DiskFull, detail };
     // A view with the namespace is on its way. It defines how long values live.
-    const { namespaces } = this.host.view;
-    const isUnknown = ({ key }: ConditionalWrite) =>
-      isNamed(key) && !namespaces.has(namespaceOf(key));
-    if (message.writes.some(isUnknown)) return 'wait';
-    const crowded = this.serving.newClients.objection(message.client, this.host.now);
+    const { namespaces } = host.view;
+    if (writes.some(({ key }) => isNamed(key) && !namespaces.has(namespaceOf(key)))) return 'wait';
+    const crowded = serving.newClients.objection(client, host.now);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
-    if (crowded !== '') return { code: Code.Conflict, detail: crowded };
-    if (!this.prepared.hasCapacity(ownerOf(message.client))) return 'wait';
-    if (message.writes.some(({ key }) => this.serving.admission.isPaused(key))) return 'wait';
-    if (this.awaitsRows(place)) return 'wait';
+    if (crowded !== '') return conflict(crowded);
+    return writes.some(({ key }) => serving.admission.isPaused(key)) ? 'wait' : null;
+  }
+
+  private mustWait(place: WaitingVote): boolean {
+    if (!this.prepared.hasCapacity(place.user)) return true;
+    return this.awaitsRows(place) || !this.hasTurn(place);
+  }
+
+  private hasTurn(waiter: Waiter): boolean {
+    if (this.waiting.isDue(waiter)) return true;
+    // Their coordinators may be gone.
+    for (const key of waiter.keys) this.hasten(this.locks.holder(key) ?? '');
+    return false;
+  }
+
+  /** Judges the writes of a member by their records. Throws DamagedBucket. */
+  private objection(writes: readonly ConditionalWrite[], place: WaitingVote): Objection {
+    const keys = writes.map(({ key }) => key);
     // Before any record is read, so that no value expires that another commit is about to renew.
-    if (!this.waiting.isDue(place)) {
-      // Their coordinators may be gone.
-      for (const key of place.keys) this.hasten(this.locks.holder(key) ?? '');
-      return 'wait';
-    }
-    const excess = this.serving.replaced.excessOf(message.writes);
+    if (!place.request.mayWait && !this.hasTurn({ keys, sinceMs: place.sinceMs })) return 'wait';
+    const excess = this.serving.replaced.excessOf(writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
-    // A delete would get a later version than the writes of the batch that are not applied yet.
-    this.serving.records.endWhatIsDue(
-      place.keys.filter((key) => this.locks.holder(key) === undefined),
-    );
-    for (const write of message.writes) {
+    this.serving.records.endWhatIsDue(keys);
+    for (const write of writes) {
       const objection = this.objectionTo(write, place);
       if (objection !== null) return objection;
     }
@@ -377,16 +414,16 @@ export class Participant {
   private awaitsRows(place: WaitingVote): boolean {
     if (place.rows !== undefined) return place.rows === 'fetching';
     const { host, waiting } = this;
-    const { client, writes } = place.request;
+    const { writes } = place.request;
     if (!host.store.isSlow && writes.length <= MANY_ROWS) return false;
     const rows = this.serving.records.coldForWrites(writes);
     if (rows.length === 0) return false;
     // The bound of waiting requests is that of their fetches, too.
-    if (!waiting.has(place.name) && !waiting.shares.hasCapacity(ownerOf(client))) return true;
+    if (!waiting.has(place.name) && !waiting.shares.hasCapacity(place.user)) return true;
     place.rows = 'fetching';
     host.fetches.urgently(rows, () => {
       place.rows = 'fetched';
-      waiting.wake(place.keys);
+      if (waiting.has(place.name)) waiting.judge(place);
     });
     return true;
   }
@@ -394,11 +431,13 @@ export class Participant {
   private objectionTo(
     write: ConditionalWrite,
     place: WaitingVote,
-  ): { code: Code; detail: string } | null | 'wait' {
+  ): Objection {
     // Without a condition, it also replaces a lost record (D7).
     if (write.condition === ConditionKind.None) return null;
     const current = this.serving.records.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
+    const isCertain = current.sequence === 0 && this.primary.holdsLease;
+    if (!isCertain && !place.request.mayWait) return 'wait';
     if (current.sequence > 0) {
       // The refusal is true once that entry commits, whatever is written after it.
       place.unmetAt ??= current.sequence;
@@ -418,56 +457,37 @@ export class Participant {
     return 'wait';
   }
 
-  private logIntent(message: VoteRequest, deleted: number): Entry {
+  private logIntent(request: VoteRequest, { members, writes }: Judgement): Entry {
+    const { group: name, coordinatorBucket, participants } = request;
     const version = this.primary.state.version + 1;
-    const body: TransactionBody = {
-      coordinatorBucket: message.coordinatorBucket,
-      participants: message.participants,
-      writes: this.serving.records.stored(message.writes),
-      commit: false,
-      detail: '',
-      fingerprint: message.fingerprint,
-    };
-    return this.serving.log(EntryKind.Intent, version, { deleted }, message, '', null, body);
+    const group = { name, members, versions: [] };
+    const body = { coordinatorBucket, participants, writes, commit: false, detail: '', group };
+    return this.serving.log(EntryKind.Intent, version, null, NO_REQUEST, '', null, body);
   }
 
-  private voteYes(intent: Entry, batch: string): void {
+  private voteFor({ intent, refusals }: Pick<Held, 'intent' | 'refusals'>): void {
     assert(this.isCommitted(intent), 'a participant votes yes only when its intent is committed');
-    // The intent must survive like a write (D2). The coordinator repeats its request.
+    // The intent must survive like a write (D2). The coordinator probes again.
     if (!this.primary.hasEnough) return;
-    const coordinatorBucket = intent.transaction?.coordinatorBucket ?? 0;
-    const bucket = this.placeIn(intent);
-    const yes = {
-      version: intent.version,
-      deleted: intent.deleted,
-      writes: writesOf(intent).length,
-      batch,
-      fingerprint: intent.transaction?.fingerprint ?? 0,
-    };
-    this.vote({ ...intent, coordinatorBucket, bucket }, yes, Code.Ok, '');
+    this.vote(this.partOf(intent), intent.version, membersOf(intent), refusals);
   }
 
   private vote(
-    of: Pick<VoteRequest, 'client' | 'clientSequence' | 'coordinatorBucket' | 'bucket'>,
-    yes: Pick<Vote, 'version' | 'deleted' | 'writes' | 'batch' | 'fingerprint'> | null,
-    code: Code,
-    detail: string,
+    { group, coordinatorBucket, bucket }: GroupPart,
+    version: Version,
+    members: readonly GroupMember[],
+    refusals: readonly MemberRefusal[],
   ): void {
-    const { client, clientSequence, coordinatorBucket, bucket } = of;
+    const prepared = members.map((_, at) => at).filter((at) => members[at]!.writes > 0);
     this.host.peers.sendToPrimary(coordinatorBucket, {
       type: 'vote',
-      client,
-      clientSequence,
+      group,
       coordinatorBucket,
       bucket,
-      yes: yes !== null,
-      version: yes?.version ?? 0,
-      deleted: yes?.deleted ?? 0,
-      writes: yes?.writes ?? 0,
-      batch: yes?.batch ?? '',
-      fingerprint: yes?.fingerprint ?? 0,
-      code,
-      detail,
+      version,
+      prepared,
+      deleted: prepared.map((at) => members[at]!.deleted),
+      refusals,
     });
   }
 
@@ -480,23 +500,16 @@ export class Participant {
     return logOf(bucket, this.host.running) === this.primary.state.id;
   }
 
-  /** The bucket by which the coordinator has this log. */
-  private placeIn({ transaction }: Entry): BucketId {
-    return transaction?.participants.find((bucket) => this.isHere(bucket)) ?? 0;
+  /** Returns how the coordinator names this log's part of the group. */
+  private partOf(intent: Entry): GroupPart {
+    const { coordinatorBucket = 0, participants = [] } = intent.transaction ?? {};
+    const bucket = participants.find((one) => this.isHere(one)) ?? 0;
+    return { group: nameIn(intent), coordinatorBucket, bucket };
   }
 
-  private confirm(
-    of: Pick<DecideAck, 'client' | 'clientSequence' | 'coordinatorBucket'>,
-    bucket: BucketId,
-  ): void {
-    const { client, clientSequence, coordinatorBucket } = of;
-    this.host.peers.sendToPrimary(coordinatorBucket, {
-      type: 'decideAck',
-      client,
-      clientSequence,
-      coordinatorBucket,
-      bucket,
-    });
+  private confirm({ group, coordinatorBucket, bucket }: GroupPart): void {
+    const ack = { type: 'decideAck', group, coordinatorBucket, bucket } as const;
+    this.host.peers.sendToPrimary(coordinatorBucket, ack);
   }
 }
 
@@ -504,6 +517,6 @@ function writesOf(intent: Entry): readonly EntryWrite[] {
   return intent.transaction?.writes ?? [];
 }
 
-function resolution(coordinatorBucket: BucketId, commit: boolean): TransactionBody {
-  return { coordinatorBucket, participants: [], writes: [], commit, detail: '' };
+function conflict(detail: string): Refusal {
+  return { code: Code.Conflict, detail };
 }

@@ -1,3 +1,4 @@
+import { Code } from '../common/codes.js';
 import type { Current } from '../common/condition.js';
 import type { ClientId, Key, Version } from '../common/ids.js';
 import type { ConditionalWrite, Operation } from '../common/operation.js';
@@ -11,20 +12,13 @@ import type {
 import type { LogOperations } from '../replication/log-operations.js';
 import type { NeededRow } from '../protocol/outbox.js';
 
-/** The participant of a log, as its coordinator uses it. */
-interface OwnClaims {
-  /** Writes of a transaction in this log. Call once when it is decided. */
-  decideClaim(transaction: string, commit: boolean): readonly EntryWrite[];
-}
-
 /** The coordinator of a log, as its participant uses it. */
 interface OwnVotes {
-  isVoting(transaction: string): boolean;
+  isVoting(group: string): boolean;
 }
 
 /** The operations on a log, as its transactions use them. */
 export interface ServedLog extends LogOperations {
-  readonly participant: OwnClaims;
   readonly coordinator: OwnVotes;
   readonly replaced: {
     /** True if writes of the key log the value that they replace. */
@@ -62,4 +56,5 @@ export interface ServedLog extends LogOperations {
 }
 
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */
-export const REGROUPED = 'the keys have got other logs meanwhile';
+export const REGROUPED = { code: Code.Conflict, detail: 'the keys have got other logs meanwhile' };
+export const TOO_FEW = { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };

@@ -4,17 +4,19 @@ import type {
   Decide,
   DecideAck,
   DecisionQuery,
+  GroupProbe,
   Vote,
   VoteProgress,
   VoteRequest,
 } from '../protocol/messages.js';
+import type { Commits } from '../protocol/server-context.js';
 import type { Primary } from '../replication/primary.js';
 import type { Coordinator } from './coordinator.js';
 import type { Participant } from './participant.js';
 import type { ServedLog } from './served-log.js';
 import { logOf } from '../view/log-layout.js';
 
-export type CommitMessage = VoteRequest | VoteProgress | Vote | Decide | DecideAck | DecisionQuery;
+export type CommitMessage = VoteRequest | VoteProgress | Vote | Decide | DecideAck | DecisionQuery | GroupProbe;
 
 /** A log with its coordinator and its participant. */
 interface TransactionLog extends ServedLog {
@@ -23,11 +25,34 @@ interface TransactionLog extends ServedLog {
 }
 
 /** Delivers messages of distributed commits to their log, if this server is its primary. */
-export class TransactionRouter {
+export class TransactionRouter implements Commits {
+  private readonly due = new Set<{ flush(): void }>();
+  private groups = 0;
+
   constructor(
     private readonly host: LogHostWith<'running'>,
     private readonly primaryOf: (log: LogId) => Primary<TransactionLog> | null | undefined,
+    /** Distinguishes this process from all others. */
+    private readonly name: string,
   ) {}
+
+  newName(): string {
+    return `${this.name}-${++this.groups}`;
+  }
+
+  flushLater(lanes: { flush(): void }): void {
+    this.due.add(lanes);
+  }
+
+  get isDue(): boolean {
+    return this.due.size > 0;
+  }
+
+  /** Begins the groups that have gathered. */
+  flush(): void {
+    for (const lanes of this.due) lanes.flush();
+    this.due.clear();
+  }
 
   /** Throws DamagedBucket. */
   deliver(message: CommitMessage): void {
@@ -44,6 +69,9 @@ export class TransactionRouter {
       case 'decide':
         // A log that has ended still confirms, because its successor may wait for the coordinator.
         this.primaryFor(message.bucket)?.serving.participant.onDecide(message);
+        break;
+      case 'groupProbe':
+        this.primaryFor(message.bucket)?.serving.participant.onProbe(message);
         break;
       case 'decideAck':
         this.partnerOf(message.coordinatorBucket)?.coordinator.onConfirmed(message);

@@ -2,6 +2,7 @@ import { Code } from '../common/codes.js';
 import type { BucketId, Key, Sequence } from '../common/ids.js';
 import { Result, sizeOf } from '../common/operation.js';
 import { ownerOf, Shares } from '../common/shares.js';
+import type { GroupMember } from '../protocol/entry.js';
 import type { VoteRequest } from '../protocol/messages.js';
 import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { KeyLocks } from './key-locks.js';
@@ -9,16 +10,17 @@ import { KeyQueues, type Waiter } from './key-queues.js';
 
 /** Memory of a waiting vote request beside its keys and values, bytes. */
 const REQUEST_BYTES = 1024;
-/** A coordinator that has not repeated a request for this multiple of `resendMs` is gone. */
+const MEMBER_BYTES = 256;
+/** A coordinator that has sent no probe for this multiple of `resendMs` is gone. */
 const FORGOTTEN_RESENDS = 8;
 
 /** A vote request, with its place in the queues. */
 export interface WaitingVote extends Waiter {
   readonly name: string;
   readonly bytes: number;
-  /** The last copy that came from the coordinator. */
-  request: VoteRequest;
-  /** When that copy arrived, monotonic ms. */
+  readonly user: string;
+  readonly request: VoteRequest;
+  /** When the request or its last probe arrived, monotonic ms. */
   heardMs: number;
   /** The first uncommitted entry because of which one of its conditions was not met. */
   unmetAt?: Sequence;
@@ -56,32 +58,34 @@ export class WaitingVotes {
   }
 
   /** Returns the place that the request has, or would have. */
-  placeOf(name: string, request: VoteRequest): WaitingVote {
+  placeOf(request: VoteRequest): WaitingVote {
     const { now } = this.host;
+    const { group: name, members, writes, mayWait, waitedMs } = request;
     const known = this.votes.get(name);
-    if (known === undefined) {
-      const keys = request.writes.map(({ key }) => key);
-      const bytes = REQUEST_BYTES + sizeOf(request.writes);
-      return { name, request, keys, bytes, sinceMs: now - request.waitedMs, heardMs: now };
-    }
-    if (known.request === request) return known;
-    // After a failover, the writes may be grouped by other logs, or be those of another request.
-    if (isFor(known, request)) return Object.assign(known, { request, heardMs: now });
-    this.delete(name);
-    return this.placeOf(name, request);
+    if (known !== undefined) return known;
+    const keys = mayWait ? Array.from(new Set(writes.map(({ key }) => key))) : [];
+    const bytes = REQUEST_BYTES + MEMBER_BYTES * members.length + sizeOf(writes);
+    const user = userOf(members);
+    return { name, user, request, keys, bytes, sinceMs: now - waitedMs, heardMs: now };
   }
 
-  /** True if the request may lock its keys, and no older one waits for one of them. */
-  isDue(vote: WaitingVote): boolean {
-    const isFree = (key: Key): boolean => this.locks.admits(key, vote.request.batch);
-    return this.queues.isFirst(vote) && vote.keys.every(isFree);
+  /** Returns the place of a group, and notes that its coordinator still waits. */
+  renew(name: string): WaitingVote | undefined {
+    const vote = this.votes.get(name);
+    if (vote !== undefined) vote.heardMs = this.host.now;
+    return vote;
+  }
+
+  /** True if the keys are free, and no older request waits for one of them. */
+  isDue(waiter: Waiter): boolean {
+    const isFree = (key: Key): boolean => this.locks.holder(key) === undefined;
+    return this.queues.isFirst(waiter) && waiter.keys.every(isFree);
   }
 
   /** Drops the request if its user has no room. The coordinator repeats it with its age. */
   add(vote: WaitingVote): void {
-    const owner = ownerOf(vote.request.client);
-    if (this.votes.has(vote.name) || !this.shares.hasCapacity(owner)) return;
-    this.shares.add(owner, vote.bytes);
+    if (this.votes.has(vote.name) || !this.shares.hasCapacity(vote.user)) return;
+    this.shares.add(vote.user, vote.bytes);
     this.votes.set(vote.name, vote);
     this.queues.add(vote);
   }
@@ -89,7 +93,7 @@ export class WaitingVotes {
   delete(name: string): void {
     const vote = this.votes.get(name);
     if (vote === undefined) return;
-    this.shares.add(ownerOf(vote.request.client), -vote.bytes);
+    this.shares.add(vote.user, -vote.bytes);
     this.votes.delete(name);
     this.queues.delete(vote);
     this.wake(vote.keys);
@@ -138,15 +142,15 @@ export class WaitingVotes {
     }
   }
 
-  private judge(vote: WaitingVote): void {
+  judge(vote: WaitingVote): void {
     // Sent as a message, because the handler of messages catches errors of damaged records.
     if (this.isDue(vote)) this.host.peers.send(this.host.self, vote.request);
   }
 }
 
-function isFor({ keys, bytes }: WaitingVote, { writes }: VoteRequest): boolean {
-  const isAsLarge = keys.length === writes.length && bytes === REQUEST_BYTES + sizeOf(writes);
-  return isAsLarge && writes.every(({ key }, at) => key === keys[at]);
+/** Returns the tag of the user that all members of a group have. */
+export function userOf(members: readonly GroupMember[]): string {
+  return ownerOf(members[0]?.client ?? '');
 }
 
 /**

@@ -5,10 +5,11 @@ import { join } from 'node:path';
 import process from 'node:process';
 
 import { Coordinator } from '../../core/transactions/coordinator.js';
+import type { Group } from '../../core/transactions/group.js';
 import { type Entry, EntryKind } from '../../core/protocol/entry.js';
 
 interface Private {
-  decide(transaction: unknown, commit: boolean): void;
+  decide(group: Group): void;
 }
 
 const directory = new URL(import.meta.url).searchParams.get('directory') ?? '';
@@ -27,9 +28,9 @@ const prototype = Coordinator.prototype as unknown as Private & Pick<Coordinator
 const { decide, onCommitted } = prototype;
 
 /** Every participant has voted yes, but the decision is not logged. */
-prototype.decide = function (transaction, commit) {
-  if (commit) dieAt('before-decision');
-  decide.call(this, transaction, commit);
+prototype.decide = function (group) {
+  if (group.members.some(group.mayCommit)) dieAt('before-decision');
+  decide.call(this, group);
 };
 
 /** The decision is on every replica, but neither the client nor a participant has received it. */

@@ -10,7 +10,7 @@ import {
 } from '../../core/common/ordered.js';
 import { keyOfNewest } from '../../core/ordered/rows.js';
 import type { CausalRecord } from '../../core/protocol/causal-record.js';
-import { type Entry, EntryKind, type EntryWrite } from '../../core/protocol/entry.js';
+import { byMember, type Entry, EntryKind, type EntryWrite, membersOf } from '../../core/protocol/entry.js';
 import { changesIn, isTransaction } from '../../core/records/history-block.js';
 import type { IndirectDeletion, LogRecord } from '../../core/protocol/outbox.js';
 import { Right, type Users } from '../../core/view/access.js';
@@ -43,15 +43,19 @@ export class PermissionChecker {
     return this.judged.size < this.judged.add(effect).size;
   }
 
-  /** Returns the stored keys that an entry changes. */
-  changedBy(entry: Entry): readonly Key[] {
+  /** Returns the name of each request of an entry, with the stored keys that it changes. */
+  changedBy(entry: Entry): [string, readonly Key[]][] {
     const { kind, transaction } = entry;
     const { Add, Commit, Delete, Intent, Set } = EntryKind;
-    if (kind === Set || kind === Delete || kind === Add) return keysIn([entry]);
-    const own = keysIn(transaction?.writes ?? []);
-    const others = this.intents.get(nameOf(entry)) ?? [];
-    if (kind === Intent) this.intents.set(nameOf(entry), [...others, ...own]);
-    return kind === Commit && transaction?.commit === true ? [...own, ...others] : [];
+    if (kind === Set || kind === Delete || kind === Add) return [[nameOf(entry), keysIn([entry])]];
+    const { writes = [], commit = false, group } = transaction ?? {};
+    if (!group) return kind === Commit && commit ? [[nameOf(entry), keysIn(writes)]] : [];
+    return byMember(group.members, writes).map((own, at) => {
+      const place = `${group.name} ${at}`;
+      const keys = [...keysIn(own), ...(this.intents.get(place) ?? [])];
+      if (kind === Intent) this.intents.set(place, keys);
+      return [nameOf(group.members[at]!), group.versions[at] ? keys : []];
+    });
   }
 
   report(what: string, key: Key): void {
@@ -116,9 +120,9 @@ export class ServerPermissions {
     const { checker } = this;
     this.look();
     for (const entry of entries) {
-      if (entry.client === '') continue;
+      if (entry.client === '' && membersOf(entry).length === 0) continue;
       if (!checker.isNew(`${log} ${entry.ballot} ${entry.sequence}`)) continue;
-      this.judge(this.senders.get(nameOf(entry)) ?? [], checker.changedBy(entry));
+for (const [name, keys] of checker.changedBy(entry)) {this.judge(this.senders.get(name) ?? [], keys);}
     }
   }
 
@@ -145,7 +149,7 @@ export class ServerPermissions {
   }
 }
 
-function nameOf({ client, clientSequence }: Entry | Operation): string {
+function nameOf({ client, clientSequence }: Pick<Entry, 'client' | 'clientSequence'>): string {
   return `${client} ${clientSequence}`;
 }
 

@@ -54,6 +54,7 @@ export class WatchedStretch {
   /** Checks that the changes of each key come in order, once, and with what they replaced. */
   onChange(change: Change, bucketOf: (key: Key) => BucketId): void {
     const { revision: sequence, versions } = change;
+    const own = new Set<Key>();
     for (const { key, modified: version, value } of versions) {
       const replaced = change.previous?.find((one) => one.key === key);
       const previous = stateOf(toText(replaced?.value ?? null), replaced?.modified ?? 0);
@@ -69,7 +70,10 @@ export class WatchedStretch {
       const known = this.read.get(key) ?? 0;
       this.last.set(key, seen);
       this.seen.push(seen);
-      if (before !== undefined && before.sequence >= sequence) {
+      // The members of a group may write a key several times in one entry, with rising versions.
+      const isOfGroup = own.has(key);
+      own.add(key);
+      if (before !== undefined && before.sequence >= sequence && !isOfGroup) {
         this.history.violated(`${this.name}: ${tell(seen)} came after ${tell(before)}`, key);
       } else if (Math.max(before?.version ?? 0, known) >= version) {
         this.history.violated(`${this.name}: ${tell(seen)} was there before`, key);

@@ -251,6 +251,7 @@ export class ServerProcess implements Outbox {
   persist(record: LogRecord): void {
     this.onPersist?.(record);
     this.permissions?.logged(record);
+    if (record.type === 'entries' && this.machine.view.logs.get(record.log)?.replicas[0] === this.machine.self) countGroups(this.world.coverage, record.run.entries);
     if (record.type === 'causal') this.world.onCausal(this.machine.self, record.change);
     this.disk.log.append(record);
   }

@@ -1,5 +1,6 @@
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
+import { TransactionRouter } from '../../../core/transactions/transaction-router.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { WaitingVotes } from '../../../core/transactions/waiting-votes.js';
 import { SnapshotReads } from '../../../core/hashed/snapshot-reads.js';
@@ -40,14 +41,21 @@ export const COMMIT: readonly Sabotage[] = [
     hostile: true,
     settings: (drawn) => ({ ...contended(drawn), servers: 4, clients: 2, disk: drawn.disk }),
     install: () =>
-      wrap(Participant.prototype, 'onDecide', (original, self, [decision]) => {
-        original(decision);
-        for (const held of self['held'].values()) {
-          const { client, clientSequence, version, transaction } = held.intent;
-          if (client !== decision.client || clientSequence !== decision.clientSequence) continue;
-          const { coordinatorBucket } = transaction!;
-          if (held.decided === null) original({ ...decision, coordinatorBucket, version });
-        }
+      wrap(Coordinator.prototype, 'groupOf', (original, _self, [members]) => {
+        const { operation, departures, group } = members[0]!;
+        if (group !== null) return original(members);
+        const name = `${operation.clientSequence} ${departures} ${operation.client}`;
+        return during(wrap(TransactionRouter.prototype, 'newName', () => name), () => original(members));
+      }),
+  },
+  {
+    name: 'commit-whole-group',
+    breaks: 'D3: the yes for one member of a group counts for those that had to leave it, too',
+    contention: true,
+    install: () =>
+      wrap(Coordinator.prototype, 'count', (original, _self, [vote, group]) => {
+        const prepared = vote.prepared.length > 0 ? group.members.map((_, at) => at) : [];
+        original({ ...vote, prepared }, group);
       }),
   },
   {
@@ -55,9 +63,9 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'T1: the youngest transaction gets a key, so that old ones starve',
     contention: true,
     install: () =>
-      wrap(WaitingVotes.prototype, 'placeOf', (original, self, [name, request]) => {
-        const place = original(name, request);
-        return self.has(name) ? place : { ...place, sinceMs: -place.sinceMs };
+      wrap(WaitingVotes.prototype, 'placeOf', (original, self, [request]) => {
+        const place = original(request);
+        return self.has(request.group) ? place : { ...place, sinceMs: -place.sinceMs };
       }),
   },
   {
@@ -78,19 +86,22 @@ export const COMMIT: readonly Sabotage[] = [
     contention: true,
     install: () =>
       wrap(Coordinator.prototype, 'partsOf', (original, self, args) => {
-        const parts = Array.from(original(...args));
-        return new Map(self['host'].self % 2 === 0 ? parts : parts.toReversed());
+        const parts = original(...args);
+        return self['host'].self % 2 === 0 ? parts : parts.toReversed();
       }),
   },
   {
     name: 'resolve-in-any-order',
-    breaks: 'T1: transactions that share a lock are applied as their decisions arrive',
+    breaks: 'T1: transactions that share a lock are not applied in the order of their versions',
     contention: true,
     install: () =>
-      wrap(Participant.prototype, 'resolveBatch', (_original, self, [batch]) => {
-        for (const held of self['held'].values()) {
-          if (held.batch === batch && held.decided !== null) self['resolve'](held);
-        }
+      wrap(ReplicaState.prototype, 'resolve', (original, _self, args) => {
+        const later: (() => void)[] = [];
+        const undo = wrap(ReplicaState.prototype, 'applyWrites', (apply, _state, writes) => {
+          later.unshift(() => apply(...writes));
+        });
+        during(undo, () => original(...args));
+        for (const apply of later) apply();
       }),
   },
   {
@@ -116,7 +127,7 @@ export const COMMIT: readonly Sabotage[] = [
     install: () =>
       wrap(Participant.prototype, 'logIntent', (original, self, args) => {
         const intent = original(...args);
-        self['voteYes'](intent, args[0].batch);
+        self['voteFor']({ intent, refusals: args[1].refusals });
         return intent;
       }),
   },
@@ -126,17 +137,15 @@ export const COMMIT: readonly Sabotage[] = [
     settings: slowSingleCopies,
     faults: [crashAtVote('coordinator')],
     install: () =>
-      wrap(Coordinator.prototype, 'decide', (original, self, [transaction, commit]) => {
-        original(transaction, commit);
-        for (const { request, operation } of transaction.requests) {
-          self['host'].requests.answer(request, self['outcome'](transaction, operation.key));
-        }
+      wrap(Coordinator.prototype, 'decide', (original, self, [group]) => {
+        original(group);
+        self['answer'](group);
       }),
   },
   {
     name: 'abort-unrecorded',
     breaks: 'D3: a participant is told of an abort that the coordinator did not record',
-    // The client's retry gets a yes from a participant whose slow disk is still logging the abort.
+    // A participant queries while the slow disk of the coordinator is still logging the commit.
     settings: (drawn) => ({
       ...slowSingleCopies(drawn),
       server: { ...drawn.server, intentAgeMs: 50, resendMs: 20 },
@@ -145,18 +154,10 @@ export const COMMIT: readonly Sabotage[] = [
     faults: [crashAtVote('coordinator')],
     install: () =>
       wrap(Coordinator.prototype, 'onQuery', (original, self, [query]) => {
-        if (self['find'](query) !== undefined) {
-          original(query);
-          return;
-        }
-        const { client, clientSequence, bucket, coordinatorBucket } = query;
-        const id = { client, clientSequence, bucket, coordinatorBucket };
-        self['host'].peers.sendToPrimary(bucket, {
-          type: 'decide',
-          ...id,
-          commit: false,
-          version: 0,
-        });
+        if (self['groups'].get(query.group)?.phase === 'decided') return original(query);
+        const { group, bucket, coordinatorBucket } = query;
+        const part = { group, bucket, coordinatorBucket };
+        self['host'].peers.sendToPrimary(bucket, { type: 'decide', ...part, versions: [] });
       }),
   },
   {

@@ -410,10 +410,11 @@ export interface OperationResult {
   snapshot?: SnapshotAnswer | undefined;
 }
 
-/** A transaction that its coordinator has committed, and that a participant may not have resolved. */
+/** A group of transactions that its coordinator has committed. A participant may not have resolved it. */
 export interface CommittedTransaction {
   transaction: Buffer;
-  version: number;
+  /** Version of each member; 0 if it does not commit. */
+  versions: number[];
 }
 
 export interface SnapshotRequest {
@@ -2060,7 +2061,7 @@ export const OperationResult: MessageFns<OperationResult> = {
 };
 
 function createBaseCommittedTransaction(): CommittedTransaction {
-  return { transaction: Buffer.alloc(0), version: 0 };
+  return { transaction: Buffer.alloc(0), versions: [] };
 }
 
 export const CommittedTransaction: MessageFns<CommittedTransaction> = {
@@ -2068,8 +2069,12 @@ export const CommittedTransaction: MessageFns<CommittedTransaction> = {
     if (message.transaction.length !== 0) {
       writer.uint32(10).bytes(message.transaction);
     }
-    if (message.version !== 0) {
-      writer.uint32(16).uint64(message.version);
+    if (message.versions.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.versions) {
+        writer.uint64(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -2096,12 +2101,22 @@ export const CommittedTransaction: MessageFns<CommittedTransaction> = {
             continue;
           }
           case 2: {
-            if (tag !== 16) {
-              break;
+            if (tag === 16) {
+              message.versions.push(longToNumber(reader.uint64()));
+
+              continue;
             }
 
-            message.version = longToNumber(reader.uint64());
-            continue;
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.versions.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -2121,7 +2136,7 @@ export const CommittedTransaction: MessageFns<CommittedTransaction> = {
   fromPartial(object: DeepPartial<CommittedTransaction>): CommittedTransaction {
     const message = createBaseCommittedTransaction();
     message.transaction = object.transaction ?? Buffer.alloc(0);
-    message.version = object.version ?? 0;
+    message.versions = object.versions?.map((e) => e) || [];
     return message;
   },
 };

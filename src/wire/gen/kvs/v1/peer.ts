@@ -115,6 +115,7 @@ export interface PeerMessage {
     | { $case: "releaseRequest"; value: Release }
     | { $case: "release"; value: Release }
     | { $case: "voteProgress"; value: VoteProgress }
+    | { $case: "groupProbe"; value: GroupProbe }
     | undefined;
 }
 
@@ -146,7 +147,7 @@ export interface Entry {
   replaced: Record[];
   /** Revision of the ordered namespace, with which a retry finds its answer. */
   revision: number;
-  /** Number of existing hashed keys that an intent or a commit deletes. */
+  /** Number of existing hashed keys that a commit within one log deletes. */
   deleted: number;
   /** For a resolve, the sequence of its intent. */
   intent: number;
@@ -169,8 +170,31 @@ export interface TransactionBody {
   detail: string;
   /** Result code of a transaction that aborts. */
   refusal: ResultCode;
-  /** Set for an intent and a decision: see `VoteRequest`. */
-  fingerprint: number;
+  /** Set for the intent, the decision and the resolve of a two-phase commit. */
+  group: GroupBody | undefined;
+}
+
+/** Transactions between the same logs that share one two-phase commit. */
+export interface GroupBody {
+  /** No other group ever has this name. */
+  name: Buffer;
+  /** Empty in a resolve, because the intent has them. */
+  members: GroupMember[];
+  /** Version of each member; 0 or absent if it does not commit. Empty in an intent. */
+  versions: number[];
+}
+
+/** One transaction of a group. It has the same index in all entries and messages of the group. */
+export interface GroupMember {
+  client: Buffer;
+  clientSequence: number;
+  resolvedBelow: number;
+  /** Bucket of its first key. */
+  home: number;
+  /** Number of its writes in the entry or message. They follow those of the previous member. */
+  writes: number;
+  /** Number of existing keys that it deletes. */
+  deleted: number;
 }
 
 export interface Prepare {
@@ -299,7 +323,7 @@ export interface DedupResult {
   found: boolean;
   /** Bucket of the request's first key. */
   bucket: number;
-  /** Set for a two-phase commit: see `VoteRequest`. */
+  /** Set for a two-phase commit: a hash of the name of its group. */
   fingerprint: number;
   /** See `Entry`. */
   revision: number;
@@ -420,82 +444,84 @@ export interface CopyPage {
 }
 
 export interface VoteRequest {
-  client: Buffer;
-  clientSequence: number;
-  resolvedBelow: number;
+  group: Buffer;
   coordinatorBucket: number;
   bucket: number;
-  participants: number[];
-  writes: Write[];
   /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
   log: number;
-  /** Age of the transaction, in milliseconds. The oldest one gets a key first. */
+  participants: number[];
+  members: GroupMember[];
+  writes: Write[];
+  /** Age of the oldest member, in milliseconds. The oldest group gets a key first. */
   waitedMs: number;
   /** Another log is asked as soon as this one has locked its keys. */
   hasNext: boolean;
-  /** Name of the transactions that share their locks with this one. Empty if none do. */
-  batch: string;
-  /** Hash of all writes of the transaction, because a client may reuse its number. */
-  fingerprint: number;
+  /** True: the group waits for all its keys. False: a member that would have to wait leaves it. */
+  mayWait: boolean;
+}
+
+/** From the coordinator to a participant whose vote or confirmation is late. */
+export interface GroupProbe {
+  group: Buffer;
+  coordinatorBucket: number;
+  bucket: number;
+  isDecided: boolean;
 }
 
 /** From a participant to the coordinator, before its vote. */
 export interface VoteProgress {
-  client: Buffer;
-  clientSequence: number;
+  group: Buffer;
   coordinatorBucket: number;
   bucket: number;
   /** True: the keys are locked, and the intent is being logged. False: the request waits. */
   isLocked: boolean;
   /** True if it waits for other transactions, and not for the log. */
   isQueued: boolean;
+  /** Answer to a probe: the participant lacks the request or the decision. */
+  isMissing: boolean;
 }
 
 export interface Vote {
-  client: Buffer;
-  clientSequence: number;
+  group: Buffer;
   coordinatorBucket: number;
   bucket: number;
-  yes: boolean;
-  /** Lowest version that the transaction may have, if the vote is yes. */
+  /** Lowest version that a member may get. */
   version: number;
-  /** Reason, if the vote is no. */
+  /** Indexes of the members that get a yes, ascending. */
+  prepared: number[];
+  /** For each of these, the number of existing keys that it deletes. */
+  deleted: number[];
+  /** A member that is neither prepared nor refused leaves the group. */
+  refusals: MemberRefusal[];
+}
+
+export interface MemberRefusal {
+  /** Index in the group. */
+  member: number;
   code: ResultCode;
   detail: string;
-  /** Number of existing keys that the writes delete, if the vote is yes. */
-  deleted: number;
-  /** Number of writes that a yes is for. */
-  writes: number;
-  /** The batch in which a yes shares its locks. Empty if it does not. */
-  batch: string;
-  /** Fingerprint of the transaction that a yes is for. */
-  fingerprint: number;
 }
 
 export interface Decide {
-  client: Buffer;
-  clientSequence: number;
+  group: Buffer;
   coordinatorBucket: number;
   bucket: number;
-  commit: boolean;
-  version: number;
+  /** See `GroupBody`. */
+  versions: number[];
 }
 
 export interface DecideAck {
-  client: Buffer;
-  clientSequence: number;
+  group: Buffer;
   coordinatorBucket: number;
   bucket: number;
 }
 
 export interface DecisionQuery {
-  client: Buffer;
-  clientSequence: number;
+  group: Buffer;
   coordinatorBucket: number;
   bucket: number;
   participants: number[];
-  /** Fingerprint of the intent. */
-  fingerprint: number;
+  members: GroupMember[];
 }
 
 /**
@@ -1080,6 +1106,9 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "voteProgress":
         VoteProgress.encode(message.message.value, writer.uint32(322).fork()).join();
         break;
+      case "groupProbe":
+        GroupProbe.encode(message.message.value, writer.uint32(330).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1393,6 +1422,14 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "voteProgress", value: VoteProgress.decode(reader, reader.uint32()) };
             continue;
           }
+          case 41: {
+            if (tag !== 330) {
+              break;
+            }
+
+            message.message = { $case: "groupProbe", value: GroupProbe.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1630,6 +1667,12 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "voteProgress": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "voteProgress", value: VoteProgress.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "groupProbe": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "groupProbe", value: GroupProbe.fromPartial(object.message.value) };
         }
         break;
       }
@@ -2040,7 +2083,15 @@ export const EntryWrite: MessageFns<EntryWrite> = {
 };
 
 function createBaseTransactionBody(): TransactionBody {
-  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "", refusal: 0, fingerprint: 0 };
+  return {
+    coordinatorBucket: 0,
+    participants: [],
+    writes: [],
+    commit: false,
+    detail: "",
+    refusal: 0,
+    group: undefined,
+  };
 }
 
 export const TransactionBody: MessageFns<TransactionBody> = {
@@ -2067,8 +2118,8 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     if (message.refusal !== 0) {
       writer.uint32(48).int32(message.refusal);
     }
-    if (message.fingerprint !== 0) {
-      writer.uint32(56).uint32(message.fingerprint);
+    if (message.group !== undefined) {
+      GroupBody.encode(message.group, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -2144,12 +2195,12 @@ export const TransactionBody: MessageFns<TransactionBody> = {
             message.refusal = reader.int32() as any;
             continue;
           }
-          case 7: {
-            if (tag !== 56) {
+          case 8: {
+            if (tag !== 66) {
               break;
             }
 
-            message.fingerprint = reader.uint32();
+            message.group = GroupBody.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -2175,7 +2226,217 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     message.commit = object.commit ?? false;
     message.detail = object.detail ?? "";
     message.refusal = object.refusal ?? 0;
-    message.fingerprint = object.fingerprint ?? 0;
+    message.group = (object.group !== undefined && object.group !== null)
+      ? GroupBody.fromPartial(object.group)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseGroupBody(): GroupBody {
+  return { name: Buffer.alloc(0), members: [], versions: [] };
+}
+
+export const GroupBody: MessageFns<GroupBody> = {
+  encode(message: GroupBody, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name.length !== 0) {
+      writer.uint32(10).bytes(message.name);
+    }
+    for (const v of message.members) {
+      GroupMember.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.versions.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.versions) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GroupBody {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGroupBody();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.members.push(GroupMember.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.versions.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.versions.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<GroupBody>): GroupBody {
+    return GroupBody.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GroupBody>): GroupBody {
+    const message = createBaseGroupBody();
+    message.name = object.name ?? Buffer.alloc(0);
+    message.members = object.members?.map((e) => GroupMember.fromPartial(e)) || [];
+    message.versions = object.versions?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseGroupMember(): GroupMember {
+  return { client: Buffer.alloc(0), clientSequence: 0, resolvedBelow: 0, home: 0, writes: 0, deleted: 0 };
+}
+
+export const GroupMember: MessageFns<GroupMember> = {
+  encode(message: GroupMember, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.client.length !== 0) {
+      writer.uint32(10).bytes(message.client);
+    }
+    if (message.clientSequence !== 0) {
+      writer.uint32(16).uint64(message.clientSequence);
+    }
+    if (message.resolvedBelow !== 0) {
+      writer.uint32(24).uint64(message.resolvedBelow);
+    }
+    if (message.home !== 0) {
+      writer.uint32(32).uint32(message.home);
+    }
+    if (message.writes !== 0) {
+      writer.uint32(40).uint32(message.writes);
+    }
+    if (message.deleted !== 0) {
+      writer.uint32(48).uint32(message.deleted);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GroupMember {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGroupMember();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.client = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.clientSequence = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.resolvedBelow = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.home = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.writes = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.deleted = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<GroupMember>): GroupMember {
+    return GroupMember.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GroupMember>): GroupMember {
+    const message = createBaseGroupMember();
+    message.client = object.client ?? Buffer.alloc(0);
+    message.clientSequence = object.clientSequence ?? 0;
+    message.resolvedBelow = object.resolvedBelow ?? 0;
+    message.home = object.home ?? 0;
+    message.writes = object.writes ?? 0;
+    message.deleted = object.deleted ?? 0;
     return message;
   },
 };
@@ -4589,62 +4850,54 @@ export const CopyPage: MessageFns<CopyPage> = {
 
 function createBaseVoteRequest(): VoteRequest {
   return {
-    client: Buffer.alloc(0),
-    clientSequence: 0,
-    resolvedBelow: 0,
+    group: Buffer.alloc(0),
     coordinatorBucket: 0,
     bucket: 0,
-    participants: [],
-    writes: [],
     log: 0,
+    participants: [],
+    members: [],
+    writes: [],
     waitedMs: 0,
     hasNext: false,
-    batch: "",
-    fingerprint: 0,
+    mayWait: false,
   };
 }
 
 export const VoteRequest: MessageFns<VoteRequest> = {
   encode(message: VoteRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.client.length !== 0) {
-      writer.uint32(10).bytes(message.client);
-    }
-    if (message.clientSequence !== 0) {
-      writer.uint32(16).uint64(message.clientSequence);
-    }
-    if (message.resolvedBelow !== 0) {
-      writer.uint32(24).uint64(message.resolvedBelow);
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
     }
     if (message.coordinatorBucket !== 0) {
-      writer.uint32(32).uint32(message.coordinatorBucket);
+      writer.uint32(16).uint32(message.coordinatorBucket);
     }
     if (message.bucket !== 0) {
-      writer.uint32(40).uint32(message.bucket);
+      writer.uint32(24).uint32(message.bucket);
+    }
+    if (message.log !== 0) {
+      writer.uint32(32).uint32(message.log);
     }
     if (message.participants.length !== 0) {
-      writer.uint32(50).fork();
+      writer.uint32(42).fork();
       for (const v of message.participants) {
         writer.uint32(v);
       }
       writer.join();
     }
+    for (const v of message.members) {
+      GroupMember.encode(v!, writer.uint32(50).fork()).join();
+    }
     for (const v of message.writes) {
       Write.encode(v!, writer.uint32(58).fork()).join();
     }
-    if (message.log !== 0) {
-      writer.uint32(64).uint32(message.log);
-    }
     if (message.waitedMs !== 0) {
-      writer.uint32(72).uint32(message.waitedMs);
+      writer.uint32(64).uint32(message.waitedMs);
     }
     if (message.hasNext !== false) {
-      writer.uint32(80).bool(message.hasNext);
+      writer.uint32(72).bool(message.hasNext);
     }
-    if (message.batch !== "") {
-      writer.uint32(90).string(message.batch);
-    }
-    if (message.fingerprint !== 0) {
-      writer.uint32(96).uint32(message.fingerprint);
+    if (message.mayWait !== false) {
+      writer.uint32(80).bool(message.mayWait);
     }
     return writer;
   },
@@ -4667,7 +4920,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.client = Buffer.from(reader.bytes());
+            message.group = Buffer.from(reader.bytes());
             continue;
           }
           case 2: {
@@ -4675,7 +4928,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.clientSequence = longToNumber(reader.uint64());
+            message.coordinatorBucket = reader.uint32();
             continue;
           }
           case 3: {
@@ -4683,7 +4936,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.resolvedBelow = longToNumber(reader.uint64());
+            message.bucket = reader.uint32();
             continue;
           }
           case 4: {
@@ -4691,25 +4944,17 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.coordinatorBucket = reader.uint32();
+            message.log = reader.uint32();
             continue;
           }
           case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.bucket = reader.uint32();
-            continue;
-          }
-          case 6: {
-            if (tag === 48) {
+            if (tag === 40) {
               message.participants.push(reader.uint32());
 
               continue;
             }
 
-            if (tag === 50) {
+            if (tag === 42) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.participants.push(reader.uint32());
@@ -4719,6 +4964,14 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             }
 
             break;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.members.push(GroupMember.decode(reader, reader.uint32()));
+            continue;
           }
           case 7: {
             if (tag !== 58) {
@@ -4733,7 +4986,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.log = reader.uint32();
+            message.waitedMs = reader.uint32();
             continue;
           }
           case 9: {
@@ -4741,7 +4994,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.waitedMs = reader.uint32();
+            message.hasNext = reader.bool();
             continue;
           }
           case 10: {
@@ -4749,23 +5002,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
               break;
             }
 
-            message.hasNext = reader.bool();
-            continue;
-          }
-          case 11: {
-            if (tag !== 90) {
-              break;
-            }
-
-            message.batch = reader.string();
-            continue;
-          }
-          case 12: {
-            if (tag !== 96) {
-              break;
-            }
-
-            message.fingerprint = reader.uint32();
+            message.mayWait = reader.bool();
             continue;
           }
         }
@@ -4785,52 +5022,141 @@ export const VoteRequest: MessageFns<VoteRequest> = {
   },
   fromPartial(object: DeepPartial<VoteRequest>): VoteRequest {
     const message = createBaseVoteRequest();
-    message.client = object.client ?? Buffer.alloc(0);
-    message.clientSequence = object.clientSequence ?? 0;
-    message.resolvedBelow = object.resolvedBelow ?? 0;
+    message.group = object.group ?? Buffer.alloc(0);
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
-    message.participants = object.participants?.map((e) => e) || [];
-    message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.log = object.log ?? 0;
+    message.participants = object.participants?.map((e) => e) || [];
+    message.members = object.members?.map((e) => GroupMember.fromPartial(e)) || [];
+    message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.waitedMs = object.waitedMs ?? 0;
     message.hasNext = object.hasNext ?? false;
-    message.batch = object.batch ?? "";
-    message.fingerprint = object.fingerprint ?? 0;
+    message.mayWait = object.mayWait ?? false;
+    return message;
+  },
+};
+
+function createBaseGroupProbe(): GroupProbe {
+  return { group: Buffer.alloc(0), coordinatorBucket: 0, bucket: 0, isDecided: false };
+}
+
+export const GroupProbe: MessageFns<GroupProbe> = {
+  encode(message: GroupProbe, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
+    }
+    if (message.coordinatorBucket !== 0) {
+      writer.uint32(16).uint32(message.coordinatorBucket);
+    }
+    if (message.bucket !== 0) {
+      writer.uint32(24).uint32(message.bucket);
+    }
+    if (message.isDecided !== false) {
+      writer.uint32(32).bool(message.isDecided);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GroupProbe {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGroupProbe();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.coordinatorBucket = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.bucket = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isDecided = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<GroupProbe>): GroupProbe {
+    return GroupProbe.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GroupProbe>): GroupProbe {
+    const message = createBaseGroupProbe();
+    message.group = object.group ?? Buffer.alloc(0);
+    message.coordinatorBucket = object.coordinatorBucket ?? 0;
+    message.bucket = object.bucket ?? 0;
+    message.isDecided = object.isDecided ?? false;
     return message;
   },
 };
 
 function createBaseVoteProgress(): VoteProgress {
   return {
-    client: Buffer.alloc(0),
-    clientSequence: 0,
+    group: Buffer.alloc(0),
     coordinatorBucket: 0,
     bucket: 0,
     isLocked: false,
     isQueued: false,
+    isMissing: false,
   };
 }
 
 export const VoteProgress: MessageFns<VoteProgress> = {
   encode(message: VoteProgress, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.client.length !== 0) {
-      writer.uint32(10).bytes(message.client);
-    }
-    if (message.clientSequence !== 0) {
-      writer.uint32(16).uint64(message.clientSequence);
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
     }
     if (message.coordinatorBucket !== 0) {
-      writer.uint32(24).uint32(message.coordinatorBucket);
+      writer.uint32(16).uint32(message.coordinatorBucket);
     }
     if (message.bucket !== 0) {
-      writer.uint32(32).uint32(message.bucket);
+      writer.uint32(24).uint32(message.bucket);
     }
     if (message.isLocked !== false) {
-      writer.uint32(40).bool(message.isLocked);
+      writer.uint32(32).bool(message.isLocked);
     }
     if (message.isQueued !== false) {
-      writer.uint32(48).bool(message.isQueued);
+      writer.uint32(40).bool(message.isQueued);
+    }
+    if (message.isMissing !== false) {
+      writer.uint32(48).bool(message.isMissing);
     }
     return writer;
   },
@@ -4853,7 +5179,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.client = Buffer.from(reader.bytes());
+            message.group = Buffer.from(reader.bytes());
             continue;
           }
           case 2: {
@@ -4861,7 +5187,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.clientSequence = longToNumber(reader.uint64());
+            message.coordinatorBucket = reader.uint32();
             continue;
           }
           case 3: {
@@ -4869,7 +5195,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.coordinatorBucket = reader.uint32();
+            message.bucket = reader.uint32();
             continue;
           }
           case 4: {
@@ -4877,7 +5203,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.bucket = reader.uint32();
+            message.isLocked = reader.bool();
             continue;
           }
           case 5: {
@@ -4885,7 +5211,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.isLocked = reader.bool();
+            message.isQueued = reader.bool();
             continue;
           }
           case 6: {
@@ -4893,7 +5219,7 @@ export const VoteProgress: MessageFns<VoteProgress> = {
               break;
             }
 
-            message.isQueued = reader.bool();
+            message.isMissing = reader.bool();
             continue;
           }
         }
@@ -4913,70 +5239,58 @@ export const VoteProgress: MessageFns<VoteProgress> = {
   },
   fromPartial(object: DeepPartial<VoteProgress>): VoteProgress {
     const message = createBaseVoteProgress();
-    message.client = object.client ?? Buffer.alloc(0);
-    message.clientSequence = object.clientSequence ?? 0;
+    message.group = object.group ?? Buffer.alloc(0);
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.isLocked = object.isLocked ?? false;
     message.isQueued = object.isQueued ?? false;
+    message.isMissing = object.isMissing ?? false;
     return message;
   },
 };
 
 function createBaseVote(): Vote {
   return {
-    client: Buffer.alloc(0),
-    clientSequence: 0,
+    group: Buffer.alloc(0),
     coordinatorBucket: 0,
     bucket: 0,
-    yes: false,
     version: 0,
-    code: 0,
-    detail: "",
-    deleted: 0,
-    writes: 0,
-    batch: "",
-    fingerprint: 0,
+    prepared: [],
+    deleted: [],
+    refusals: [],
   };
 }
 
 export const Vote: MessageFns<Vote> = {
   encode(message: Vote, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.client.length !== 0) {
-      writer.uint32(10).bytes(message.client);
-    }
-    if (message.clientSequence !== 0) {
-      writer.uint32(16).uint64(message.clientSequence);
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
     }
     if (message.coordinatorBucket !== 0) {
-      writer.uint32(24).uint32(message.coordinatorBucket);
+      writer.uint32(16).uint32(message.coordinatorBucket);
     }
     if (message.bucket !== 0) {
-      writer.uint32(32).uint32(message.bucket);
-    }
-    if (message.yes !== false) {
-      writer.uint32(40).bool(message.yes);
+      writer.uint32(24).uint32(message.bucket);
     }
     if (message.version !== 0) {
-      writer.uint32(48).uint64(message.version);
+      writer.uint32(32).uint64(message.version);
     }
-    if (message.code !== 0) {
-      writer.uint32(56).int32(message.code);
+    if (message.prepared.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.prepared) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
-    if (message.detail !== "") {
-      writer.uint32(66).string(message.detail);
+    if (message.deleted.length !== 0) {
+      writer.uint32(50).fork();
+      for (const v of message.deleted) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
-    if (message.deleted !== 0) {
-      writer.uint32(72).uint32(message.deleted);
-    }
-    if (message.writes !== 0) {
-      writer.uint32(80).uint32(message.writes);
-    }
-    if (message.batch !== "") {
-      writer.uint32(90).string(message.batch);
-    }
-    if (message.fingerprint !== 0) {
-      writer.uint32(96).uint32(message.fingerprint);
+    for (const v of message.refusals) {
+      MemberRefusal.encode(v!, writer.uint32(58).fork()).join();
     }
     return writer;
   },
@@ -4999,7 +5313,7 @@ export const Vote: MessageFns<Vote> = {
               break;
             }
 
-            message.client = Buffer.from(reader.bytes());
+            message.group = Buffer.from(reader.bytes());
             continue;
           }
           case 2: {
@@ -5007,7 +5321,7 @@ export const Vote: MessageFns<Vote> = {
               break;
             }
 
-            message.clientSequence = longToNumber(reader.uint64());
+            message.coordinatorBucket = reader.uint32();
             continue;
           }
           case 3: {
@@ -5015,7 +5329,7 @@ export const Vote: MessageFns<Vote> = {
               break;
             }
 
-            message.coordinatorBucket = reader.uint32();
+            message.bucket = reader.uint32();
             continue;
           }
           case 4: {
@@ -5023,71 +5337,51 @@ export const Vote: MessageFns<Vote> = {
               break;
             }
 
-            message.bucket = reader.uint32();
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.yes = reader.bool();
-            continue;
-          }
-          case 6: {
-            if (tag !== 48) {
-              break;
-            }
-
             message.version = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag === 40) {
+              message.prepared.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.prepared.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 6: {
+            if (tag === 48) {
+              message.deleted.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 50) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.deleted.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
           case 7: {
-            if (tag !== 56) {
+            if (tag !== 58) {
               break;
             }
 
-            message.code = reader.int32() as any;
-            continue;
-          }
-          case 8: {
-            if (tag !== 66) {
-              break;
-            }
-
-            message.detail = reader.string();
-            continue;
-          }
-          case 9: {
-            if (tag !== 72) {
-              break;
-            }
-
-            message.deleted = reader.uint32();
-            continue;
-          }
-          case 10: {
-            if (tag !== 80) {
-              break;
-            }
-
-            message.writes = reader.uint32();
-            continue;
-          }
-          case 11: {
-            if (tag !== 90) {
-              break;
-            }
-
-            message.batch = reader.string();
-            continue;
-          }
-          case 12: {
-            if (tag !== 96) {
-              break;
-            }
-
-            message.fingerprint = reader.uint32();
+            message.refusals.push(MemberRefusal.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -5107,45 +5401,117 @@ export const Vote: MessageFns<Vote> = {
   },
   fromPartial(object: DeepPartial<Vote>): Vote {
     const message = createBaseVote();
-    message.client = object.client ?? Buffer.alloc(0);
-    message.clientSequence = object.clientSequence ?? 0;
+    message.group = object.group ?? Buffer.alloc(0);
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
-    message.yes = object.yes ?? false;
     message.version = object.version ?? 0;
+    message.prepared = object.prepared?.map((e) => e) || [];
+    message.deleted = object.deleted?.map((e) => e) || [];
+    message.refusals = object.refusals?.map((e) => MemberRefusal.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseMemberRefusal(): MemberRefusal {
+  return { member: 0, code: 0, detail: "" };
+}
+
+export const MemberRefusal: MessageFns<MemberRefusal> = {
+  encode(message: MemberRefusal, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.member !== 0) {
+      writer.uint32(8).uint32(message.member);
+    }
+    if (message.code !== 0) {
+      writer.uint32(16).int32(message.code);
+    }
+    if (message.detail !== "") {
+      writer.uint32(26).string(message.detail);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberRefusal {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberRefusal();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.member = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.code = reader.int32() as any;
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.detail = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<MemberRefusal>): MemberRefusal {
+    return MemberRefusal.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<MemberRefusal>): MemberRefusal {
+    const message = createBaseMemberRefusal();
+    message.member = object.member ?? 0;
     message.code = object.code ?? 0;
     message.detail = object.detail ?? "";
-    message.deleted = object.deleted ?? 0;
-    message.writes = object.writes ?? 0;
-    message.batch = object.batch ?? "";
-    message.fingerprint = object.fingerprint ?? 0;
     return message;
   },
 };
 
 function createBaseDecide(): Decide {
-  return { client: Buffer.alloc(0), clientSequence: 0, coordinatorBucket: 0, bucket: 0, commit: false, version: 0 };
+  return { group: Buffer.alloc(0), coordinatorBucket: 0, bucket: 0, versions: [] };
 }
 
 export const Decide: MessageFns<Decide> = {
   encode(message: Decide, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.client.length !== 0) {
-      writer.uint32(10).bytes(message.client);
-    }
-    if (message.clientSequence !== 0) {
-      writer.uint32(16).uint64(message.clientSequence);
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
     }
     if (message.coordinatorBucket !== 0) {
-      writer.uint32(24).uint32(message.coordinatorBucket);
+      writer.uint32(16).uint32(message.coordinatorBucket);
     }
     if (message.bucket !== 0) {
-      writer.uint32(32).uint32(message.bucket);
+      writer.uint32(24).uint32(message.bucket);
     }
-    if (message.commit !== false) {
-      writer.uint32(40).bool(message.commit);
-    }
-    if (message.version !== 0) {
-      writer.uint32(48).uint64(message.version);
+    if (message.versions.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.versions) {
+        writer.uint64(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -5168,7 +5534,7 @@ export const Decide: MessageFns<Decide> = {
               break;
             }
 
-            message.client = Buffer.from(reader.bytes());
+            message.group = Buffer.from(reader.bytes());
             continue;
           }
           case 2: {
@@ -5176,7 +5542,7 @@ export const Decide: MessageFns<Decide> = {
               break;
             }
 
-            message.clientSequence = longToNumber(reader.uint64());
+            message.coordinatorBucket = reader.uint32();
             continue;
           }
           case 3: {
@@ -5184,32 +5550,26 @@ export const Decide: MessageFns<Decide> = {
               break;
             }
 
-            message.coordinatorBucket = reader.uint32();
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
             message.bucket = reader.uint32();
             continue;
           }
-          case 5: {
-            if (tag !== 40) {
-              break;
+          case 4: {
+            if (tag === 32) {
+              message.versions.push(longToNumber(reader.uint64()));
+
+              continue;
             }
 
-            message.commit = reader.bool();
-            continue;
-          }
-          case 6: {
-            if (tag !== 48) {
-              break;
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.versions.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
             }
 
-            message.version = longToNumber(reader.uint64());
-            continue;
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -5228,33 +5588,28 @@ export const Decide: MessageFns<Decide> = {
   },
   fromPartial(object: DeepPartial<Decide>): Decide {
     const message = createBaseDecide();
-    message.client = object.client ?? Buffer.alloc(0);
-    message.clientSequence = object.clientSequence ?? 0;
+    message.group = object.group ?? Buffer.alloc(0);
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
-    message.commit = object.commit ?? false;
-    message.version = object.version ?? 0;
+    message.versions = object.versions?.map((e) => e) || [];
     return message;
   },
 };
 
 function createBaseDecideAck(): DecideAck {
-  return { client: Buffer.alloc(0), clientSequence: 0, coordinatorBucket: 0, bucket: 0 };
+  return { group: Buffer.alloc(0), coordinatorBucket: 0, bucket: 0 };
 }
 
 export const DecideAck: MessageFns<DecideAck> = {
   encode(message: DecideAck, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.client.length !== 0) {
-      writer.uint32(10).bytes(message.client);
-    }
-    if (message.clientSequence !== 0) {
-      writer.uint32(16).uint64(message.clientSequence);
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
     }
     if (message.coordinatorBucket !== 0) {
-      writer.uint32(24).uint32(message.coordinatorBucket);
+      writer.uint32(16).uint32(message.coordinatorBucket);
     }
     if (message.bucket !== 0) {
-      writer.uint32(32).uint32(message.bucket);
+      writer.uint32(24).uint32(message.bucket);
     }
     return writer;
   },
@@ -5277,7 +5632,7 @@ export const DecideAck: MessageFns<DecideAck> = {
               break;
             }
 
-            message.client = Buffer.from(reader.bytes());
+            message.group = Buffer.from(reader.bytes());
             continue;
           }
           case 2: {
@@ -5285,19 +5640,11 @@ export const DecideAck: MessageFns<DecideAck> = {
               break;
             }
 
-            message.clientSequence = longToNumber(reader.uint64());
+            message.coordinatorBucket = reader.uint32();
             continue;
           }
           case 3: {
             if (tag !== 24) {
-              break;
-            }
-
-            message.coordinatorBucket = reader.uint32();
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
               break;
             }
 
@@ -5321,8 +5668,7 @@ export const DecideAck: MessageFns<DecideAck> = {
   },
   fromPartial(object: DeepPartial<DecideAck>): DecideAck {
     const message = createBaseDecideAck();
-    message.client = object.client ?? Buffer.alloc(0);
-    message.clientSequence = object.clientSequence ?? 0;
+    message.group = object.group ?? Buffer.alloc(0);
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     return message;
@@ -5330,39 +5676,29 @@ export const DecideAck: MessageFns<DecideAck> = {
 };
 
 function createBaseDecisionQuery(): DecisionQuery {
-  return {
-    client: Buffer.alloc(0),
-    clientSequence: 0,
-    coordinatorBucket: 0,
-    bucket: 0,
-    participants: [],
-    fingerprint: 0,
-  };
+  return { group: Buffer.alloc(0), coordinatorBucket: 0, bucket: 0, participants: [], members: [] };
 }
 
 export const DecisionQuery: MessageFns<DecisionQuery> = {
   encode(message: DecisionQuery, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.client.length !== 0) {
-      writer.uint32(10).bytes(message.client);
-    }
-    if (message.clientSequence !== 0) {
-      writer.uint32(16).uint64(message.clientSequence);
+    if (message.group.length !== 0) {
+      writer.uint32(10).bytes(message.group);
     }
     if (message.coordinatorBucket !== 0) {
-      writer.uint32(24).uint32(message.coordinatorBucket);
+      writer.uint32(16).uint32(message.coordinatorBucket);
     }
     if (message.bucket !== 0) {
-      writer.uint32(32).uint32(message.bucket);
+      writer.uint32(24).uint32(message.bucket);
     }
     if (message.participants.length !== 0) {
-      writer.uint32(42).fork();
+      writer.uint32(34).fork();
       for (const v of message.participants) {
         writer.uint32(v);
       }
       writer.join();
     }
-    if (message.fingerprint !== 0) {
-      writer.uint32(48).uint32(message.fingerprint);
+    for (const v of message.members) {
+      GroupMember.encode(v!, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -5385,7 +5721,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
               break;
             }
 
-            message.client = Buffer.from(reader.bytes());
+            message.group = Buffer.from(reader.bytes());
             continue;
           }
           case 2: {
@@ -5393,7 +5729,7 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
               break;
             }
 
-            message.clientSequence = longToNumber(reader.uint64());
+            message.coordinatorBucket = reader.uint32();
             continue;
           }
           case 3: {
@@ -5401,25 +5737,17 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
               break;
             }
 
-            message.coordinatorBucket = reader.uint32();
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
             message.bucket = reader.uint32();
             continue;
           }
-          case 5: {
-            if (tag === 40) {
+          case 4: {
+            if (tag === 32) {
               message.participants.push(reader.uint32());
 
               continue;
             }
 
-            if (tag === 42) {
+            if (tag === 34) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.participants.push(reader.uint32());
@@ -5430,12 +5758,12 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
 
             break;
           }
-          case 6: {
-            if (tag !== 48) {
+          case 5: {
+            if (tag !== 42) {
               break;
             }
 
-            message.fingerprint = reader.uint32();
+            message.members.push(GroupMember.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -5455,12 +5783,11 @@ export const DecisionQuery: MessageFns<DecisionQuery> = {
   },
   fromPartial(object: DeepPartial<DecisionQuery>): DecisionQuery {
     const message = createBaseDecisionQuery();
-    message.client = object.client ?? Buffer.alloc(0);
-    message.clientSequence = object.clientSequence ?? 0;
+    message.group = object.group ?? Buffer.alloc(0);
     message.coordinatorBucket = object.coordinatorBucket ?? 0;
     message.bucket = object.bucket ?? 0;
     message.participants = object.participants?.map((e) => e) || [];
-    message.fingerprint = object.fingerprint ?? 0;
+    message.members = object.members?.map((e) => GroupMember.fromPartial(e)) || [];
     return message;
   },
 };
