@@ -1,5 +1,10 @@
 import type { Code } from '../core/common/codes.js';
-import { Entry, EntryKind, type GroupMember, type TransactionBody } from '../core/protocol/entry.js';
+import {
+  Entry,
+  EntryKind,
+  type GroupMember,
+  type TransactionBody,
+} from '../core/protocol/entry.js';
 import { EntryRun } from '../core/protocol/entry-run.js';
 import type { Sequence } from '../core/common/ids.js';
 import type { ReplicaMeta } from '../core/protocol/messages.js';
@@ -103,7 +108,11 @@ function bodyToWire(body: TransactionBody): wire.TransactionBody {
     commit: body.commit,
     detail: body.detail,
     refusal: (body.refusal ?? 0) as number,
-    group: body.group && { name: fromBinary(body.group.name), members: body.group.members.map(groupMemberToWire), versions: [...body.group.versions] },
+    group: body.group && {
+      name: fromBinary(body.group.name),
+      members: body.group.members.map(groupMemberToWire),
+      versions: [...body.group.versions],
+    },
   };
 }
 
@@ -118,7 +127,13 @@ function bodyFromWire(body: wire.TransactionBody): TransactionBody {
     commit: body.commit,
     detail: body.detail,
     ...(body.refusal > 0 && { refusal: body.refusal as number as Code }),
-    ...(body.group && { group: { name: toBinary(body.group.name), members: body.group.members.map(groupMemberFromWire), versions: body.group.versions } }),
+    ...(body.group && {
+      group: {
+        name: toBinary(body.group.name),
+        members: body.group.members.map(groupMemberFromWire),
+        versions: body.group.versions,
+      },
+    }),
   };
 }
 

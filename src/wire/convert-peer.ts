@@ -8,7 +8,15 @@ import {
 } from '../core/protocol/messages.js';
 import { fromBinary, required, toBinary } from './binary.js';
 import * as causal from './convert-causal.js';
-import { entryFromWire, entryToWire, groupMemberFromWire, groupMemberToWire, metaFromWire, metaToWire, runOf } from './convert-entry.js';
+import {
+  entryFromWire,
+  entryToWire,
+  groupMemberFromWire,
+  groupMemberToWire,
+  metaFromWire,
+  metaToWire,
+  runOf,
+} from './convert-entry.js';
 import {
   codeFromWire,
   recordFromWire,
@@ -46,8 +54,15 @@ function plain<K extends Kind>(type: K) {
 /** Like `plain`, for a message with the name of a group of transactions. */
 function ofGroup<K extends 'groupProbe' | 'voteProgress' | 'decide' | 'decideAck'>(type: K) {
   return {
-    toWire: <M extends { group: string }>({ group, ...rest }: M) => ({ ...rest, group: fromBinary(group) }),
-    fromWire: <W extends { group: Buffer }>({ group, ...rest }: W) => ({ type, ...rest, group: toBinary(group) }),
+    toWire: <M extends { group: string }>({ group, ...rest }: M) => ({
+      ...rest,
+      group: fromBinary(group),
+    }),
+    fromWire: <W extends { group: Buffer }>({ group, ...rest }: W) => ({
+      type,
+      ...rest,
+      group: toBinary(group),
+    }),
   };
 }
 
@@ -141,12 +156,35 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },
   voteRequest: {
-    toWire: (message) => ({ ...message, group: fromBinary(message.group), participants: [...message.participants], members: message.members.map(groupMemberToWire), writes: message.writes.map(writeToWire) }),
-    fromWire: (value) => ({ type: 'voteRequest', ...value, group: toBinary(value.group), members: value.members.map(groupMemberFromWire), writes: value.writes.map(writeFromWire) }),
+    toWire: (message) => ({
+      ...message,
+      group: fromBinary(message.group),
+      participants: [...message.participants],
+      members: message.members.map(groupMemberToWire),
+      writes: message.writes.map(writeToWire),
+    }),
+    fromWire: (value) => ({
+      type: 'voteRequest',
+      ...value,
+      group: toBinary(value.group),
+      members: value.members.map(groupMemberFromWire),
+      writes: value.writes.map(writeFromWire),
+    }),
   },
   vote: {
-    toWire: (vote) => ({ ...vote, group: fromBinary(vote.group), prepared: [...vote.prepared], deleted: [...vote.deleted], refusals: vote.refusals.map((one) => ({ ...one, code: one.code as number })) }),
-    fromWire: (value) => ({ type: 'vote', ...value, group: toBinary(value.group), refusals: value.refusals.map((one) => ({ ...one, code: codeFromWire(one.code) })) }),
+    toWire: (vote) => ({
+      ...vote,
+      group: fromBinary(vote.group),
+      prepared: [...vote.prepared],
+      deleted: [...vote.deleted],
+      refusals: vote.refusals.map((one) => ({ ...one, code: one.code as number })),
+    }),
+    fromWire: (value) => ({
+      type: 'vote',
+      ...value,
+      group: toBinary(value.group),
+      refusals: value.refusals.map((one) => ({ ...one, code: codeFromWire(one.code) })),
+    }),
   },
   groupProbe: ofGroup('groupProbe'),
   voteProgress: ofGroup('voteProgress'),
@@ -156,8 +194,18 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   decideAck: ofGroup('decideAck'),
   decisionQuery: {
-    toWire: (query) => ({ ...query, group: fromBinary(query.group), participants: [...query.participants], members: query.members.map(groupMemberToWire) }),
-    fromWire: (value) => ({ type: 'decisionQuery', ...value, group: toBinary(value.group), members: value.members.map(groupMemberFromWire) }),
+    toWire: (query) => ({
+      ...query,
+      group: fromBinary(query.group),
+      participants: [...query.participants],
+      members: query.members.map(groupMemberToWire),
+    }),
+    fromWire: (value) => ({
+      type: 'decisionQuery',
+      ...value,
+      group: toBinary(value.group),
+      members: value.members.map(groupMemberFromWire),
+    }),
   },
   causalPush: { toWire: causal.pushToWire, fromWire: causal.pushFromWire },
   causalProbe: { toWire: (probe) => probe, fromWire: causal.probeFromWire },

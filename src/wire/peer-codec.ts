@@ -12,7 +12,12 @@ import * as wire from './gen/kvs/v1/peer.js';
 import { ProtobufReader } from './protobuf-reader.js';
 import type { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
-import { isPlainRequest, readVoteRequest, VOTE_REQUEST, writeVoteRequest } from './vote-request-codec.js';
+import {
+  isPlainRequest,
+  readVoteRequest,
+  VOTE_REQUEST,
+  writeVoteRequest,
+} from './vote-request-codec.js';
 
 /**
  * Converts the messages of a `SendRequest` directly between bytes and core types, as declared in
@@ -43,8 +48,8 @@ export function writePeerMessage(out: ProtobufWriter, message: PeerMessage): voi
   else if (message.type === 'prepareAck') writeAck(out, message);
   else if (message.type === 'copyPage' && message.damaged.length === 0) writePage(out, message);
   else if (message.type === 'voteRequest' && isPlainRequest(message)) {
-writeVoteRequest(out, Tag.messages, message);
-} else {
+    writeVoteRequest(out, Tag.messages, message);
+  } else {
     const bytes = wire.PeerMessage.encode(peerMessageToWire(message)).finish();
     out.reserve(bytes.length + OVERHEAD_BYTES);
     out.message(Tag.messages, bytes);

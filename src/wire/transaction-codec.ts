@@ -1,6 +1,12 @@
 import { Buffer } from 'node:buffer';
 
-import { type EntryWrite, type GroupBody, type GroupMember, MEMBER_BYTES, type TransactionBody } from '../core/protocol/entry.js';
+import {
+  type EntryWrite,
+  type GroupBody,
+  type GroupMember,
+  MEMBER_BYTES,
+  type TransactionBody,
+} from '../core/protocol/entry.js';
 import type { BucketId, Key, Version } from '../core/common/ids.js';
 import { sizeOf } from '../core/common/operation.js';
 import type { ProtobufReader } from './protobuf-reader.js';

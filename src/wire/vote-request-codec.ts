@@ -5,7 +5,13 @@ import type { VoteRequest } from '../core/protocol/messages.js';
 import { conditionFromWire } from './convert-operation.js';
 import type { ProtobufReader } from './protobuf-reader.js';
 import type { ProtobufWriter } from './protobuf-writer.js';
-import { readMember, readNumbers, readWrite, writeMember, writeWrite } from './transaction-codec.js';
+import {
+  readMember,
+  readNumbers,
+  readWrite,
+  writeMember,
+  writeWrite,
+} from './transaction-codec.js';
 
 /**
  * Converts a `VoteRequest` directly between bytes and core types, because it has the writes of all
@@ -86,6 +92,11 @@ export function readVoteRequest(input: ProtobufReader): VoteRequest | null {
   return request;
 }
 
-function writeOf(key: Key, value: Uint8Array | null, condition: number, ifVersion: Version): ConditionalWrite {
+function writeOf(
+  key: Key,
+  value: Uint8Array | null,
+  condition: number,
+  ifVersion: Version,
+): ConditionalWrite {
   return { key, value, condition: conditionFromWire(condition), ifVersion };
 }

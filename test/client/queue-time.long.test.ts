@@ -317,7 +317,10 @@ test('a setr succeeds although it is aborted three times, each after 3 s in a qu
   let aborts = 0;
   const { codes } = await ended([kvs.setr(pair(['a', 'b']))], (ms) => {
     if (aborts === 3 || ms < 3000 * (aborts + 1)) return;
-    for (const one of coordinator['transactions'].values()) coordinator['abortUnordered'](one);
+    for (const one of coordinator['transactions'].values()) {
+      one.refusal = { code: Code.Conflict, detail: '' };
+      coordinator['decide'](one.group!);
+    }
     if (++aborts === 3) locks.release([write('b')], 'a long queue');
   });
   expect([codes, aborts]).toEqual([['OK'], 3]);

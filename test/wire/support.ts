@@ -47,6 +47,18 @@ const client = fc
 const text = fc.string({ maxLength: 10 });
 const code = fc.constantFrom(...Object.values(Code));
 
+const groupName = fc.string({ minLength: 1, maxLength: 64 });
+const groupMembers = some(
+  fc.record({
+    client,
+    clientSequence: whole,
+    resolvedBelow: whole,
+    home: small,
+    writes: fc.nat(256),
+    deleted: fc.nat(256),
+  }),
+);
+
 const body = fc.record(
   {
     coordinatorBucket: small,
@@ -54,7 +66,7 @@ const body = fc.record(
     writes: some(fc.record({ key: binary, value: fc.option(bytes) })),
     commit: fc.boolean(),
     detail: text,
-    fingerprint: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
+    group: fc.record({ name: groupName, members: groupMembers, versions: some(whole) }),
   },
   { requiredKeys: ['coordinatorBucket', 'participants', 'writes', 'commit', 'detail'] },
 );
@@ -314,7 +326,7 @@ const causalRecords = some(causalRecord);
 const role = { log: small, ballot: whole };
 const round = { bucket: small, round: whole };
 const range = { ...round, after: binary, end: binary };
-const transaction = { client, clientSequence: whole, coordinatorBucket: small, bucket: small };
+const transaction = { group: groupName, coordinatorBucket: small, bucket: small };
 
 /** One of each kind; a kind that is missing here is a type error. */
 export const messages: Record<Kind, fc.Arbitrary<Made>> = {
@@ -466,46 +478,34 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
   }),
   voteRequest: of('voteRequest', {
     ...transaction,
-    resolvedBelow: whole,
     log,
     participants: some(small),
+    members: groupMembers,
     writes: some(write),
     waitedMs: small,
     hasNext: flag,
-    fingerprint: small,
-    batch: text,
+    mayWait: flag,
   }),
-  voteProgress: of('voteProgress', { ...transaction, isLocked: flag, isQueued: flag }),
-  vote: fc.oneof(
-    of('vote', {
-      ...transaction,
-      yes: fc.constant(true),
-      version: whole,
-      deleted: fc.nat(256),
-      writes: fc.nat(256),
-      fingerprint: small,
-      batch: text,
-      code: fc.constant(Code.Ok),
-      detail: text,
-    }),
-    of('vote', {
-      ...transaction,
-      yes: fc.constant(false),
-      version: whole,
-      deleted: fc.constant(0),
-      writes: fc.constant(0),
-      batch: fc.constant(''),
-      fingerprint: fc.constant(0),
-      code,
-      detail: text,
-    }),
-  ),
-  decide: of('decide', { ...transaction, commit: flag, version: whole }),
+  groupProbe: of('groupProbe', { ...transaction, isDecided: flag }),
+  voteProgress: of('voteProgress', {
+    ...transaction,
+    isLocked: flag,
+    isQueued: flag,
+    isMissing: flag,
+  }),
+  vote: of('vote', {
+    ...transaction,
+    version: whole,
+    prepared: some(fc.nat(511)),
+    deleted: some(fc.nat(256)),
+    refusals: some(fc.record({ member: fc.nat(511), code, detail: text })),
+  }),
+  decide: of('decide', { ...transaction, versions: some(whole) }),
   decideAck: of('decideAck', transaction),
   decisionQuery: of('decisionQuery', {
     ...transaction,
     participants: some(small),
-    fingerprint: small,
+    members: groupMembers,
   }),
   viewUpdate: fc.oneof(
     of('viewUpdate', { view, delta: fc.constant(null) }),

@@ -37,7 +37,8 @@ export class UncommittedKeys {
     if (kind === Set || kind === Delete || kind === Add) {
       set(entry.key, kind !== Delete, entry.version);
     } else if (kind === Commit) {
-      for (const { key, value, version } of committedWrites(entry)) set(key, value !== null, version);
+      for (const { key, value, version } of committedWrites(entry))
+        set(key, value !== null, version);
     }
   }
 }

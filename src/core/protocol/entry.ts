@@ -199,7 +199,8 @@ export function entryBytes({ key, value, transaction, replaced }: Entry): number
   const bytes = key.length + (value?.length ?? 0) + (replaced.length > 0 ? sizeOf(replaced) : 0);
   if (transaction === null) return bytes;
   const { writes, group } = transaction;
-  const ofGroup = group && MEMBER_BYTES * group.members.length + VERSION_BYTES * group.versions.length;
+  const ofGroup =
+    group && MEMBER_BYTES * group.members.length + VERSION_BYTES * group.versions.length;
   return bytes + sizeOf(writes) + (ofGroup ?? 0);
 }
 

@@ -15,8 +15,8 @@ export function messageBytes(message: PeerMessage): number {
     );
   }
   if (message.type === 'voteRequest') {
-return 100 + MEMBER_BYTES * message.members.length + sizeOf(message.writes);
-}
+    return 100 + MEMBER_BYTES * message.members.length + sizeOf(message.writes);
+  }
   if (message.type === 'sizeReport') return 100 + 20 * message.sizes.length;
   if (isCausal(message)) {
     const {

@@ -465,14 +465,22 @@ export class Coordinator {
     assert(isUnanimous || !commit, 'a transaction commits only if all participants voted yes');
     const participants = group.participants.slice(0, group.asked);
     const version = Math.max(first, next - 1);
-    this.serving.log(commit ? EntryKind.Commit : EntryKind.Decision, version, null, NO_REQUEST, '', null, {
-      coordinatorBucket: group.home,
-      participants,
-      writes,
-      commit,
-      detail: '',
-      group: { name: group.name, members, versions },
-    });
+    this.serving.log(
+      commit ? EntryKind.Commit : EntryKind.Decision,
+      version,
+      null,
+      NO_REQUEST,
+      '',
+      null,
+      {
+        coordinatorBucket: group.home,
+        participants,
+        writes,
+        commit,
+        detail: '',
+        group: { name: group.name, members, versions },
+      },
+    );
     group.phase = 'deciding';
     group.participants = participants;
     group.version = version;

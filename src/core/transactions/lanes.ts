@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { sizeOf } from '../common/operation.js';
+import { keepsValue, sizeOf } from '../common/operation.js';
 import { ownerOf } from '../common/shares.js';
 import type { Environment } from '../protocol/server-context.js';
 import type { Group, Transaction } from './group.js';
@@ -172,6 +172,8 @@ export class Lanes {
 
 /** Bytes that a transaction counts for, so that a group also keeps to `LIMITS.groupWrites`. */
 function weightOf({ operation, keys }: Transaction): number {
+  // The entry has the stored value, whose size is not known here.
+  if (keepsValue(operation)) return GROUP_BYTES;
   return Math.max(sizeOf(operation.writes!), (keys.length * GROUP_BYTES) / LIMITS.groupWrites);
 }
 

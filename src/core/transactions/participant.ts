@@ -17,7 +17,13 @@ import {
 import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
-import type { Decide, GroupPart, GroupProbe, MemberRefusal, VoteRequest } from '../protocol/messages.js';
+import type {
+  Decide,
+  GroupPart,
+  GroupProbe,
+  MemberRefusal,
+  VoteRequest,
+} from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceOf } from '../view/namespace.js';
 import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
@@ -256,7 +262,10 @@ export class Participant {
     if (!versions.includes(0)) return;
     // A member that has left must not meet its own locks in its next group.
     const changed = new Set(committedWrites(intent, versions).map(({ key }) => key));
-    this.release(writesOf(intent).filter(({ key }) => !changed.has(key)), name);
+    this.release(
+      writesOf(intent).filter(({ key }) => !changed.has(key)),
+      name,
+    );
   }
 
   /** Returns the intent of a transaction until the participant handles its resolve entry. */
@@ -428,10 +437,7 @@ export class Participant {
     return true;
   }
 
-  private objectionTo(
-    write: ConditionalWrite,
-    place: WaitingVote,
-  ): Objection {
+  private objectionTo(write: ConditionalWrite, place: WaitingVote): Objection {
     // Without a condition, it also replaces a lost record (D7).
     if (write.condition === ConditionKind.None) return null;
     const current = this.serving.records.current(write.key);

@@ -57,4 +57,7 @@ export interface ServedLog extends LogOperations {
 
 /** Why a transaction is aborted whose writes were grouped by other logs than those that run. */
 export const REGROUPED = { code: Code.Conflict, detail: 'the keys have got other logs meanwhile' };
-export const TOO_FEW = { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
+export const TOO_FEW = {
+  code: Code.NotEnoughReplicas,
+  detail: 'too few in-sync replicas for a write',
+};

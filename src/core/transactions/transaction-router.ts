@@ -16,7 +16,8 @@ import type { Participant } from './participant.js';
 import type { ServedLog } from './served-log.js';
 import { logOf } from '../view/log-layout.js';
 
-export type CommitMessage = VoteRequest | VoteProgress | Vote | Decide | DecideAck | DecisionQuery | GroupProbe;
+export type CommitMessage =
+  VoteRequest | VoteProgress | Vote | Decide | DecideAck | DecisionQuery | GroupProbe;
 
 /** A log with its coordinator and its participant. */
 interface TransactionLog extends ServedLog {

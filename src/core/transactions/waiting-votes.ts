@@ -8,8 +8,8 @@ import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { KeyLocks } from './key-locks.js';
 import { KeyQueues, type Waiter } from './key-queues.js';
 
-/** Memory of a waiting vote request beside its keys and values, bytes. */
-const REQUEST_BYTES = 1024;
+/** Memory of a waiting vote request and of each member, beside keys and values, bytes. */
+const REQUEST_BYTES = 768;
 const MEMBER_BYTES = 256;
 /** A coordinator that has sent no probe for this multiple of `resendMs` is gone. */
 const FORGOTTEN_RESENDS = 8;

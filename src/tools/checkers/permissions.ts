@@ -10,7 +10,13 @@ import {
 } from '../../core/common/ordered.js';
 import { keyOfNewest } from '../../core/ordered/rows.js';
 import type { CausalRecord } from '../../core/protocol/causal-record.js';
-import { byMember, type Entry, EntryKind, type EntryWrite, membersOf } from '../../core/protocol/entry.js';
+import {
+  byMember,
+  type Entry,
+  EntryKind,
+  type EntryWrite,
+  membersOf,
+} from '../../core/protocol/entry.js';
 import { changesIn, isTransaction } from '../../core/records/history-block.js';
 import type { IndirectDeletion, LogRecord } from '../../core/protocol/outbox.js';
 import { Right, type Users } from '../../core/view/access.js';
@@ -122,7 +128,9 @@ export class ServerPermissions {
     for (const entry of entries) {
       if (entry.client === '' && membersOf(entry).length === 0) continue;
       if (!checker.isNew(`${log} ${entry.ballot} ${entry.sequence}`)) continue;
-for (const [name, keys] of checker.changedBy(entry)) {this.judge(this.senders.get(name) ?? [], keys);}
+      for (const [name, keys] of checker.changedBy(entry)) {
+        this.judge(this.senders.get(name) ?? [], keys);
+      }
     }
   }
 

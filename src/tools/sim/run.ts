@@ -65,6 +65,8 @@ import {
   work,
 } from './clients/workload.js';
 import { causalStore, isLost } from '../../core/protocol/causal-record.js';
+import { formGroups, pairedKeys } from './clients/grouping-clients.js';
+import { GROUP_KINDS } from '../checkers/groups.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
@@ -84,6 +86,8 @@ const BRIEF_CLIENTS = 2;
 const WITH_USERS = 0.4;
 /** Share of the runs in which a client sends operations behind unanswered writes. */
 const WITH_PIPELINES = 0.3;
+/** Share of the runs in which bursts of transactions replace one ordinary client. */
+const WITH_GROUPS = 0.5;
 /** Share of the runs in which a client expires, counts and clears keys. */
 const WITH_RANGE_OWNER = 0.4;
 /** Share of the runs in which a client takes backups. */
@@ -198,7 +202,11 @@ class Run {
     const users = this.random.fork('users');
     const hasUsers = sabotage === HONEST ? users.chance(WITH_USERS) : sabotage.users;
     if (hasUsers === true && !this.hasHostile) world.users = new SimulatedUsers(world, users);
+    const hasGroups = isPlain
+      ? clients > 2 && this.random.fork('groups').chance(WITH_GROUPS)
+      : sabotage.groups;
     const names = {
+      paired: hasGroups === true ? pairedKeys(settings) : [],
       keys: named('key', settings.keys),
       accounts: named('account', settings.accounts),
       lists: named('list', settings.lists),
@@ -263,7 +271,7 @@ class Run {
     const impossible = ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : [];
     coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
     if (this.hasHostile) coverage.expect(...HOSTILE_KINDS);
-    coverage.expect('fault long move', 'fault contention', 'fault stops');
+    coverage.expect('fault long move', 'fault contention', 'fault stops', ...GROUP_KINDS);
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
   }
@@ -284,7 +292,8 @@ class Run {
     }
     for (let index = 0; index < settings.clients; index++) {
       const own = random.fork(`client ${index}`);
-      this.addClient(own, index === 0 ? openAccounts(own, play) : work(own, play));
+      if (index === 2 && play.paired?.length) formGroups(world, this.history, own, play);
+      else this.addClient(own, index === 0 ? openAccounts(own, play) : work(own, play));
     }
     this.beginPipelines();
     this.beginCausal();

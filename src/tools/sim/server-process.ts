@@ -22,6 +22,8 @@ import type { Clock, ProcessClock } from './clock.js';
 import type { Codec } from './codec.js';
 import type { Disk } from './disk.js';
 import type { Node } from './network.js';
+import type { Coverage } from '../checkers/coverage.js';
+import { countGroups } from '../checkers/groups.js';
 import { type PermissionChecker, ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
 import { type Settings } from './settings.js';
@@ -55,6 +57,7 @@ export interface ProcessSabotage {
 
 /** The part of `World` that a server uses. */
 export interface ServerWorld {
+  readonly coverage: Coverage;
   readonly clock: Clock;
   readonly codec: Codec;
   readonly watch: Watch;
@@ -251,7 +254,11 @@ export class ServerProcess implements Outbox {
   persist(record: LogRecord): void {
     this.onPersist?.(record);
     this.permissions?.logged(record);
-    if (record.type === 'entries' && this.machine.view.logs.get(record.log)?.replicas[0] === this.machine.self) countGroups(this.world.coverage, record.run.entries);
+    if (
+      record.type === 'entries' &&
+      this.machine.view.logs.get(record.log)?.replicas[0] === this.machine.self
+    )
+      countGroups(this.world.coverage, record.run.entries);
     if (record.type === 'causal') this.world.onCausal(this.machine.self, record.change);
     this.disk.log.append(record);
   }

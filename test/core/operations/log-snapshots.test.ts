@@ -242,10 +242,10 @@ test('versions continue above the floor of the view, also at the next primary', 
   expect(cluster.run(3, cluster.set('a', 'x'))?.version).toBe(2e9 + 1);
 });
 
-test('a snapshot has the last write of a batch that is decided, but not resolved', () => {
+test('a snapshot has the last write of a group that is decided, but not resolved', () => {
   const cluster = two();
-  const first = contending(cluster, 4).operations[0]!.clientSequence;
-  cluster.lost = ({ message }) => message.type === 'decide' && message.clientSequence !== first;
+  contending(cluster, 4);
+  cluster.lost = ({ message }) => message.type === 'decide';
   cluster.pass(100);
   expect(recordsOf(cluster, take(cluster))).toEqual(['a=3', 'b=3']);
 });

@@ -132,11 +132,22 @@ describe('behind a transaction', () => {
     return cluster.submit(1, Object.assign(operation, { timeoutMs }));
   }
 
+  /** Drops the decisions of groups by the number of their first member. */
+  function loseDecisions(cluster: Cluster, isLost: (number: number) => boolean): void {
+    const numbers = new Map<string, number>();
+    cluster.lost = ({ message }) => {
+      if (message.type === 'voteRequest')
+        numbers.set(message.group, message.members[0]!.clientSequence);
+      return message.type === 'decide' && isLost(numbers.get(message.group)!);
+    };
+  }
+
   // With `ba`, the stalled log commits the aborts.
   test.each(['ab', 'ba'])('that is stuck, commits of %s that time out are a stall', (keys) => {
     const cluster = two();
-    cluster.lost = ({ message }) => message.type === 'decide' && message.clientSequence === 1;
+    loseDecisions(cluster, (number) => number === 1);
     submit(cluster, 'ab');
+    cluster.settle();
     for (let round = 0; round < 3; round += 1) {
       expect(stalls(cluster)).toEqual([null, null, null]);
       const request = submit(cluster, keys);
@@ -156,7 +167,7 @@ describe('behind a transaction', () => {
     });
     // Each holds `b` for 3 s, until its decision arrives.
     let decided = 0;
-    cluster.lost = ({ message }) => message.type === 'decide' && message.clientSequence > decided;
+    loseDecisions(cluster, (number) => number > decided);
     const queue = own.slice(0, 6).map((key) => {
       // The condition keeps them from sharing the lock.
       const operation = cluster.setr([write(key, ConditionKind.IfAbsent), write('b')]);
@@ -179,14 +190,14 @@ describe('behind a transaction', () => {
     expect(new Set(codes)).toEqual(new Set([Code.Ok]));
   });
 
-  test('that waits for 12 s, the coordinator sends its writes again only every 4 s', () => {
+  test('that waits for 12 s, the coordinator does not send its writes again', () => {
     const cluster = two();
     const own = Array.from('cdefgh').find((key) => {
       return bucketOf(key, cluster.node(1).machine.view) === 0;
     })!;
     let requests = 0;
     cluster.lost = ({ message, to }) => {
-      if (message.type === 'voteRequest' && message.clientSequence === 2 && to === 1) requests += 1;
+      if (message.type === 'voteRequest' && to === 1) requests += 1;
       return message.type === 'decide';
     };
     cluster.submit(1, cluster.setr([write(own, ConditionKind.IfAbsent), write('b')]));
@@ -194,10 +205,8 @@ describe('behind a transaction', () => {
     // It gets an intent for `a`, and waits for `b`.
     submit(cluster, 'ba', 60_000);
     cluster.pass(1000);
-    requests = 0;
     cluster.pass(12_000);
-    expect(requests).toBeGreaterThanOrEqual(2);
-    expect(requests).toBeLessThanOrEqual(3);
+    expect(requests).toBe(1);
   });
 
   test('a pause of the participant is no stall', () => {

@@ -208,8 +208,9 @@ const FILLS: Record<ResourceName, () => void> = {
       for (let at = 0; at < 200; at += 1) {
         const id = { client: clientIdOf(user, 'c'), clientSequence: at, resolvedBelow: 0 };
         const where = { coordinatorBucket: 0, bucket: 0, log: 0, participants: [] };
-        const rest = { writes: [], waitedMs: 0, hasNext: false, batch: '', fingerprint: 1 };
-        votes.add(votes.placeOf(user + at, { type: 'voteRequest', ...id, ...where, ...rest }));
+        const rest = { writes: [], waitedMs: 0, hasNext: false, mayWait: true };
+        const group = { group: user + at, members: [{ ...id, home: 0, writes: 0, deleted: 0 }] };
+        votes.add(votes.placeOf({ type: 'voteRequest', ...group, ...where, ...rest }));
       }
       return votes.size - before;
     });

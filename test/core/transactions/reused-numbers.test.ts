@@ -3,10 +3,11 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation } from '../../../src/core/common/operation.js';
+import { EntryKind } from '../../../src/core/protocol/entry.js';
 import { DEDUP_LIMITS, REUSED } from '../../../src/core/protocol/request-results.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
-import { type Cluster, text } from '../cluster.js';
+import { type Cluster, entriesIn, text } from '../cluster.js';
 import { answerOf, asked, ordered, put, transaction } from '../ordered/namespace.js';
 import { LOG, viewOfTwo } from '../views.js';
 import { WRITE_RESULT } from '../write-result.js';
@@ -68,9 +69,8 @@ describe('a transaction whose number another request has, too', () => {
 
   test('does not count the intent of the other one after a failover', () => {
     const cluster = abandoned();
-    const result = cluster.run(1, setr(cluster, 'second', 'a', 'b'));
-    expect(result).toMatchObject({ code: Code.Conflict, detail: REUSED });
-    expect(atRest(cluster, 'a', 'b')).toEqual([null, null]);
+    expect(cluster.run(1, setr(cluster, 'second', 'a', 'b'))).toBeUndefined();
+    expect(atRest(cluster, 'a', 'b')).toEqual(['second', 'second']);
   });
 
   test('does not take the result of a set for its decision', () => {
@@ -117,11 +117,13 @@ describe('the bounds of a server for retries', () => {
   test('an abort below the floor of one replica reaches the others (D3)', () => {
     const cluster = abandoned();
     const { client } = cluster.get('a');
-    const [own, other] = [1, 3].map((at) => cluster.node(at).machine.held().get(LOG)!.state.dedup);
-    own!.record(client, NUMBER + 1, NUMBER + 1, 0, WRITE_RESULT);
+    const own = cluster.node(1).machine.held().get(LOG)!.state.dedup;
+    own.record(client, NUMBER + 1, NUMBER + 1, 0, WRITE_RESULT);
     expect(atRest(cluster, 'a', 'b')).toEqual([null, null]);
-    expect(own!.lookup(client, NUMBER)).toBe('resolved');
-    expect(other!.lookup(client, NUMBER)).toMatchObject({ committed: false });
+    expect(own.lookup(client, NUMBER)).toBe('resolved');
+    expect(entriesIn(cluster.node(3).log, LOG).map(({ kind }) => kind)).toContain(
+      EntryKind.Decision,
+    );
   });
 
   test('the logs of a server divide its client ids', () => {

@@ -55,7 +55,7 @@ describe('setr', () => {
 
   test('commits that meet one that holds a key wait, and follow in the order of age (T1)', () => {
     const cluster = two();
-    // Deletes are not batched.
+    // Deletes share no locks.
     const writes = keys.map((key) => ({ ...write(key), value: null }));
     // It cannot be decided.
     cluster.lost = ({ message }) => message.type === 'vote';
@@ -106,7 +106,7 @@ describe('setr', () => {
     };
     const requests = submitMany(cluster);
     cluster.pass(700);
-    expect(sent).toBe(type === 'decisionQuery' ? 0 : 200);
+    expect(sent).toBe(type === 'decisionQuery' ? 0 : 1);
     cluster.lost = () => false;
     cluster.pass(200);
     const codes = requests.map((request) => cluster.results.get(request)?.code);
@@ -143,7 +143,7 @@ describe('setr', () => {
     cluster.lost = () => false;
     cluster.pass(1000);
     const codes = [again, other].map((request) => cluster.results.get(request)?.code);
-    expect(codes).toEqual([Code.Conflict, Code.Ok]);
+    expect(codes).toEqual([Code.Ok, Code.Ok]);
   });
 
   test('an abort that comes before the intent is durable is remembered', () => {
@@ -192,7 +192,7 @@ describe('setr', () => {
       .map((key) => cluster.submit(1, cluster.setr([write(key), write('b')])));
     const noes: boolean[] = [];
     cluster.lost = ({ message, to }) => {
-      if (message.type === 'vote' && !message.yes) noes.push(true);
+      if (message.type === 'vote' && message.refusals.length > 0) noes.push(true);
       return message.type === 'prepareAck' && to === 2;
     };
     cluster.settle();
@@ -242,7 +242,7 @@ describe('setr', () => {
     expect(kinds(0)).toEqual([EntryKind.Commit, EntryKind.Forget]);
   });
 
-  test('concurrent commits share the entry that drops their decisions', () => {
+  test('concurrent commits share one entry for each step', () => {
     const cluster = two();
     const { view } = cluster.node(1).machine;
     const all = Array.from({ length: 200 }, (_, at) => `key-${at}`);
@@ -256,7 +256,7 @@ describe('setr', () => {
     const counts = [Intent, Commit, Resolve, Forget].map((kind) => {
       return kinds.filter((one) => one === kind).length;
     });
-    expect(counts).toEqual([64, 64, 64, 1]);
+    expect(counts).toEqual([1, 1, 1, 1]);
     expect(cluster.node(3).machine.held().get(LOG)?.state.inDoubt).toBe(false);
   });
 
@@ -320,7 +320,7 @@ describe('setr', () => {
       return cluster.submit(1, cluster.setr([write(ours![number]!), ...pair]));
     };
     const codeOf = (request: number) => cluster.results.get(request)?.code;
-    cluster.lost = ({ message }) => message.type === 'vote' && message.yes;
+    cluster.lost = ({ message }) => message.type === 'vote' && message.prepared.length > 0;
     const commits = Array.from({ length: 6 }, (_, number) => commit(number));
     cluster.settle();
     const intents = entriesIn(cluster.node(2).log).filter(({ kind }) => kind === EntryKind.Intent);
@@ -335,9 +335,17 @@ describe('setr', () => {
     const node = cluster.node(1);
     const stray: VoteRequest = {
       type: 'voteRequest',
-      client: 'test-client-0001',
-      clientSequence: 99,
-      resolvedBelow: 0,
+      group: 'stray',
+      members: [
+        {
+          client: 'test-client-0001',
+          clientSequence: 99,
+          resolvedBelow: 0,
+          home: 0,
+          writes: 1,
+          deleted: 0,
+        },
+      ],
       coordinatorBucket: 0,
       bucket: 0,
       log: LOG,
@@ -345,8 +353,7 @@ describe('setr', () => {
       writes: [write('a')],
       waitedMs: 0,
       hasNext: false,
-      batch: '',
-      fingerprint: 1,
+      mayWait: true,
     };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();
@@ -465,8 +472,10 @@ describe('setr', () => {
     cluster.lost = () => false;
     cluster.pass(3000);
     for (const key of keys) expect(text(cluster.run(3, cluster.get(key)))).toBeNull();
-    // A straggling retry finds the recorded abort.
-    expect(cluster.run(1, operation)?.code).toBe(Code.Conflict);
+    // A straggling retry commits in another group, once.
+    const { code, version } = cluster.run(1, operation)!;
+    expect([code, cluster.run(1, operation)?.version]).toEqual([Code.Ok, version]);
+    for (const key of keys) expect(cluster.run(3, cluster.get(key))?.version).toBe(version);
   });
 
   test('the coordinator dies after its decision: everyone commits (D3)', () => {

@@ -56,7 +56,7 @@ export function spread(): {
   return { cluster, near: keys.find(isNear)!, far: keys.find((key) => !isNear(key))! };
 }
 
-/** Submits writes of `a` and `b` with the values 0, 1 and so on. All but the first form a batch. */
+/** Submits writes of `a` and `b` with the values 0, 1 and so on. They form one group. */
 export function contending(
   cluster: Cluster,
   length: number,

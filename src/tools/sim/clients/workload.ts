@@ -31,7 +31,7 @@ export function get(key: Key, kind: OperationKind = OperationKind.Get): Wish {
   return { kind, key, value: null, condition: None, ifVersion: 0, writes: null };
 }
 
-function getr(keys: readonly Key[]): Wish {
+export function getr(keys: readonly Key[]): Wish {
   return { ...get(keys[0] ?? '', OperationKind.GetR), reads: { keys, holdMs: 0 } };
 }
 
@@ -88,7 +88,7 @@ export function write(
 }
 
 /** Returns `count` different elements of `list`. */
-function some<T>(random: Prng, list: readonly T[], count: number): T[] {
+export function some<T>(random: Prng, list: readonly T[], count: number): T[] {
   const left = list.slice();
   const chosen: T[] = [];
   while (chosen.length < count && left.length > 0) {
@@ -105,6 +105,8 @@ export interface Playground {
   readonly counters: readonly Key[];
   /** Keys that clients only add to. Some runs have none. */
   readonly sums: readonly Key[];
+  /** See `pairedKeys`. Some runs have none. */
+  readonly paired?: readonly Key[];
   /** All of these keys by their bucket. */
   readonly buckets: readonly (readonly [BucketId, readonly Key[]])[];
   readonly values: Values;
@@ -254,8 +256,9 @@ export function everything({
   lists,
   counters,
   sums,
-}: Pick<Playground, 'keys' | 'accounts' | 'lists' | 'counters' | 'sums'>): Key[] {
-  return [...keys, ...accounts, ...lists, ...counters, ...sums];
+  paired = [],
+}: Pick<Playground, 'keys' | 'accounts' | 'lists' | 'counters' | 'sums' | 'paired'>): Key[] {
+  return [...keys, ...accounts, ...lists, ...counters, ...sums, ...paired];
 }
 
 /** Reads every key once. */

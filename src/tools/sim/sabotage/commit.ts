@@ -45,13 +45,17 @@ export const COMMIT: readonly Sabotage[] = [
         const { operation, departures, group } = members[0]!;
         if (group !== null) return original(members);
         const name = `${operation.clientSequence} ${departures} ${operation.client}`;
-        return during(wrap(TransactionRouter.prototype, 'newName', () => name), () => original(members));
+        return during(
+          wrap(TransactionRouter.prototype, 'newName', () => name),
+          () => original(members),
+        );
       }),
   },
   {
     name: 'commit-whole-group',
     breaks: 'D3: the yes for one member of a group counts for those that had to leave it, too',
-    contention: true,
+    groups: true,
+    settings: contended,
     install: () =>
       wrap(Coordinator.prototype, 'count', (original, _self, [vote, group]) => {
         const prepared = vote.prepared.length > 0 ? group.members.map((_, at) => at) : [];

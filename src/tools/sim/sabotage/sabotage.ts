@@ -28,6 +28,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly users?: boolean;
   /** True if a client is needed that sends operations behind unanswered writes. */
   readonly pipelines?: boolean;
+  /** True if transactions must come in bursts: see `formGroups`. */
+  readonly groups?: boolean;
   /** True if a client must expire and clear keys. Other sabotages run without it. */
   readonly rangeOwner?: boolean;
   /** True if a client must take backups. Other sabotages run without it. */
