@@ -5,6 +5,7 @@ import { Client } from '../../src/client/client.js';
 import { Connection } from '../../src/client/connection.js';
 import type { CallOptions, KvsClient } from '../../src/client/index.js';
 import { ViewSource } from '../../src/client/view-source.js';
+import { Code } from '../../src/core/common/codes.js';
 import { LIMITS } from '../../src/core/common/limits.js';
 import { bucketOf } from '../../src/core/view/key-location.js';
 import { MemberState } from '../../src/core/view/view.js';
