@@ -15,6 +15,8 @@ interface Seen {
   readonly bucket: BucketId;
   readonly sequence: Sequence;
   readonly key: Key;
+  /** Number of later writes of the key in the same entry, by other members of a group. */
+  readonly later: number;
   readonly version: Version;
   /** Null: the key was deleted. */
   readonly value: string | null;
@@ -55,13 +57,14 @@ export class WatchedStretch {
   onChange(change: Change, bucketOf: (key: Key) => BucketId): void {
     const { revision: sequence, versions } = change;
     const own = new Set<Key>();
-    for (const { key, modified: version, value } of versions) {
+    for (const [at, { key, modified: version, value }] of versions.entries()) {
       const replaced = change.previous?.find((one) => one.key === key);
       const previous = stateOf(toText(replaced?.value ?? null), replaced?.modified ?? 0);
       const seen = {
         bucket: bucketOf(key),
         sequence,
         key,
+        later: versions.slice(at + 1).filter((one) => one.key === key).length,
         version,
         value: toText(value),
         previous,
@@ -136,7 +139,7 @@ export class WatchHistory {
     const all = new Map<string, Seen>();
     for (const { name, seen } of this.stretches) {
       for (const one of seen) {
-        const place = `${one.bucket} ${one.sequence} ${one.key}`;
+        const place = `${one.bucket} ${one.sequence} ${one.later} ${one.key}`;
         const other = all.get(place) ?? one;
         all.set(place, other);
         const isSame = other.version === one.version && other.value === one.value;
@@ -145,12 +148,12 @@ export class WatchHistory {
       }
     }
     for (const { name, seen, range, from, to, read } of this.stretches) {
-      const own = new Set(seen.map(({ sequence, key }) => `${sequence} ${key}`));
+      const own = new Set(seen.map(({ sequence, later, key }) => `${sequence} ${later} ${key}`));
       for (const one of all.values()) {
         const { bucket, sequence, key, version } = one;
         const isWithin = sequence > (from.get(bucket) ?? 0) && sequence <= (to.get(bucket) ?? 0);
         if (!isWithin || !isInRange(key, range) || version <= (read.get(key) ?? 0)) continue;
-        if (!own.has(`${sequence} ${key}`)) this.violated(`${name} lacks ${tell(one)}`, key);
+        if (!own.has(`${sequence} ${one.later} ${key}`)) this.violated(`${name} lacks ${tell(one)}`, key);
       }
     }
   }
