@@ -5,6 +5,7 @@ import { Client } from '../../src/client/client.js';
 import { Connection } from '../../src/client/connection.js';
 import type { CallOptions, KvsClient } from '../../src/client/index.js';
 import { ViewSource } from '../../src/client/view-source.js';
+import { Code } from '../../src/core/common/codes.js';
 import { LIMITS } from '../../src/core/common/limits.js';
 import { bucketOf } from '../../src/core/view/key-location.js';
 import { MemberState } from '../../src/core/view/view.js';
@@ -317,7 +318,10 @@ test('a setr succeeds although it is aborted three times, each after 3 s in a qu
   let aborts = 0;
   const { codes } = await ended([kvs.setr(pair(['a', 'b']))], (ms) => {
     if (aborts === 3 || ms < 3000 * (aborts + 1)) return;
-    for (const one of coordinator['transactions'].values()) coordinator['abortUnordered'](one);
+    for (const one of coordinator['transactions'].values()) {
+      one.refusal = { code: Code.Conflict, detail: '' };
+      coordinator['decide'](one.group!);
+    }
     if (++aborts === 3) locks.release([write('b')], 'a long queue');
   });
   expect([codes, aborts]).toEqual([['OK'], 3]);
