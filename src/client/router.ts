@@ -43,6 +43,7 @@ import {
   type OrderedCall,
   type CallPlace,
 } from './call-order.js';
+import { CallWindow, type WindowedCall } from './call-window.js';
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
@@ -67,6 +68,9 @@ const AVOID_MS = 2000;
 const DENIED_MS = 500;
 const CLOSED = 'the client was closed';
 const WAITED = 'the call waited for an earlier call of this client on the key';
+const HELD = 'the call waited for earlier transactions of this client, and was not sent';
+/** Pauses between the probes of a silent server. They double. */
+const PROBE_MS = { least: SWEEP_MS / 2, most: 200 } as const;
 const BACKOFF_MS = { least: 25, most: 400 } as const;
 /** Number of clocks that a causal write tries before it counts as concurrent with the later one. */
 const CLOCKS_TRIED = 3;
@@ -82,8 +86,9 @@ export interface ResultReceiver {
 
 /** The time in which a server answers no read, or no write, although such calls are late. */
 interface Silence {
-  /** When the last probe was sent, monotonic ms. */
-  probedMs: number;
+  probes: number;
+  /** When the next probe may be sent, monotonic ms. */
+  nextMs: number;
   /** True if another server has answered a probe, so the link to this one may be cut. */
   isBypassed: boolean;
 }
@@ -92,7 +97,8 @@ interface Silence {
  * trying → refused: an attempt is refused for good, but another open one may still succeed.
  * refused → trying: the refusal only asks for a later clock or epoch (`repeat`).
  * trying, refused → ended: the outcome is reported (`finish`).
- * Only a `trying` call is sent, and only while its `place` does not wait for earlier calls.
+ * Only a `trying` call is sent, and only while its `place` does not wait for earlier calls, and it
+ * has no `ticket` in the queue of the window.
  */
 type CallState = 'trying' | 'refused' | 'ended';
 
@@ -104,10 +110,14 @@ type CallState = 'trying' | 'refused' | 'ended';
 type Contact = 'unsent' | 'sent' | 'silent';
 
 /** One operation until its outcome is reported. Receives the results of its attempts. */
-class Call implements Asker, OrderedCall {
+class Call implements Asker, OrderedCall, WindowedCall {
   state: CallState = 'trying';
   contact: Contact = 'unsent';
   place: CallPlace | null = null;
+  /** True once the call has entered the window of transactions. */
+  isWindowed = false;
+  ticket = 0;
+  isCounted = false;
   /** Attempts since the call got its turn, and how many of them are unanswered. */
   attempts = 0;
   open = 0;
@@ -218,6 +228,12 @@ export class Router implements CallSender<Call> {
   readonly routes: ServerRoutes;
   private readonly links: Links;
   private readonly calls = new WindowMap<Call>();
+  /**
+   * For transactions across logs. The more of them are open, the more wait for each other's locks.
+   * Other operations get cheaper in larger batches, so the limits of a stream suffice for them.
+   */
+  private readonly window = new CallWindow<Call>();
+  private isReleasing = false;
   private lastCall = 0;
   /** Fires for the next due call. Does not keep an idle client's process running. */
   private timer: Timer | null = null;
@@ -236,6 +252,8 @@ export class Router implements CallSender<Call> {
   private readonly silentWrites = new Map<string, Silence>();
   /** When a call of each log last succeeded late. That shows a queue which moves, no outage. */
   private readonly movedMs = new Map<LogId | undefined, number>();
+  /** Like `movedMs`, for calls that needed no second attempt. */
+  private readonly servedLateMs = new Map<LogId | undefined, number>();
   /** The server whose answer is being reported; otherwise ''. */
   private answering = '';
   private closed = false;
@@ -335,7 +353,7 @@ export class Router implements CallSender<Call> {
       if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
         this.finish(call, refused(Code.WrongNamespace, `${namespaceText(space.name)} was deleted`));
       }
-      if (call.state !== 'trying' || !this.isMisdirected(call, view)) continue;
+      if (call.state !== 'trying' || call.ticket > 0 || !this.isMisdirected(call, view)) continue;
       this.attempt(call, now, true);
       this.wakeAt(dueOf(call), now);
     }
@@ -371,6 +389,11 @@ export class Router implements CallSender<Call> {
 
   private send(call: Call, now: number, isDirect = false, to?: string): void {
     const { view } = this.views;
+    const isNew = call.contact === 'unsent' && !call.isWindowed && to === undefined;
+    if (isNew && needsRoom(call.operation, view)) {
+      call.isWindowed = true;
+      if (!this.window.admit(call)) return;
+    }
     const bucket = this.bucketOf(call.operation, view);
     const wanted = to ?? this.addressOf(call, bucket, view, isDirect);
     if (wanted === null) {
@@ -395,6 +418,25 @@ export class Router implements CallSender<Call> {
     call.timeoutMs = Math.max(1, Math.ceil(left - spare));
     call.sentDeadlineMs = call.deadlineMs;
     this.links.to(address, view?.clusterId).submit(call);
+  }
+
+  /** Sends the calls for which the window has room. Refuses those that could not end in time. */
+  private release(): void {
+    if (this.isReleasing || this.closed) return;
+    this.isReleasing = true;
+    const { window } = this;
+    const now = clock.now();
+    for (let call; (call = window.next()) !== undefined; ) {
+      renew(call, window.movedMs);
+      const neededMs = Math.min(window.neededMs, call.operation.timeoutMs / 2);
+      if (isTooLate(call, now) || call.deadlineMs - now < neededMs) this.timeOut(call);
+      else {
+        if (!needsRoom(call.operation, this.views.view)) window.remove(call);
+        this.send(call, now);
+        this.wakeAt(dueOf(call), now);
+      }
+    }
+    this.isReleasing = false;
   }
 
   /**
@@ -438,9 +480,15 @@ export class Router implements CallSender<Call> {
     if (this.views.replaced !== undefined) this.views.revalidate();
     if (call.state === 'ended') return;
     const { retryable, noEffect } = CODES[result.code];
+    if (call.isWindowed && (result.code === Code.Ok || result.code === Code.ConditionNotMet)) {
+      this.window.onServed(call.firstSentMs, clock.now());
+    }
     if (result.code === Code.Ok) {
       if (call.attempts > 1) this.gateway = address;
-      if (this.isSlow(call)) this.movedMs.set(call.row?.log, clock.now());
+      if (this.isSlow(call)) {
+this.movedMs.set(call.row?.log, clock.now());
+if (call.attempts === 1) this.servedLateMs.set(call.row?.log, clock.now());
+}
       if (call.probed !== null) call.probed.isBypassed = true;
       this.answering = address;
       this.finish(call, result);
@@ -554,18 +602,22 @@ export class Router implements CallSender<Call> {
       const isWaiting = call.place?.isWaiting === true;
       const movedMs = this.isSlow(call) ? this.movedMs.get(call.row?.log) : undefined;
       if (movedMs !== undefined && mayQueue(call)) renew(call, movedMs);
+      if (call.ticket > 0) renew(call, this.window.movedMs);
       if (readMs >= (isWaiting ? call.latestDeadlineMs : call.deadlineMs)) {
         this.timeOut(call);
         continue;
       }
-      if (!isWaiting) {
+      if (!isWaiting && call.ticket === 0) {
         const isLate = call.contact === 'silent' || readMs - call.waitingSinceMs >= call.patienceMs;
         if (isLate) this.views.late?.();
+        // It may wait for a key or a log that the calls behind it do not need.
+        if (call.isCounted && this.isSlow(call)) this.window.remove(call);
         const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
         if (isDue && call.state === 'trying') this.attempt(call, now);
       }
       nextMs = Math.min(nextMs, dueOf(call));
     }
+    this.release();
     if (nextMs < Infinity) this.wakeAt(nextMs, now);
   }
 
@@ -574,7 +626,8 @@ export class Router implements CallSender<Call> {
   }
 
   /**
-   * True if a late call gets another attempt now. One for each server and sweep does, as a probe.
+   * True if a late call gets another attempt now. None does while its log serves other late calls.
+   * Otherwise one for each server and `PROBE_MS` does, as a probe.
    * All do if a probe has succeeded while that server was silent. An overloaded cluster would
    * otherwise spend its time on copies, until no call is answered in time (retry amplification).
    */
@@ -592,10 +645,11 @@ export class Router implements CallSender<Call> {
     // The replica may only lack what the session has seen.
     if (!isWrite(operation) && isCausal(operation, view)) return true;
     const silences = this.silencesOf(call);
-    const silence = silences.get(address) ?? { probedMs: -Infinity, isBypassed: false };
+    const silence = silences.get(address) ?? { probes: 0, nextMs: now, isBypassed: false };
     if (silence.isBypassed) return true;
-    if (silence.probedMs === now || call.state === 'refused') return false;
-    silence.probedMs = now;
+    if (now < silence.nextMs || call.state === 'refused') return false;
+    if (now - (this.servedLateMs.get(call.row?.log) ?? -Infinity) < ATTEMPT_MS) return false;
+    silence.nextMs = now + Math.min(PROBE_MS.most, PROBE_MS.least * 2 ** silence.probes++);
     silences.set(address, silence);
     call.probed = silence;
     return true;
@@ -642,7 +696,7 @@ export class Router implements CallSender<Call> {
     const isUnsent = call.contact === 'unsent';
     const silent = isUnsent || trouble.has(address) ? '' : `${address} has not answered${waits}`;
     const others = silenceIn(view, trouble);
-    const waited = isUnsent && place?.before ? WAITED : '';
+    const waited = !isUnsent ? '' : call.isWindowed ? HELD : place?.before ? WAITED : '';
     const parts = [waited, silent, others].filter((part) => part !== '');
     return `no answer in time: ${parts.join('; ')}`;
   }
@@ -654,6 +708,10 @@ export class Router implements CallSender<Call> {
     if (this.calls.size === 0) this.timer?.unref();
     const { outcome, place } = call;
     outcome.done(result);
+    if (call.isWindowed) {
+this.window.remove(call);
+this.release();
+}
     if (place === null) return;
     if (result.code === Code.Conflict && outcome.onConflict !== undefined) {
       this.order.keep(place);
@@ -739,6 +797,20 @@ function renew(call: Call, fromMs: number): void {
   call.deadlineMs = Math.max(call.deadlineMs, deadlineMs);
 }
 
+/** True for a transaction across logs, unless one of them is unavailable and would hold it up. */
+function needsRoom({ writes }: Operation, view: View | null): boolean {
+  if (writes === null || view === null || view.logs.size < 2) return false;
+  let [last, changes] = [-1, 0];
+  for (const { key } of writes) {
+    const row = view.rows[bucketOf(key, view)];
+    if (row === undefined || row.log === last) continue;
+    if (row.replicas.length < row.floor || !isUp(view, row.replicas[0] ?? 0)) return false;
+    last = row.log;
+    changes += 1;
+  }
+  return changes > 1;
+}
+
 /** False for a write in an outage, and for a grant, whose time to live counts from the call. */
 function mayQueue({ operation, lastRefusal }: Call): boolean {
   return operation.ordered?.type !== 'grant' && lastRefusal?.code !== Code.NotEnoughReplicas;
@@ -774,7 +846,7 @@ function askForProgress(call: Call): void {
 /** Returns when the call must be checked if nothing happens before. */
 function dueOf(call: Call): number {
   if (call.place?.isWaiting === true) return call.latestDeadlineMs;
-  if (call.state === 'refused') return call.deadlineMs;
+  if (call.state === 'refused' || call.ticket > 0) return call.deadlineMs;
   if (call.contact === 'silent') return -Infinity;
   return Math.min(call.deadlineMs, call.retryMs, call.waitingSinceMs + call.patienceMs);
 }

@@ -19,7 +19,7 @@ export function intentFor({ transaction, intent }: Entry): Sequence {
 }
 
 /** Returns the records that a committed entry wrote or deleted. `intent`: see `intentFor`. */
-function writesIn(entry: Entry, intent: Entry | null): readonly EntryWrite[] {
+export function writesIn(entry: Entry, intent: Entry | null): readonly EntryWrite[] {
   const { kind, transaction } = entry;
   const { Add, Commit, Delete, Resolve, Set } = EntryKind;
   if (kind === Set || kind === Add || kind === Delete) return [entry];

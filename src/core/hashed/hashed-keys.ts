@@ -23,8 +23,10 @@ import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';
 import { unmetIn } from '../view/unmet-condition.js';
+import { AbsentKeys } from './absent-keys.js';
 import { recalled, writtenBy } from './answers.js';
 import { Clears } from './clears.js';
+import { writesIn } from './entry-changes.js';
 import type { Expiry } from './expiry.js';
 import type { HashedLog } from './hashed-log.js';
 import { type HashedRecords, renewed } from './hashed-records.js';
@@ -44,11 +46,7 @@ export class HashedKeys {
   readonly clears: Clears;
   private readonly scans: Scans;
   private readonly expiry: Expiry;
-  /**
-   * Grows with each entry that may have deleted keys. It begins at the commit point, because a new
-   * log continues under the ballot of a former one.
-   */
-  private deletes: number;
+  private readonly absent: AbsentKeys;
 
   constructor(
     private readonly primary: Primary,
@@ -57,7 +55,7 @@ export class HashedKeys {
     private readonly host: LogHostWith<'requests' | 'integrity' | 'running' | 'history' | 'caches'>,
   ) {
     this.expiry = records.expiry;
-    this.deletes = primary.state.commitPoint;
+    this.absent = new AbsentKeys(primary.state.commitPoint, primary.state.buckets.length);
     this.scans = new Scans(primary, serving.admission, records, host);
     this.clears = new Clears(primary, serving, records, host);
     this.feed = new LogFeed(primary, serving, host);
@@ -120,9 +118,12 @@ export class HashedKeys {
     const { state } = primary;
     const stored: StoredRecord[] = [];
     let bytes = 0;
+    let deletes = 0;
     for (const key of keys) {
       const record = state.recordOf(key, host.store);
-      if (record === undefined) continue;
+      if (record === undefined) {
+deletes = Math.max(deletes, this.absent.stampOf(key));
+continue;}
       stored.push(record);
       bytes += sizeOf([unstamped(record)]);
       if (bytes > LIMITS.getrBytes) break;
@@ -133,7 +134,6 @@ export class HashedKeys {
       return;
     }
     const records = stored.map(unstamped);
-    const { deletes } = this;
     const place = state.bucketOf(operation.key);
     const from = { epoch: host.view.epoch, bucket: place, server: host.self };
     host.requests.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));
@@ -325,9 +325,8 @@ export class HashedKeys {
 
   onCommitted(entry: Entry): void {
     const { kind } = entry;
-    // These may delete a key. A count that is too high only costs a getr another round.
     const { Delete, Resolve, Commit } = EntryKind;
-    if (kind === Delete || kind === Resolve || kind === Commit) this.deletes += 1;
+    if (kind === Delete || kind === Resolve || kind === Commit) {this.absent.onCommitted(writesIn(entry, this.serving.participant.intentOf(entry)));}
     this.feed.onCommitted(entry);
   }
 }

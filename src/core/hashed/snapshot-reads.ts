@@ -31,8 +31,8 @@ const HOLD_MS = { least: 10, most: 160 } as const;
  * Reads of keys in several buckets at one instant (D3). All parts are collected until two collects
  * in a row agree: then no key changed from the end of the first to the start of the second, so that
  * any moment between them is the instant (double collect: Afek et al. 1993, "Atomic snapshots of
- * shared memory", §3). A key has changed if its version has; for absent keys the number of deletes
- * at the primary is compared. Each part waits for commits that lock one of its keys.
+ * shared memory", §3). A key has changed if its version has; for absent keys the highest stamp of
+ * `AbsentKeys` is compared. Each part waits for commits that lock one of its keys.
  *
  * Parts are operations with request numbers below 0, which exist only inside this server.
  */

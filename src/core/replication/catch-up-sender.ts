@@ -65,7 +65,7 @@ export class CatchUpSender {
 
   constructor(
     private readonly primary: FollowerSender,
-    private readonly host: LogHostWith<'peers' | 'causal' | 'throttle'>,
+    private readonly host: LogHostWith<'peers' | 'causal' | 'throttle' | 'lease'>,
   ) {}
 
   /** Sends a probe to the learner if a transfer permit is free. Otherwise a later tick does. */
@@ -421,7 +421,7 @@ export class CatchUpSender {
       const last = index === pieces.length - 1;
       return { type: 'snapshotChunk', log: state.id, ballot, transfer, index, last, meta };
     });
-    follower.transfer = { sent: [], unsent, attempts: 0 };
+    follower.transfer = { sent: [], unsent, attempts: 0, sentMs: -Infinity };
     this.sendChunks(follower, follower.transfer);
   }
 
@@ -438,10 +438,12 @@ export class CatchUpSender {
     host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: epoch }));
   }
 
-  private sendChunks(follower: FollowerProgress, { sent, unsent }: Transfer): void {
+  private sendChunks(follower: FollowerProgress, transfer: Transfer): void {
     const { host } = this;
+    const { sent, unsent } = transfer;
     for (const chunk of unsent.splice(0, host.settings.transfersAtOnce - sent.length)) {
       sent.push(chunk);
+      transfer.sentMs = host.now;
       follower.sentMs = host.now;
       host.peers.send(follower.ordinal, chunk);
     }
@@ -457,7 +459,10 @@ export class CatchUpSender {
       this.probe(follower);
       return;
     }
+    const mayBeLost = this.host.lease.hasPassed(follower.ordinal, transfer.sentMs);
     follower.sentMs = now;
+    if (!mayBeLost) return;
+    transfer.sentMs = now;
     for (const chunk of transfer.sent) this.host.peers.send(follower.ordinal, chunk);
   }
 }

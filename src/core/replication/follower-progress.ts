@@ -126,6 +126,8 @@ export interface Transfer {
   readonly sent: SnapshotChunk[];
   readonly unsent: SnapshotChunk[];
   attempts: number;
+  /** When a chunk was last sent. */
+  sentMs: number;
 }
 
 /** Counts the causal records of the buckets, including tombstones. */

@@ -89,6 +89,14 @@ export class PrimaryLease {
     return this.answered.get(other) ?? -Infinity;
   }
 
+  /**
+   * True if no message that was sent to `other` until `sentMs` is still on its way, because it has
+   * answered a later beacon. A link keeps the order.
+   */
+  hasPassed(other: Ordinal, sentMs: number): boolean {
+    return this.answeredMs(other) > sentMs;
+  }
+
   /** Records that a beacon or an answer of `from` arrived, however late. */
   heard(from: Ordinal, now: number): void {
     this.contacts.set(from, now);

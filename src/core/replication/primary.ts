@@ -345,6 +345,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const { now } = this.host;
     if (now - follower.rewoundMs < GAP_PAUSE_MS) return;
     follower.rewoundMs = now;
+    follower.resendMs = this.host.settings.resendMs;
     const from = Math.max(follower.match, have);
     if (follower.learner && from < this.state.commitPoint) {
       this.catchUp.probe(follower);
@@ -499,13 +500,16 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return EntryRun.of(this.state.prepared.portion(from, MESSAGE_ENTRIES, most));
   }
 
+  /**
+   * A late acknowledgement is requested by a prepare without entries. If entries were lost, the
+   * follower reports a gap, and only then are they sent again. A busy one gets no copies.
+   */
   private resend(follower: FollowerProgress, now: number): void {
     if (follower.mode !== 'replicate') return;
     if (follower.match < this.state.last && now - follower.sentMs >= follower.resendMs) {
-      follower.sendFrom(Math.max(follower.match, this.state.commitPoint) + 1);
-      follower.sentCommit = -1;
+      if (follower.next <= this.state.commitPoint) follower.sendFrom(this.state.commitPoint + 1);
+      this.sendEntries(follower, null, follower.next > this.state.last);
       follower.resendMs = Math.min(follower.resendMs * 2, RESEND_CAP_MS);
-      follower.sentMs = now;
     }
     this.sendPrepared(follower);
   }

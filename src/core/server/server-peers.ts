@@ -11,6 +11,9 @@ import type { Replicas } from './replicas.js';
 import type { HeartbeatSender } from './heartbeat-sender.js';
 import type { TickSchedule } from './tick-schedule.js';
 
+/** A view that may still be on its way is sent again after this multiple of `resendMs`. */
+const VIEW_PATIENCE = 5;
+
 /** Sends messages, and exchanges beacons and views with the other servers. */
 export class ServerPeers implements Peers {
   /** Messages to this server itself, delivered at the end of the step. */
@@ -119,9 +122,12 @@ export class ServerPeers implements Peers {
   }
 
   shareView(to: Ordinal): void {
-    const { now, settings, view } = this.host;
+    const { now, settings, view, lease } = this.host;
     const last = this.shown.get(to);
-    if (last?.epoch === view.epoch && now - last.atMs < settings.resendMs) return;
+    if (last?.epoch === view.epoch) {
+      const patience = lease.hasPassed(to, last.atMs) ? 1 : VIEW_PATIENCE;
+      if (now - last.atMs < patience * settings.resendMs) return;
+    }
     this.shown.set(to, { epoch: view.epoch, atMs: now });
     this.send(to, { type: 'viewUpdate', view, delta: null });
   }

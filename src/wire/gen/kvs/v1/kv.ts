@@ -400,8 +400,8 @@ export interface OperationResult {
   /** For a scan of a log, a count, a clear or a step of a snapshot: the number of that log. */
   log: number;
   /**
-   * For a getr in one log: the ballot of its primary, and a counter of the entries that may have
-   * deleted keys. While both stay the same, an absent key was not written and deleted again.
+   * For a getr in one log: the ballot of its primary, and the highest stamp of the keys that are
+   * absent. While both stay the same, an absent key was not written and deleted again.
    */
   ballot: number;
   deletes: number;
