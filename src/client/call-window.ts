@@ -2,8 +2,8 @@ import { WindowMap } from '../core/common/window-map.js';
 
 /** Calls that may always be under way. */
 const LEAST = 64;
-/** The window shrinks while calls take longer than this, and than twice the fastest one. */
-const TARGET_MS = 400;
+/** The window shrinks while calls take longer than twice the fastest one, within these bounds. */
+const TARGET_MS = { least: 400, most: 1000 } as const;
 
 /** A call that may have to wait for room. */
 export interface WindowedCall {
@@ -20,13 +20,13 @@ export interface WindowedCall {
  * locks and cost the servers nothing. The queue has only open calls, so their timeouts bound it.
  */
 export class CallWindow<Call extends WindowedCall> {
-  /** When a call was last carried out, monotonic ms. */
+  /** When a call last made progress, monotonic ms. */
   movedMs = -Infinity;
   /** Time that a call which is sent now should have left. */
   neededMs = 0;
   private limit = LEAST;
   private counted = 0;
-  private fastestMs = Infinity;
+  private fastestMs = TARGET_MS.most / 2;
   private readonly queue = new WindowMap<Call>();
   private firstTicket = 1;
   private lastTicket = 0;
@@ -63,8 +63,8 @@ export class CallWindow<Call extends WindowedCall> {
     const tookMs = now - sentMs;
     this.movedMs = now;
     this.fastestMs = Math.min(this.fastestMs, tookMs);
-    this.neededMs = 2 * Math.min(tookMs, TARGET_MS);
-    const isSlow = tookMs > Math.max(TARGET_MS, 2 * this.fastestMs);
+    this.neededMs = 2 * Math.min(tookMs, TARGET_MS.least);
+    const isSlow = tookMs > Math.max(TARGET_MS.least, 2 * this.fastestMs);
     if (isSlow) this.limit = Math.max(LEAST, this.limit - 1 / 2);
     else if (this.queue.size > 0) this.limit += 1;
   }

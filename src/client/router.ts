@@ -131,6 +131,8 @@ class Call implements Asker, OrderedCall, WindowedCall {
   retryMs = 0;
   /** True if an attempt that is no longer open may have taken effect, or still may. */
   mayHaveEffect = false;
+  /** Only one failover renews the timeout, because many in a row are an outage. */
+  hasSeenFailover = false;
   /** Why the call is `refused`. */
   finalRefusal: Result | null = null;
   /** The last refusal of any attempt, which explains a timeout. */
@@ -353,10 +355,23 @@ export class Router implements CallSender<Call> {
       if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
         this.finish(call, refused(Code.WrongNamespace, `${namespaceText(space.name)} was deleted`));
       }
-      if (call.state !== 'trying' || call.ticket > 0 || !this.isMisdirected(call, view)) continue;
+      if (call.state !== 'trying' || call.ticket > 0) continue;
+      this.renewAfterFailover(call, view, now);
+      if (!this.isMisdirected(call, view)) continue;
       this.attempt(call, now, true);
       this.wakeAt(dueOf(call), now);
     }
+  }
+
+  /** A log that continues without a server first has to work off what has queued up (R3). */
+  private renewAfterFailover(call: Call, view: View, now: number): void {
+    const row = view.rows[this.bucketOf(call.operation, view)];
+    if (call.hasSeenFailover || call.isLongPoll || !mayQueue(call)) return;
+    if (row === undefined || call.row === undefined || !isAvailable(row, view)) return;
+    if (call.row.replicas.every((server) => row.replicas.includes(server))) return;
+    call.hasSeenFailover = true;
+    renew(call, now);
+    if (call.isWindowed) this.window.movedMs = now;
   }
 
   /** True if the last attempt went to a server that does not serve the key in this view. */
@@ -804,11 +819,15 @@ function needsRoom({ writes }: Operation, view: View | null): boolean {
   for (const { key } of writes) {
     const row = view.rows[bucketOf(key, view)];
     if (row === undefined || row.log === last) continue;
-    if (row.replicas.length < row.floor || !isUp(view, row.replicas[0] ?? 0)) return false;
+    if (!isAvailable(row, view)) return false;
     last = row.log;
     changes += 1;
   }
   return changes > 1;
+}
+
+function isAvailable({ replicas, floor }: LogRow, view: View): boolean {
+  return replicas.length >= floor && isUp(view, replicas[0] ?? 0);
 }
 
 /** False for a write in an outage, and for a grant, whose time to live counts from the call. */
