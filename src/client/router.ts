@@ -441,7 +441,7 @@ export class Router implements CallSender<Call> {
     this.isReleasing = true;
     const { window } = this;
     const now = clock.now();
-    for (let call; (call = window.next()) !== undefined; ) {
+    for (let call; (call = window.next()) !== undefined;) {
       renew(call, window.movedMs);
       const neededMs = Math.min(window.neededMs, call.operation.timeoutMs / 2);
       if (isTooLate(call, now) || call.deadlineMs - now < neededMs) this.timeOut(call);
@@ -501,9 +501,9 @@ export class Router implements CallSender<Call> {
     if (result.code === Code.Ok) {
       if (call.attempts > 1) this.gateway = address;
       if (this.isSlow(call)) {
-this.movedMs.set(call.row?.log, clock.now());
-if (call.attempts === 1) this.servedLateMs.set(call.row?.log, clock.now());
-}
+        this.movedMs.set(call.row?.log, clock.now());
+        if (call.attempts === 1) this.servedLateMs.set(call.row?.log, clock.now());
+      }
       if (call.probed !== null) call.probed.isBypassed = true;
       this.answering = address;
       this.finish(call, result);
@@ -724,9 +724,9 @@ if (call.attempts === 1) this.servedLateMs.set(call.row?.log, clock.now());
     const { outcome, place } = call;
     outcome.done(result);
     if (call.isWindowed) {
-this.window.remove(call);
-this.release();
-}
+      this.window.remove(call);
+      this.release();
+    }
     if (place === null) return;
     if (result.code === Code.Conflict && outcome.onConflict !== undefined) {
       this.order.keep(place);

@@ -5,7 +5,7 @@ import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
-import { type Operation, readdressed, type Result } from '../core/common/operation.js';
+import { type Operation, readdressed, refused, type Result } from '../core/common/operation.js';
 import { isOfLog, isRead } from '../core/common/operation-kinds.js';
 import { causalStores } from '../core/protocol/causal-record.js';
 import {
@@ -32,6 +32,7 @@ import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { CpuLoad } from './cpu-load.js';
+import { TimeSlice } from './time-slice.js';
 import { WriteDelay } from './write-delay.js';
 
 /** Interval at which a server that stops checks whether it is still needed. */
@@ -39,9 +40,11 @@ const LEAVE_MS = 20;
 const CHECKPOINT_EVERY_MS = 60_000;
 /** Checkpoint interval while the disk is short of space, because a checkpoint frees some. */
 const CHECKPOINT_WHEN_SHORT_MS = 5_000;
-/** Operations are processed for at most 5 ms per turn; the clock is read every 16 operations. */
-const SLICE_MS = 5;
+/** The clock is read every 16 operations. */
 const STEPS = 16;
+/** An operation is refused if it has waited for its turn longer than this and than its timeout. */
+const LEAST_WAIT_MS = 500;
+const WAITED = refused(Code.Overloaded, 'the timeout ended in the queue of a busy server');
 /** Up to this number, acknowledgements leave in a frame of their own. */
 const FEW_MESSAGES = 2;
 /** A forwarded operation whose link broke is routed again after this time. */
@@ -99,6 +102,11 @@ class Held {
   constructor(readonly group: number) {}
 }
 
+/** True if no caller waits for the result. Operations on whole logs also wait for `sortFor`. */
+function isOverdue({ kind, timeoutMs }: Operation, waitedMs: number): boolean {
+  return waitedMs > LEAST_WAIT_MS && waitedMs > timeoutMs && !isOfLog(kind);
+}
+
 /** Monotonic milliseconds. */
 export function monotonicMs(): number {
   return performance.now();
@@ -139,6 +147,7 @@ export class Driver implements Outbox {
   private checkpointedMs = monotonicMs();
   private beatMs = monotonicMs();
   private readonly writeDelay = new WriteDelay();
+  private readonly slice = new TimeSlice();
   private stopped = false;
   private readonly load = new CpuLoad();
 
@@ -258,13 +267,14 @@ export class Driver implements Outbox {
   }
 
   /**
-   * Processes operations that have arrived, for at most `SLICE_MS`. The rest waits for the next
+   * Processes operations that have arrived, for one `TimeSlice`. The rest waits for the next
    * turn of the event loop, because reads may block on the disk and the server's heartbeats must
    * not be late. Then the next client has its turn.
    */
   private serve(): void {
     this.run((now) => {
       this.machine.isDiskBehind = this.isBehind;
+      this.slice.begin(now);
       let toLook = STEPS;
       for (const [from, batches] of this.arrived) {
         for (let next = batches[0]; next !== undefined; next = batches[0]) {
@@ -277,11 +287,12 @@ export class Driver implements Outbox {
             const served = new ServedRequest(operation, answers, ids[index]!, arrivedMs, isCounted);
             this.requests.set(request, served);
             if (operation.ordered !== null) this.monitor.watches.onRequest(operation, now);
-            this.machine.submit(request, operation, now, this);
+            if (isOverdue(operation, now - arrivedMs)) this.answer(request, WAITED);
+            else this.machine.submit(request, operation, now, this);
             toLook -= 1;
             if (toLook > 0) continue;
             toLook = STEPS;
-            if (monotonicMs() - now < SLICE_MS) continue;
+            if (!this.slice.isOver(monotonicMs())) continue;
             this.arrived.delete(from);
             this.arrived.set(from, batches);
             setImmediate(() => this.serve());

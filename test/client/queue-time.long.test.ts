@@ -322,3 +322,58 @@ test('a setr succeeds although it is aborted three times, each after 3 s in a qu
   });
   expect([codes, aborts]).toEqual([['OK'], 3]);
 });
+
+describe('300 transactions across logs (R3)', () => {
+  const keys = Array.from({ length: 800 }, (_, at) => `crowd-${at}`);
+  const [left, right] = [0, 1].map((at) => keys.filter((key) => bucketOf(key, viewOfTwo()) === at));
+  const crowd = (kvs: KvsClient, options?: CallOptions): Promise<unknown>[] =>
+    left!.slice(0, 300).map((key, at) => kvs.setr(pair([key, right![at]!]), options));
+
+  test('wait in the client, where they delay no other call, and all succeed', async () => {
+    const { kvs, machines, ended } = start();
+    const calls = crowd(kvs);
+    expect(machines.attempts).toBe(64);
+    calls.push(kvs.set(A, 'x'), kvs.setr(pair([B, D])));
+    expect(machines.attempts).toBe(66);
+    let room = 0;
+    machines.fate = () => (room-- > 0 ? 'served' : 'late');
+    const { codes, ms } = await ended(calls, () => (room = 10));
+    expect([codes, ms > TIMEOUT_MS]).toEqual([['OK'], true]);
+    expect(machines.attempts).toBeLessThan(calls.length * 1.1);
+  });
+
+  test('are not sent if too little of their timeout is left', async () => {
+    const { kvs, machines, ended } = start();
+    const { codes } = await ended(crowd(kvs, { timeoutMs: 350 }));
+    expect([codes, machines.attempts]).toEqual([['OK', 'UNAVAILABLE'], 64]);
+  });
+
+  test('fail together in an outage', async () => {
+    const { kvs, machines, ended } = start();
+    machines.fate = () => 'lost';
+    const { codes, ms } = await ended(crowd(kvs));
+    expect(codes).not.toContain('OK');
+    expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
+  });
+
+  test('take no room while the view shows that one of their logs is down', async () => {
+    const { kvs, machines, ended } = start();
+    const view = machines.view!;
+    const down = { ...view.members.get(2)!, state: MemberState.Down };
+    machines.view = { ...view, members: new Map(view.members).set(2, down) };
+    const calls = crowd(kvs);
+    expect(machines.attempts).toBe(calls.length);
+    await ended(calls);
+  });
+});
+
+test('the default timeout begins again when a log continues without a server (R3)', async () => {
+  const { kvs, machines, ended } = start();
+  machines.fate = () => 'late';
+  const { codes } = await ended([kvs.set(A, 'x')], (ms) => {
+    if (ms > 3000 && machines.view!.epoch === 1)
+      machines.adopt(2, [rowOf(2, [1, 2]), TWO_LOGS[1]!]);
+    if (ms > TIMEOUT_MS + 1000) machines.fate = () => 'served';
+  });
+  expect(codes).toEqual(['OK']);
+});

@@ -38,7 +38,6 @@ export class AbsentKeys {
     this.nextStamp += 1;
     if (this.newer.size + this.older.size === 0) return;
     for (const { key } of writes) {
-
       const hash = murmur3(key) | 0;
       this.newer.delete(hash);
       this.older.delete(hash);

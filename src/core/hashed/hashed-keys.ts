@@ -122,8 +122,9 @@ export class HashedKeys {
     for (const key of keys) {
       const record = state.recordOf(key, host.store);
       if (record === undefined) {
-deletes = Math.max(deletes, this.absent.stampOf(key));
-continue;}
+        deletes = Math.max(deletes, this.absent.stampOf(key));
+        continue;
+      }
       stored.push(record);
       bytes += sizeOf([unstamped(record)]);
       if (bytes > LIMITS.getrBytes) break;
@@ -326,7 +327,10 @@ continue;}
   onCommitted(entry: Entry): void {
     const { kind } = entry;
     const { Delete, Resolve, Commit } = EntryKind;
-    if (kind === Delete || kind === Resolve || kind === Commit) {this.absent.onCommitted(writesIn(entry, this.serving.participant.intentOf(entry)));}
+    if (kind === Delete || kind === Resolve || kind === Commit) {
+      const intent = kind === Resolve ? this.serving.participant.intentOf(entry) : null;
+      this.absent.onCommitted(writesIn(entry, intent));
+    }
     this.feed.onCommitted(entry);
   }
 }

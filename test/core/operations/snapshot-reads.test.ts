@@ -2,6 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 
 import { ConditionKind, type Result } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { AbsentKeys } from '../../../src/core/hashed/absent-keys.js';
+import { write } from '../transactions/two-logs.js';
 import { Cluster } from '../cluster.js';
 import { viewOfTwo } from '../views.js';
 
@@ -65,5 +67,41 @@ describe('getr', () => {
     expect(cluster.results.get(read)?.code).toBe(Code.Unavailable);
     expect(cluster.run(2, cluster.getr(keys.slice(0, 0)))?.code).toBe(Code.Invalid);
     expect(cluster.run(2, cluster.getr(['a', 'a']))?.code).toBe(Code.Invalid);
+  });
+});
+
+describe('the stamp of the absent key b', () => {
+  const gone = (key: string) => ({ ...write(key), value: null });
+  const stampIn = (cluster: Cluster): number => cluster.run(2, cluster.getr(['b']))!.deletes;
+
+  test('stays while other keys are written and deleted', () => {
+    const cluster = two();
+    const before = stampIn(cluster);
+    for (const key of keys) cluster.run(1, cluster.delete(key));
+    writeAll(cluster, 'new');
+    cluster.run(1, cluster.setr(keys.map(gone)));
+    cluster.pass(300);
+    expect(stampIn(cluster)).toBe(before);
+  });
+
+  test.each([[[]], [['b']], [['a', 'b']], [['b', 'a']]])(
+    'rises if it is set and deleted again, alone or by a setr of %j',
+    (deleted: string[]) => {
+      const cluster = two();
+      const before = stampIn(cluster);
+      cluster.run(2, cluster.set('b', 'x'));
+      cluster.run(2, deleted.length > 0 ? cluster.setr(deleted.map(gone)) : cluster.delete('b'));
+      cluster.pass(300);
+      expect(stampIn(cluster)).toBeGreaterThan(before);
+    },
+  );
+
+  test.each([0, 1500, 5000])('rises after %d other keys, in bounded memory', (count) => {
+    const absent = new AbsentKeys(7, 1);
+    const before = absent.stampOf('b');
+    for (let at = 0; at < count; at += 1) absent.stampOf(`other-${at}`);
+    absent.onCommitted([gone('b')]);
+    expect(absent.stampOf('b')).toBeGreaterThan(before);
+    expect(absent['newer'].size + absent['older'].size).toBeLessThan(2200);
   });
 });

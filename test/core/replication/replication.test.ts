@@ -19,6 +19,21 @@ describe('prepare and commit', () => {
     }
   });
 
+  test('entries are not sent again because their acknowledgement is late (R3)', () => {
+    const cluster = threeServers();
+    let copies = 0;
+    cluster.lost = ({ to, message }) => {
+      if (to === 3 && message.type === 'prepare' && message.run !== null) copies += 1;
+      return false;
+    };
+    cluster.node(3).stuck = true;
+    const request = cluster.submit(1, cluster.set('k', 'v'));
+    cluster.pass(3000);
+    cluster.node(3).stuck = false;
+    cluster.settle();
+    expect([cluster.results.get(request)?.code, copies]).toEqual([Code.Ok, 1]);
+  });
+
   test('any server takes any request; the answer names the holder', () => {
     const cluster = threeServers();
     expect(cluster.run(2, cluster.set('k', 'v'))?.server).toBe(1);
