@@ -89,7 +89,7 @@ test('operations that take long let everything else have its turn, and keep thei
   });
   const keys = Array.from({ length: COUNT }, (_, index) => String(index));
   const { Get } = OperationKind;
-  const gets = keys.map((key) => Operation.of({ kind: Get, key, timeoutMs: 1000 }));
+  const gets = keys.map((key) => Operation.of({ kind: Get, key, timeoutMs: 60_000 }));
   const ids = keys.map(Number);
   const answered: number[] = [];
   let before = COUNT;
@@ -174,5 +174,26 @@ test('answers to writes wait while compactions are behind, and those to reads do
   tables.mockRestore();
   expect(await order()).toEqual([1, 2]);
   expect(whileBehind).toEqual([2, 1]);
+  await end();
+});
+
+test('an operation whose timeout ends in the queue is refused, and costs no work (R3)', async () => {
+  const { driver, end } = await driven();
+  const submit = jest.spyOn(driver.machine, 'submit').mockImplementation((request) => {
+    if (request === 1) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 550);
+    driver.answer(request, Result.of({ code: Code.Ok }));
+  });
+  // The first slice has 16 operations.
+  const timeouts = [...Array.from({ length: 16 }, () => 60_000), 100, 60_000];
+  const gets = timeouts.map((timeoutMs) => Operation.of({ kind: OperationKind.Get, key: 'a', timeoutMs }));
+  const codes: Code[] = [];
+  await new Promise<void>((resolve) => {
+    const answer = (_: number, { code }: Result): void => {
+      if (codes.push(code) === gets.length) resolve();
+    };
+    driver.submit(gets, Array.from(gets.keys()), { answer });
+  });
+  expect(codes.slice(-2)).toEqual([Code.Overloaded, Code.Ok]);
+  expect(submit).toHaveBeenCalledTimes(gets.length - 1);
   await end();
 });
