@@ -24,6 +24,8 @@ export class CallWindow<Call extends WindowedCall> {
   movedMs = -Infinity;
   /** Time that a call which is sent now should have left. */
   neededMs = 0;
+  /** When a call was last carried out slowly. */
+  private slowMs = -Infinity;
   private limit = LEAST;
   private counted = 0;
   private fastestMs = TARGET_MS.most / 2;
@@ -65,8 +67,18 @@ export class CallWindow<Call extends WindowedCall> {
     this.fastestMs = Math.min(this.fastestMs, tookMs);
     this.neededMs = 2 * Math.min(tookMs, TARGET_MS.least);
     const isSlow = tookMs > Math.max(TARGET_MS.least, 2 * this.fastestMs);
-    if (isSlow) this.limit = Math.max(LEAST, this.limit - 1 / 2);
-    else if (this.queue.size > 0) this.limit += 1;
+    if (isSlow) {
+      this.slowMs = now;
+      this.limit = Math.max(LEAST, this.limit - 1 / 2);
+    } else if (this.queue.size > 0) this.limit += 1;
+  }
+
+  /**
+   * Frees the room of a late call, unless slow answers show an overload. It may wait for a key or a
+   * log that the calls behind it do not need.
+   */
+  onLate(call: Call, now: number): void {
+    if (now - this.slowMs > TARGET_MS.most) this.remove(call);
   }
 
   private count(call: Call): void {

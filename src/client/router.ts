@@ -625,8 +625,7 @@ export class Router implements CallSender<Call> {
       if (!isWaiting && call.ticket === 0) {
         const isLate = call.contact === 'silent' || readMs - call.waitingSinceMs >= call.patienceMs;
         if (isLate) this.views.late?.();
-        // It may wait for a key or a log that the calls behind it do not need.
-        if (call.isCounted && this.isSlow(call)) this.window.remove(call);
+        if (call.isCounted && this.isSlow(call)) this.window.onLate(call, now);
         const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
         if (isDue && call.state === 'trying') this.attempt(call, now);
       }
