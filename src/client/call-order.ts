@@ -24,7 +24,7 @@ import { storedRange } from '../core/view/namespace.js';
 import { KeyTable } from './key-table.js';
 
 /** A read is entered into the table after this number of later calls, if no write came before. */
-const UNLISTED_CALLS = 4096;
+const UNLISTED_CALLS = 32_768;
 const NONE: readonly never[] = [];
 
 /** The stored keys that a call uses. */

@@ -1,9 +1,12 @@
 import { WindowMap } from '../core/common/window-map.js';
 
 /** Calls that may always be under way. */
-const LEAST = 64;
-/** The window shrinks while calls take longer than twice the fastest one, within these bounds. */
-const TARGET_MS = { least: 400, most: 1000 } as const;
+const LEAST = 256;
+/**
+ * The window shrinks while calls take longer than this. They must end well before they are repeated
+ * or time out, but a lower target makes the groups of the servers smaller, which costs throughput.
+ */
+const TARGET_MS = 2000;
 
 /** A call that may have to wait for room. */
 export interface WindowedCall {
@@ -24,11 +27,8 @@ export class CallWindow<Call extends WindowedCall> {
   movedMs = -Infinity;
   /** Time that a call which is sent now should have left. */
   neededMs = 0;
-  /** When a call was last carried out slowly. */
-  private slowMs = -Infinity;
   private limit = LEAST;
   private counted = 0;
-  private fastestMs = TARGET_MS.most / 2;
   private readonly queue = new WindowMap<Call>();
   private firstTicket = 1;
   private lastTicket = 0;
@@ -64,21 +64,9 @@ export class CallWindow<Call extends WindowedCall> {
   onServed(sentMs: number, now: number): void {
     const tookMs = now - sentMs;
     this.movedMs = now;
-    this.fastestMs = Math.min(this.fastestMs, tookMs);
-    this.neededMs = 2 * Math.min(tookMs, TARGET_MS.least);
-    const isSlow = tookMs > Math.max(TARGET_MS.least, 2 * this.fastestMs);
-    if (isSlow) {
-      this.slowMs = now;
-      this.limit = Math.max(LEAST, this.limit - 1 / 2);
-    } else if (this.queue.size > 0) this.limit += 1;
-  }
-
-  /**
-   * Frees the room of a late call, unless slow answers show an overload. It may wait for a key or a
-   * log that the calls behind it do not need.
-   */
-  onLate(call: Call, now: number): void {
-    if (now - this.slowMs > TARGET_MS.most) this.remove(call);
+    this.neededMs = Math.min(2 * tookMs, TARGET_MS);
+    if (tookMs > TARGET_MS) this.limit = Math.max(LEAST, this.limit - 1 / 2);
+    else if (this.queue.size > 0) this.limit += 1;
   }
 
   private count(call: Call): void {

@@ -444,7 +444,7 @@ export class Router implements CallSender<Call> {
     for (let call; (call = window.next()) !== undefined;) {
       renew(call, window.movedMs);
       const neededMs = Math.min(window.neededMs, call.operation.timeoutMs / 2);
-      if (isTooLate(call, now) || call.deadlineMs - now < neededMs) this.timeOut(call);
+      if (isTooLate(call, now) || call.latestDeadlineMs - now < neededMs) this.timeOut(call);
       else {
         if (!needsRoom(call.operation, this.views.view)) window.remove(call);
         this.send(call, now);
@@ -612,6 +612,7 @@ export class Router implements CallSender<Call> {
     this.timerMs = Infinity;
     this.sweptMs = readMs;
     const now = clock.now();
+    const isStuck = now - this.window.movedMs >= ATTEMPT_MS;
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
       const isWaiting = call.place?.isWaiting === true;
@@ -625,7 +626,8 @@ export class Router implements CallSender<Call> {
       if (!isWaiting && call.ticket === 0) {
         const isLate = call.contact === 'silent' || readMs - call.waitingSinceMs >= call.patienceMs;
         if (isLate) this.views.late?.();
-        if (call.isCounted && this.isSlow(call)) this.window.onLate(call, now);
+        // It may wait for a key or a log that the calls behind it do not need.
+        if (isStuck && call.isCounted && this.isSlow(call)) this.window.remove(call);
         const isDue = now >= call.retryMs || (isLate && this.mayCopy(call, now));
         if (isDue && call.state === 'trying') this.attempt(call, now);
       }
