@@ -1,7 +1,7 @@
 import { WindowMap } from '../core/common/window-map.js';
 
 /** Calls that may always be under way. */
-const LEAST = 256;
+const LEAST = 64;
 /**
  * The window shrinks while calls take longer than this. They must end well before they are repeated
  * or time out, but a lower target makes the groups of the servers smaller, which costs throughput.

@@ -324,20 +324,20 @@ test('a setr succeeds although it is aborted three times, each after 3 s in a qu
 });
 
 describe('transactions across logs (R3)', () => {
-  const keys = Array.from({ length: 2000 }, (_, at) => `crowd-${at}`);
+  const keys = Array.from({ length: 800 }, (_, at) => `crowd-${at}`);
   const [left, right] = [0, 1].map((at) => keys.filter((key) => bucketOf(key, viewOfTwo()) === at));
-  const crowd = (kvs: KvsClient, options?: CallOptions, count = 300): Promise<unknown>[] =>
-    left!.slice(0, count).map((key, at) => kvs.setr(pair([key, right![at]!]), options));
+  const crowd = (kvs: KvsClient, options?: CallOptions): Promise<unknown>[] =>
+    left!.slice(0, 300).map((key, at) => kvs.setr(pair([key, right![at]!]), options));
 
   test('wait in the client, where they delay no other call, and all succeed', async () => {
     const { kvs, machines, ended } = start();
-    const calls = crowd(kvs, {}, 850);
-    expect(machines.attempts).toBe(256);
+    const calls = crowd(kvs);
+    expect(machines.attempts).toBe(64);
     calls.push(kvs.set(A, 'x'), kvs.setr(pair([B, D])));
-    expect(machines.attempts).toBe(258);
+    expect(machines.attempts).toBe(66);
     let room = 0;
     machines.fate = () => (room-- > 0 ? 'served' : 'late');
-    const { codes, ms } = await ended(calls, () => (room = 30));
+    const { codes, ms } = await ended(calls, () => (room = 10));
     expect([codes, ms > TIMEOUT_MS]).toEqual([['OK'], true]);
     expect(machines.attempts).toBeLessThan(calls.length * 1.1);
   });
@@ -345,7 +345,7 @@ describe('transactions across logs (R3)', () => {
   test('are not sent if too little of their timeout is left', async () => {
     const { kvs, machines, ended } = start();
     const { codes } = await ended(crowd(kvs, { timeoutMs: 350 }));
-    expect([codes, machines.attempts]).toEqual([['OK', 'UNAVAILABLE'], 256]);
+    expect([codes, machines.attempts]).toEqual([['OK', 'UNAVAILABLE'], 64]);
   });
 
   test('fail together in an outage', async () => {
