@@ -185,7 +185,9 @@ test('an operation whose timeout ends in the queue is refused, and costs no work
   });
   // The first slice has 16 operations.
   const timeouts = [...Array.from({ length: 16 }, () => 60_000), 100, 60_000];
-  const gets = timeouts.map((timeoutMs) => Operation.of({ kind: OperationKind.Get, key: 'a', timeoutMs }));
+  const gets = timeouts.map((timeoutMs) =>
+    Operation.of({ kind: OperationKind.Get, key: 'a', timeoutMs }),
+  );
   const codes: Code[] = [];
   await new Promise<void>((resolve) => {
     const answer = (_: number, { code }: Result): void => {
