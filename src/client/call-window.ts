@@ -66,7 +66,8 @@ export class CallWindow<Call extends WindowedCall> {
     this.movedMs = now;
     this.neededMs = Math.min(2 * tookMs, TARGET_MS);
     if (tookMs > TARGET_MS) this.limit = Math.max(LEAST, this.limit - 1 / 2);
-    else if (this.queue.size > 0) this.limit += 1;
+    // Near the target, doubling would overshoot it.
+    else if (this.queue.size > 0) this.limit += 2 * tookMs < TARGET_MS ? 1 : 1 / 4;
   }
 
   private count(call: Call): void {
