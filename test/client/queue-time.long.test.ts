@@ -23,8 +23,8 @@ const ROUND_MS = 200;
 afterEach(() => void jest.restoreAllMocks());
 
 /** Returns a client with the default timeout, and a function that waits for its calls. */
-function start() {
-  const machines = new Machines(TWO_LOGS);
+function start(logs = TWO_LOGS) {
+  const machines = new Machines(logs);
   const { cluster } = machines;
   const timers = new Map<Timer, { readonly dueMs: number; readonly run: () => void }>();
   jest.spyOn(clock, 'now').mockImplementation(() => cluster.now);
@@ -325,4 +325,69 @@ test('a setr succeeds although it is aborted three times, each after 3 s in a qu
     if (++aborts === 3) locks.release([write('b')], 'a long queue');
   });
   expect([codes, aborts]).toEqual([['OK'], 3]);
+});
+
+describe('transactions across logs (R3)', () => {
+  const keys = Array.from({ length: 800 }, (_, at) => `crowd-${at}`);
+  const [left, right] = [0, 1].map((at) => keys.filter((key) => bucketOf(key, viewOfTwo()) === at));
+  const crowd = (kvs: KvsClient, options?: CallOptions): Promise<unknown>[] =>
+    left!.slice(0, 300).map((key, at) => kvs.setr(pair([key, right![at]!]), options));
+
+  test('wait in the client, where they delay no other call, and all succeed', async () => {
+    const { kvs, machines, ended } = start();
+    const calls = crowd(kvs);
+    expect(machines.attempts).toBe(64);
+    calls.push(kvs.set(A, 'x'), kvs.setr(pair([B, D])));
+    expect(machines.attempts).toBe(66);
+    let room = 0;
+    machines.fate = () => (room-- > 0 ? 'served' : 'late');
+    const { codes, ms } = await ended(calls, () => (room = 10));
+    expect([codes, ms > TIMEOUT_MS]).toEqual([['OK'], true]);
+    expect(machines.attempts).toBeLessThan(calls.length * 1.1);
+  });
+
+  test('do not wait for those between other logs', async () => {
+    const { kvs, machines, ended } = start([...TWO_LOGS, withBuckets(rowOf(1, [3, 1, 2]), [2])]);
+    const inLog = (log: number) => keys.filter((key) => bucketOf(key, machines.view!) === log);
+    const [first, second, third] = [inLog(0), inLog(1), inLog(2)];
+    const calls = second.slice(0, 100).map((key, at) => kvs.setr(pair([first[at]!, key])));
+    calls.push(kvs.setr(pair([first[100]!, third[0]!])));
+    expect(machines.attempts).toBe(65);
+    expect((await ended(calls)).codes).toEqual(['OK']);
+  });
+
+  test('are not sent if too little of their timeout is left', async () => {
+    const { kvs, machines, ended } = start();
+    const { codes } = await ended(crowd(kvs, { timeoutMs: 350 }));
+    expect([codes, machines.attempts]).toEqual([['OK', 'UNAVAILABLE'], 64]);
+  });
+
+  test('fail together in an outage', async () => {
+    const { kvs, machines, ended } = start();
+    machines.fate = () => 'lost';
+    const { codes, ms } = await ended(crowd(kvs));
+    expect(codes).not.toContain('OK');
+    expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
+  });
+
+  test('take no room while the view shows that one of their logs is down', async () => {
+    const { kvs, machines, ended } = start();
+    const view = machines.view!;
+    const down = { ...view.members.get(2)!, state: MemberState.Down };
+    machines.view = { ...view, members: new Map(view.members).set(2, down) };
+    const calls = crowd(kvs);
+    expect(machines.attempts).toBe(calls.length);
+    await ended(calls);
+  });
+});
+
+test('the default timeout begins again when a log continues without a server (R3)', async () => {
+  const { kvs, machines, ended } = start();
+  machines.fate = () => 'late';
+  const { codes } = await ended([kvs.set(A, 'x')], (ms) => {
+    if (ms > 3000 && machines.view!.epoch === 1)
+      machines.adopt(2, [rowOf(2, [1, 2]), TWO_LOGS[1]!]);
+    if (ms > TIMEOUT_MS + 1000) machines.fate = () => 'served';
+  });
+  expect(codes).toEqual(['OK']);
 });

@@ -32,7 +32,7 @@ import { stillQueued } from './waiting-votes.js';
 const SILENCE_MS = 5000;
 /** Most groups of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
-const WAITED = 'its time ended in the queue of a key; no key was changed; allow more time';
+const WAITED = 'its time ended in the queue of a key or log; no key was changed; allow more time';
 /** Stands in a decision for a member that has left, and so gets no result. */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
@@ -358,7 +358,14 @@ export class Coordinator {
       refused.push(transaction);
     }
     for (const group of new Set(refused.map((one) => one.group))) {
-      if (group !== null && !group.members.some(group.mayCommit)) this.decide(group);
+      if (group === null) continue;
+      const others = group.members.filter(group.mayCommit);
+      const needed = new Set(others.flatMap(({ keys }) => keys));
+      const hasSpareKeys = group.members.some(({ keys }) => keys.some((key) => !needed.has(key)));
+      // The others must not continue to wait for a key that they do not need.
+      if (others.length > 0 && !(group.isWaiting && hasSpareKeys)) continue;
+      for (const member of others) this.regroup(member);
+      this.decide(group);
     }
     const rest = refused.filter(isUndecided);
     while (rest.length > 0) this.decide(this.groupOf(rest.splice(0, LIMITS.groupWrites)));

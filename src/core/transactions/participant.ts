@@ -208,7 +208,11 @@ export class Participant {
         for (const write of isOurs && mayWait ? own : records.stored(own)) found.writes.push(write);
         member.writes = own.length;
       } catch (error) {
-        if (mayWait) throw error;
+        if (mayWait) {
+          // Later groups must not wait for the repair.
+          this.report(request, 'waiting');
+          throw error;
+        }
         this.host.integrity.note(error);
       }
     }

@@ -153,7 +153,8 @@ export class WatchHistory {
         const { bucket, sequence, key, version } = one;
         const isWithin = sequence > (from.get(bucket) ?? 0) && sequence <= (to.get(bucket) ?? 0);
         if (!isWithin || !isInRange(key, range) || version <= (read.get(key) ?? 0)) continue;
-        if (!own.has(`${sequence} ${one.later} ${key}`)) this.violated(`${name} lacks ${tell(one)}`, key);
+        if (!own.has(`${sequence} ${one.later} ${key}`))
+          this.violated(`${name} lacks ${tell(one)}`, key);
       }
     }
   }

@@ -234,3 +234,29 @@ test.each(['voteRequest', 'decide'])('a %s on a slow link is sent once', (type) 
   cluster.pass(500);
   expect([sent, ...codes()]).toEqual([1, Code.Ok]);
 });
+
+test('a group stops waiting for a key when the time of the member that needs it ends', () => {
+  const cluster = two();
+  const holder: string[] = [];
+  cluster.lost = ({ message }) => {
+    if (message.type !== 'decide') return false;
+    holder.push(message.group);
+    return message.group === holder[0];
+  };
+  submit(cluster, [pair(cluster, 0)]);
+  const hasty = Operation.of({ ...pair(cluster, 1, { key: FAR[0]! }), timeoutMs: 100 });
+  const codes = submit(cluster, [hasty, pair(cluster, 1)]);
+  cluster.pass(500);
+  expect(codes()).toEqual([Code.Unavailable, Code.Ok]);
+});
+
+test('a transaction that waits for a repair holds up no later group (D7)', () => {
+  const cluster = two();
+  const { version: ifVersion } = cluster.run(1, pair(cluster, 0))!;
+  cluster.pass(500);
+  cluster.node(2).store.damaged.add(FAR[0]!);
+  cluster.lost = ({ message }) => message.type.startsWith('repair');
+  const conditional = pair(cluster, 0, { condition: ConditionKind.IfVersion, ifVersion });
+  expect(submit(cluster, [conditional])()).toEqual([undefined]);
+  expect(submit(cluster, [pair(cluster, 1)])()).toEqual([Code.Ok]);
+});

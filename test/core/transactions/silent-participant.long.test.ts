@@ -24,7 +24,7 @@ function submitLarge(cluster: Cluster, count: number): WeakRef<Uint8Array>[] {
 test('an aborted commit keeps no values while a participant is silent', async () => {
   const cluster = two();
   // All servers with the other log are gone, but for what they do for this one.
-  const types = ['voteRequest', 'decide'];
+  const types = ['voteRequest', 'decide', 'groupProbe'];
   cluster.lost = ({ message, to }) => to === 2 && types.includes(message.type);
   const values = submitLarge(cluster, 20);
   await new Promise(setImmediate);
