@@ -19,6 +19,7 @@ import {
 } from '../../core/protocol/entry.js';
 import { changesIn, isTransaction } from '../../core/records/history-block.js';
 import type { IndirectDeletion, LogRecord } from '../../core/protocol/outbox.js';
+import type { ReplicaState } from '../../core/replication/replica-state.js';
 import { Right, type Users } from '../../core/view/access.js';
 import { isOrdered, keyIn, namespaceOf, plainKey } from '../../core/view/namespace.js';
 import type { Violation } from './history.js';
@@ -76,7 +77,7 @@ export class ServerPermissions {
   private readonly senders = new Map<string, string[]>();
   /** Unanswered writes, for causal records, which do not name their request. */
   private readonly open = new Map<number, Operation>();
-  /** The permissions since the last batch ended. Entries are written to the log at its end. */
+  /** The permissions since the last batch ended. Its entries are judged by its end. */
   private lately: Users[] = [];
 
   constructor(
@@ -90,8 +91,11 @@ export class ServerPermissions {
     if (this.lately.at(-1) !== this.users()) this.lately.push(this.users());
   }
 
-  endBatch(): void {
-    // The end of a batch may append entries for the next one.
+  /** `led`: the logs of its primaries. Their newest entries may leave with a later batch. */
+  endBatch(led: readonly ReplicaState[]): void {
+    for (const { id, prepared, commitPoint, last } of led) {
+      this.emitted(id, prepared.range(commitPoint + 1, last));
+    }
     this.lately = [this.users()];
   }
 

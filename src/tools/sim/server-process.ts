@@ -429,7 +429,7 @@ export class ServerProcess implements Outbox {
         this.whenRunning(() => {
           this.flushing = false;
           this.machine.flush(this.nowMs, this.effects);
-          this.permissions?.endBatch();
+          this.permissions?.endBatch(Array.from(this.machine.primaries, ({ state }) => state));
           this.verifyIfDue();
           if (this.machine.ticks.dueMs < this.tickDueMs) this.tickAgain();
         });
