@@ -487,8 +487,9 @@ test('a replica that is to leave returns to its set after a restart, until the m
 });
 
 /**
- * Pauses a server for 600 ms, `atMs` after a join begins whose copies never end. Returns the number
- * of logs that lack an in-sync replica 8 s later.
+ * Pauses a server `atMs` after a join begins whose copies never end. Returns the number of logs that
+ * lack an in-sync replica 8 s later. A silent primary is reported 500 ms after the next pulse, so a
+ * pause of 750 ms is found while it lasts.
  */
 function shortLogs(joining: number, paused: number, atMs: number): number {
   const weather = new Weather({ bucketCount: 16 }, joining);
@@ -498,7 +499,7 @@ function shortLogs(joining: number, paused: number, atMs: number): number {
   world.leader.drain(id, false);
   weather.pass(3000);
   world.clock.after(1000, () => world.leader.drain(id, true));
-  world.clock.after(1000 + atMs, () => weather.host(paused).process?.pause(600));
+  world.clock.after(1000 + atMs, () => weather.host(paused).process?.pause(750));
   const noPages = wrap(Donor.prototype, 'onRequest', (original, _self, [from, request]) => {
     if (from !== joining) original(from, request);
   });
