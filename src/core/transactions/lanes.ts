@@ -78,8 +78,8 @@ class Lane {
  * so a single caller waits for no timer (compare COCO: Lu et al., VLDB 2021). Each transaction here
  * is an open operation of the server, which bounds them.
  *
- * Members share a key only if all their writes are blind. A group waits for keys only if shared keys
- * connect all its members, so that it holds up no unrelated transaction.
+ * Members share a key only if all their writes are blind. A group waits for keys only if shared
+ * keys connect all its members, so that it holds up no unrelated transaction.
  */
 export class Lanes {
   private readonly lanes = new Map<string, Lane>();
@@ -178,8 +178,8 @@ function weightOf({ operation, keys }: Transaction): number {
 }
 
 /**
- * Gives blind transactions that shared keys connect the same root, which is the index of one of them
- * (union-find). `alone`: the other transactions that share a key. Each is its own root.
+ * Gives blind transactions that shared keys connect the same root, which is the index of one of
+ * them (union-find). `alone`: the other transactions that share a key. Each is its own root.
  */
 function connect(all: readonly Transaction[]): { roots: number[]; alone: Set<number> } {
   const parents = all.map((_, at) => at);

@@ -4,10 +4,9 @@ import process from 'node:process';
 import { type Mix, RequestKind } from '../../cli/workload/mix.js';
 import { run } from '../../cli/workload/run.js';
 import { type WorkloadStore, Workload } from '../../cli/workload/workload.js';
-import type { ConnectOptions } from '../../client/index.js';
 import { serveTasks } from '../harness/client-process.js';
 import { cpuMs, type Report } from './figures.js';
-import { connectWith } from './library.js';
+import { type BenchOptions, connectWith } from './library.js';
 import type { Side, Turn } from './system.js';
 import { valkeyStore } from './valkey-client/store.js';
 
@@ -19,7 +18,7 @@ export type Target = (KvsTarget | { readonly valkeyPort: number }) & {
 
 interface KvsTarget {
   readonly checkout: string;
-  readonly options: ConnectOptions;
+  readonly options: BenchOptions;
   /** The kind of the namespace, which is its name, too. */
   readonly namespace: Side['namespace'];
 }

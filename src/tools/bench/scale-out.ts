@@ -3,7 +3,6 @@
 import { wholeNumber } from '../../cli/options.js';
 import { count } from '../../cli/output.js';
 import type { Mix } from '../../cli/workload/mix.js';
-import { Workload } from '../../cli/workload/workload.js';
 import { internals } from '../../client/internal.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { isUp } from '../../core/view/view.js';
@@ -11,8 +10,6 @@ import { CpuCell } from '../harness/cpu-cell.js';
 import type { Place } from '../harness/local-cluster.js';
 import { errorsOf, figuresOf, ratiosText } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
-import { connectWith } from './library.js';
-import { ROOT } from './machine.js';
 import { READ, transactions, WRITE } from './mixes.js';
 import { namesIn, type Sample, valueOf } from './results.js';
 import { option, type Runner, type Scenario, type Settings } from './runner.js';
@@ -20,8 +17,6 @@ import type { Surroundings } from './system.js';
 import { markdown } from './tables.js';
 
 const CORES = 0.25;
-/** The default of the library, so that a call fails if it would fail in an application. */
-const TIMEOUT_MS = 5000;
 const MIXES = { set: WRITE, get: READ, setr: transactions(2) } as const;
 
 /** `callers`: for each server. Kubernetes enforces CPU limits in periods of 100 ms. */
@@ -29,8 +24,8 @@ const SHORT = { name: 'period 10 ms', periodMs: 10, callers: 64 };
 const LONG = { name: 'period 100 ms', periodMs: 100, callers: 64 };
 const CROWDED = { name: 'period 100 ms, 16 times the callers', periodMs: 100, callers: 1024 };
 type Condition = typeof SHORT;
-/** Crowded turns are longer by this factor, because their answers arrive in large batches. */
-const CROWDED_TIME = 1.5;
+/** Load before a turn is measured, in which the queues fill. */
+const LEAD_SECONDS = 1;
 
 /**
  * Shares of the warm-up. Transactions have the most code to compile. The mixes repeat, because
@@ -57,7 +52,8 @@ export const SCALE_OUT: Scenario<Options> = {
   title: 'Throughput by the number of servers',
   options: [
     option('--servers <list>', 'sizes of the clusters', sizesOf, [3, 4, 5, 6]),
-    option('--seconds <n>', 'of a turn', Number, 4),
+    // A shorter turn may miss the bursts in which servers write to their storage engine.
+    option('--seconds <n>', 'of a turn', Number, 8),
     option('--warm-up <seconds>', 'for each server of a cluster, without the limit', Number, 15),
     option('--records <n>', 'number of records', wholeNumber(100, 2 ** 31), 50_000),
   ],
@@ -100,9 +96,7 @@ async function measureSize(
     const { epochs, marks } = takeViews();
     return { figures: { ...figuresOf(reports), epochs }, faults: [...errorsOf(reports), ...marks] };
   };
-  // The fill is not measured and meets cold servers, so its client has the longer timeout.
-  const filler = await connectWith(ROOT, system.cluster.clientOptions);
-  await new Workload({ mix: WRITE, records }).load(filler).finally(() => filler.close());
+  await system.fill(WRITE, records);
   // Under the limit, the threads of the compiler would use up the quota.
   runner.note(`${side}: warming up for ${warmUp * servers} s`);
   for (const { mix, callers, share } of WARM_UP) {
@@ -114,8 +108,7 @@ async function measureSize(
     for (const [operation, mix] of Object.entries(MIXES)) {
       for (const condition of [SHORT, LONG, CROWDED]) {
         for (const cell of cells) cell.limit(CORES, condition.periodMs);
-        const time = condition === CROWDED ? CROWDED_TIME * seconds : seconds;
-        const measured = await load(mix, condition.callers, time, time / 4);
+        const measured = await load(mix, condition.callers, seconds, LEAD_SECONDS);
         runner.add({ row: rowOf(operation, condition), side, round, ...measured });
       }
     }
@@ -138,7 +131,7 @@ async function startInCells(servers: number, around: Surroundings) {
     });
     return cluster;
   };
-  const side = { name: 'kvs', servers, clientOptions: { timeoutMs: TIMEOUT_MS } };
+  const side = { name: 'kvs', servers, clientOptions: { hasDefaultTimeout: true } };
   return { system: await startKvs(side, { ...around, create }), cells };
 }
 

@@ -1,9 +1,10 @@
 // The sides, loads and events of a comparison, and what it needs of a system.
 import type { Mix } from '../../cli/workload/mix.js';
-import type { ConnectOptions, KvsClient } from '../../client/index.js';
+import type { KvsClient } from '../../client/index.js';
 import type { LocalCluster } from '../harness/local-cluster.js';
 import type { NewCluster } from '../harness/temporary-clusters.js';
 import type { Report } from './figures.js';
+import type { BenchOptions } from './library.js';
 
 /** A cluster that is measured. */
 export interface Side {
@@ -18,7 +19,7 @@ export interface Side {
   readonly namespace?: 'ordered' | 'causal';
   readonly hasTls?: boolean;
   /** Further options of the kvs library. */
-  readonly clientOptions?: Pick<ConnectOptions, 'callOrder' | 'timeoutMs'>;
+  readonly clientOptions?: Pick<BenchOptions, 'callOrder' | 'timeoutMs' | 'hasDefaultTimeout'>;
   /** Directory of the built checkout whose daemons and library run. Default: this one. */
   readonly checkout?: string;
 }

@@ -22,8 +22,7 @@ export const LEADING: Readonly<Record<string, Section>> = {
   'scale-out': {
     notes: `Each server has 64 callers and a CPU limit of a quarter of a core, so that one machine
 stands for several. Linux enforces the limit in periods; Kubernetes uses 100 ms. A \`setr\` writes
-two random keys. Turns with more callers are half as long again. The clusters run one after the
-other, and the ratios are those of the medians.`,
+two random keys. The clusters run one after the other, and the ratios are those of the medians.`,
     charts: ['set', 'get', 'setr'].map((title) => {
       return { name: `scale-out-${title}`, title, figure: 'perSecond', rows: RegExp(`^${title},`) };
     }),

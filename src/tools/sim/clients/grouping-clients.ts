@@ -5,7 +5,7 @@ import { ConditionKind } from '../../../core/common/operation.js';
 import { sleep } from '../../../runtime/clock.js';
 import type { History } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
-import { Application } from '../library/application.js';
+import { Application, calmTimeoutMs } from '../library/application.js';
 import { CLIENTS } from '../network.js';
 import type { Settings } from '../settings.js';
 import type { World } from '../world.js';
@@ -59,7 +59,9 @@ export function formGroups(world: World, history: History, drawn: Prng, play: Pl
         const [near, far] = ordered.map((keys) => some(random, keys, CALLS));
         const burst = near!.map((key, at) => setr([key, far![at]!].map(writeOf)));
         await Promise.all(burst.map((wish, at) => recorder.call(index + at, wish, timeoutMs)));
-        if (number === 0) await recorder.call(index, getr(paired), timeoutMs);
+        // The burst may have outlasted the faults. Then the read must be answered.
+        const readMs = clock.now > settings.chaosMs ? calmTimeoutMs(world) : timeoutMs;
+        if (number === 0) await recorder.call(index, getr(paired), readMs);
       }
       await application.close();
     });
