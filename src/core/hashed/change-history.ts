@@ -50,7 +50,7 @@ interface Search {
   readonly operation: Operation;
   readonly follow: Follow;
   readonly place: LogPlace;
-  readonly left: Ordinal[];
+  readonly asked: Set<Ordinal>;
   /** Servers that did not answer, although they may have them. */
   readonly silent: Ordinal[];
 }
@@ -75,16 +75,13 @@ export class ChangeHistory {
   search(request: number, operation: Operation, place: LogPlace): void {
     const follow = operation.ordered;
     if (follow?.type !== 'follow') return;
-    const { bucket } = operation;
     this.read(operation, { ...follow, log: place.log, after: place.after }, (found) => {
       if (found !== null) {
         this.answer(request, place, { ...found, changes: changesFor(follow, found) });
         return;
       }
-      const { view, self } = this.host;
-      const servers = new Set([...(view.rows[bucket]?.replicas ?? []), ...view.members.keys()]);
-      const left = Array.from(servers).filter((one) => one !== self && isUp(view, one));
-      this.askNext({ request, operation, follow, place, left, silent: [] });
+      const asked = new Set([this.host.self]);
+      this.askNext({ request, operation, follow, place, asked, silent: [] });
     });
   }
 
@@ -112,8 +109,8 @@ export class ChangeHistory {
 
   private askNext(search: Search): void {
     const { host } = this;
-    const { request, operation, follow, place, left, silent } = search;
-    const server = left.shift();
+    const { request, operation, follow, place, silent } = search;
+    const server = this.nextServer(search);
     if (server === undefined) {
       const awaited = silent.find((one) => isUp(host.view, one)) ?? this.awaitedServer();
       if (awaited === undefined) {
@@ -125,10 +122,18 @@ export class ChangeHistory {
       }
       return;
     }
+    search.asked.add(server);
     const part = host.requests.expectResult((result) => this.onAnswer(search, server, result));
     const { log, after } = place;
     const asked = { ...follow, log, after, server };
     host.outbox.forward(server, part, partOf(operation, asked, host));
+  }
+
+  /** Chooses by the present view, because a server may return during the search. */
+  private nextServer({ operation, asked }: Search): Ordinal | undefined {
+    const { view } = this.host;
+    const servers = [...(view.rows[operation.bucket]?.replicas ?? []), ...view.members.keys()];
+    return servers.find((one) => !asked.has(one) && isUp(view, one));
   }
 
   /** Returns a server that is down and may only be restarting. */

@@ -161,6 +161,26 @@ describe('a history that is gone', () => {
     expect(cluster.run(2, follow(0, position))?.code).toBe(Code.Compacted);
   });
 
+  test('is found on a server that returns while the others are searched', () => {
+    const cluster = threeServers();
+    const position = present(cluster, 1, 0);
+    cluster.run(1, cluster.set('a', '1'));
+    for (const one of [1, 2]) cluster.node(one).forgets = true;
+    change(cluster, { replicas: [2, 1], target: [2, 1] });
+    const { view } = cluster.node(1).machine;
+    const members = new Map(view.members);
+    members.set(3, { ...members.get(3)!, state: MemberState.Down });
+    cluster.adopt({ ...view, epoch: view.epoch + 1, members });
+    cluster.node(1).stuck = true;
+    const request = cluster.submit(2, follow(0, position));
+    cluster.settle();
+    cluster.adopt({ ...view, epoch: view.epoch + 2 });
+    cluster.node(1).stuck = false;
+    cluster.settle();
+    const result = cluster.results.get(request);
+    expect([result?.code, keysIn(result)]).toEqual([Code.Ok, ['a']]);
+  });
+
   test('is not reported by a primary whose view is older than the position', () => {
     const cluster = threeServers();
     const { after, epoch } = present(cluster, 1, 0);

@@ -47,8 +47,8 @@ export const WATCHES: readonly Sabotage[] = [
     watchers: WATCHERS,
     install: () =>
       wrap(ChangeHistory.prototype, 'askNext', (original, self, [search]) => {
-        const { left, request, place } = search;
-        if (left.length > 0) original(search);
+        const { request, place } = search;
+        if (self['nextServer'](search) !== undefined) original(search);
         else self['answer'](request, place, { changes: [], upTo: place.after + 1 });
       }),
   },
