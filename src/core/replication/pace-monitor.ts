@@ -301,7 +301,7 @@ export class PaceMonitor {
     for (const mate of this.mates.values()) {
       mate.trips.endWindow();
       if (mate.slowEpoch === 0) continue;
-      if (mate.trips.answeredMs < beganMs) mate.laggedMs = now;
+      if (mate.trips.confirmedMs < beganMs) mate.laggedMs = now;
       const keptUpMs = Math.round(now - mate.laggedMs);
       outbox.toLeader({
         type: 'paceReport',

@@ -43,7 +43,9 @@ class Window {
  * of a round trip is the part that the load of that server does not explain.
  */
 export class RoundTrips {
-  answeredMs = -Infinity;
+  /** When the last answered pulse was sent. Waits that ended later have no verdict yet. */
+  confirmedMs = -Infinity;
+  private answeredMs = -Infinity;
   /** Both oldest first. */
   private readonly open: OpenPulse[] = [];
   private readonly waits: Wait[] = [];
@@ -71,6 +73,7 @@ export class RoundTrips {
     window.turnMs = Math.max(window.turnMs, addedMs);
     this.loadMs = loadMs;
     this.answeredMs = now;
+    this.confirmedMs = sentMs;
     const [oldest] = open;
     if (oldest === undefined || sentMs < oldest.sentMs) return;
     while (open.length > 0 && open[0]!.sentMs <= sentMs) open.shift();

@@ -290,6 +290,24 @@ describe('the probation', () => {
     expect(out()).toBe(2);
   });
 
+  test.each([500, 700, 850, 950])('lasts while a disk adds %d ms after a load', (lateMs) => {
+    const weather = new Weather();
+    weather.readEveryMs = Infinity;
+    weather.writeEveryMs = 20;
+    const server = weather.row.replicas[2]!;
+    const { machine } = weather.host(server).process!;
+    weather.saturate(server);
+    weather.pass(3000);
+    const loadMs = machine.loadMs();
+    machine.loadMs = () => loadMs;
+    slowDisk(lateMs)(weather, server);
+    weather.pass(12_000);
+    expect(weather.world.view.members.get(server)?.slowness).toMatchObject({
+      strikes: 1,
+      endedAtMs: 0,
+    });
+  });
+
   test('outlives the view leader, and ends with a restart of the server', () => {
     const weather = new Weather();
     weather.pass(1000);
