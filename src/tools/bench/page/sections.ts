@@ -22,10 +22,14 @@ export const LEADING: Readonly<Record<string, Section>> = {
   'scale-out': {
     notes: `Each server has 64 callers and a CPU limit of a quarter of a core, so that one machine
 stands for several. Linux enforces the limit in periods; Kubernetes uses 100 ms. A \`setr\` writes
-two random keys. The clusters run one after the other, and the ratios are those of the medians.`,
+two random keys. The clusters run one after the other, and the ratios are those of the medians.
+The reads end before a primary [shares its role](placement.md#teams), so one of three servers
+answers them, and two of six.`,
     charts: ['set', 'get', 'setr'].map((title) => {
       return { name: `scale-out-${title}`, title, figure: 'perSecond', rows: RegExp(`^${title},`) };
     }),
+    others: ['3 servers'],
+    compared: ['perSecond'],
   },
   join: {
     notes: `A fourth server joins three, and leaves again. Meanwhile a client starts 1,000
