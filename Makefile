@@ -52,7 +52,7 @@ sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED
 	node dist/tools/sim/main.js $(SIM_FLAGS)
 
 .PHONY: sim-ci
-sim-ci: build ## The 500 seeds of CI; every kind of operation must succeed, and every kind of fault occur (SEED_FROM=n: other seeds)
+sim-ci: build ## The 680 seeds of CI; every kind of operation must succeed, and every kind of fault occur (SEED_FROM=n: other seeds)
 	node dist/tools/sim/main.js --ci --seed-from $(or $(SEED_FROM),1)
 
 .PHONY: sim-nightly

@@ -30,13 +30,12 @@ interface Range {
   readonly limits: Limits;
 }
 
-/** As many seeds as `COVERING_SEEDS`, so that CI ends in time. `make soak` runs ten times more. */
 const CI_RANGES: readonly Range[] = [
-  { count: 30, limits: { slow: true } },
-  { count: 30, limits: { slow: true, watchers: 2 } },
-  { count: 40, limits: { ordered: 3, watchers: 2 } },
+  { count: 60, limits: { slow: true } },
+  { count: 60, limits: { slow: true, watchers: 2 } },
+  { count: 100, limits: { ordered: 3, watchers: 2 } },
   { count: 10, limits: { hostile: true, causal: 1, ordered: 1, watchers: 1 } },
-  { count: 90, limits: { causal: 3 } },
+  { count: 150, limits: { causal: 3 } },
   { count: 300, limits: {} },
 ];
 

@@ -135,6 +135,20 @@ describe('a watch', () => {
 });
 
 describe('a history that is gone', () => {
+  /** Only server 3 has the change, and it is down. In `view`, it is still up. */
+  function keptByDownServer() {
+    const cluster = threeServers();
+    const position = present(cluster, 1, 0);
+    cluster.run(1, cluster.set('a', '1'));
+    for (const one of [1, 2]) cluster.node(one).forgets = true;
+    change(cluster, { replicas: [2, 1], target: [2, 1] });
+    const { view } = cluster.node(1).machine;
+    const members = new Map(view.members);
+    members.set(3, { ...members.get(3)!, state: MemberState.Down });
+    cluster.adopt({ ...view, epoch: view.epoch + 1, members });
+    return { cluster, position, view };
+  }
+
   test('is refused when no server has it', () => {
     const cluster = threeServers();
     const position = present(cluster, 1, 0);
@@ -147,30 +161,14 @@ describe('a history that is gone', () => {
   });
 
   test('is refused only when a server that is down had time to return with it', () => {
-    const cluster = threeServers();
-    const position = present(cluster, 1, 0);
-    cluster.run(1, cluster.set('a', '1'));
-    for (const one of [1, 2]) cluster.node(one).forgets = true;
-    change(cluster, { replicas: [2, 1], target: [2, 1] });
-    const { view } = cluster.node(1).machine;
-    const members = new Map(view.members);
-    members.set(3, { ...members.get(3)!, state: MemberState.Down });
-    cluster.adopt({ ...view, epoch: view.epoch + 1, members });
+    const { cluster, position } = keptByDownServer();
     expect(cluster.run(2, follow(0, position))?.code).toBe(Code.Unavailable);
     cluster.pass(31_000);
     expect(cluster.run(2, follow(0, position))?.code).toBe(Code.Compacted);
   });
 
   test('is found on a server that returns while the others are searched', () => {
-    const cluster = threeServers();
-    const position = present(cluster, 1, 0);
-    cluster.run(1, cluster.set('a', '1'));
-    for (const one of [1, 2]) cluster.node(one).forgets = true;
-    change(cluster, { replicas: [2, 1], target: [2, 1] });
-    const { view } = cluster.node(1).machine;
-    const members = new Map(view.members);
-    members.set(3, { ...members.get(3)!, state: MemberState.Down });
-    cluster.adopt({ ...view, epoch: view.epoch + 1, members });
+    const { cluster, position, view } = keptByDownServer();
     cluster.node(1).stuck = true;
     const request = cluster.submit(2, follow(0, position));
     cluster.settle();
