@@ -1,14 +1,13 @@
 // The site that `make docs` builds.
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { inflateSync } from 'node:zlib';
 
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
-import { chromium } from 'playwright-core';
+import { type Browser, chromium, type Page } from 'playwright-core';
 
 import { programPath } from '../src/tools/harness/spawned.js';
 import { describeWith } from './e2e/view-stores/shared.js';
@@ -64,56 +63,69 @@ describe('the site', () => {
     expect(readFileSync(join(site, `documents/${page}.html`), 'utf8')).toContain(text);
   });
 
-  function search(words: string): string[] {
-    const { rows, index } = dataOf('search.js');
-    const lunr = createRequire(import.meta.url)('../scripts/docs/node_modules/lunr/lunr.js');
-    // The search box sends this query, and shows ten results.
-    const query = words.replace(/\S+/g, '*$&*');
-    const found: { ref: string }[] = lunr.Index.load(index).search(query).slice(0, 10);
-    return found.map(({ ref }) => rows[ref].name);
-  }
-
-  test.each([
-    ['high availability', 'Plan a cluster'],
-    ['disaster recovery', 'Back up and recover'],
-    ['mTLS', 'Secure a cluster'],
-  ])('a search for "%s" finds the glossary and "%s"', (words, page) => {
-    expect(search(words)).toEqual(expect.arrayContaining(['Glossary', page]));
-  });
-
-  test.each([
-    ['namespace', 'Choosing a namespace'],
-    ['dead server', 'Add, replace and remove servers'],
-    ['restore backup', 'Back up and recover'],
-    ['withLock', 'withLock'],
-  ])('a search for "%s" has "%s" among its first three results', (words, name) => {
-    expect(search(words).slice(0, 3)).toContain(name);
-  });
-
   describeWith('chromium')('in a browser without a network', () => {
+    let browser: Browser;
+    beforeAll(async () => {
+      browser = await chromium.launch({ executablePath: programPath('chromium') ?? 'chromium' });
+    });
+    afterAll(() => browser.close());
+
+    async function newPage(): Promise<Page> {
+      const page = await browser.newPage({ offline: true });
+      page.setDefaultTimeout(120_000);
+      return page;
+    }
+
+    /** Returns the names of the results that the search box shows. */
+    async function search(words: string): Promise<string[]> {
+      const page = await newPage();
+      await page.goto(pathToFileURL(join(site, 'index.html')).href);
+      await page.locator('#tsd-search-status:empty').waitFor({ state: 'attached' });
+      await page.click('#tsd-search-trigger');
+      await page.keyboard.insertText(words);
+      const results = page.locator('#tsd-search-results li');
+      await results.first().waitFor();
+      const names = await results.allInnerTexts();
+      await page.close();
+      return names.map((name) => name.split(/\.\s*/).at(-1)!.trim());
+    }
+
+    test.each([
+      ['high availability', 'Plan a cluster'],
+      ['disaster recovery', 'Back up and recover'],
+      ['mTLS', 'Secure a cluster'],
+    ])('a search for "%s" finds the glossary and "%s"', async (words, page) => {
+      expect(await search(words)).toEqual(expect.arrayContaining(['Glossary', page]));
+    });
+
+    test.each([
+      ['namespace', 'Choosing a namespace'],
+      ['replace a dead server', 'Add, replace and remove servers'],
+      ['How do I restore a backup?', 'Back up and recover'],
+      ['two machines are lost', 'Back up and recover'],
+      ['error: COMPACTED', 'Errors'],
+      ['--down-after', 'Options'],
+      ['withLock', 'withLock'],
+    ])('a search for "%s" has "%s" among its first three results', async (words, name) => {
+      expect((await search(words)).slice(0, 3)).toContain(name);
+    });
+
     test('draws the diagrams of every page', async () => {
       const sources = filesWith(join(ROOT, 'docs'), '.md', '```mermaid');
       const pages = filesWith(site, '.html', '<pre class="mermaid">');
       expect(sources.size).toBeGreaterThan(0);
       expect([...pages.values()].toSorted()).toEqual([...sources.values()].toSorted());
-      const executablePath = programPath('chromium') ?? 'chromium';
-      const browser = await chromium.launch({ executablePath });
-      try {
-        const page = await browser.newPage({ offline: true });
-        page.setDefaultTimeout(120_000);
-        const errors: Error[] = [];
-        page.on('pageerror', (error) => errors.push(error));
-        for (const [path, count] of pages) {
-          await page.goto(pathToFileURL(path).href);
-          // Mermaid draws a syntax error as a picture, too.
-          const drawn = page.locator('.mermaid svg[aria-roledescription]');
-          await drawn.nth(count - 1).waitFor();
-          expect([path, await drawn.getByText('Syntax error').count()]).toEqual([path, 0]);
-        }
-        expect(errors).toEqual([]);
-      } finally {
-        await browser.close();
+      const page = await newPage();
+      const errors: Error[] = [];
+      page.on('pageerror', (error) => errors.push(error));
+      for (const [path, count] of pages) {
+        await page.goto(pathToFileURL(path).href);
+        // Mermaid draws a syntax error as a picture, too.
+        const drawn = page.locator('.mermaid svg[aria-roledescription]');
+        await drawn.nth(count - 1).waitFor();
+        expect([path, await drawn.getByText('Syntax error').count()]).toEqual([path, 0]);
       }
+      expect(errors).toEqual([]);
     });
   });
 });

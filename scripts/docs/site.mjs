@@ -7,7 +7,14 @@ import { cpSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, posix, relative, resolve } from 'node:path';
 import process from 'node:process';
 
-import { Comment, CommentTag, DocumentReflection, MinimalSourceFile, PageEvent } from 'typedoc';
+import {
+  Comment,
+  CommentTag,
+  DocumentReflection,
+  IndexEvent,
+  MinimalSourceFile,
+  PageEvent,
+} from 'typedoc';
 
 import { completePage } from './generated.mjs';
 import { convert, exitOnWarning, ROOT, SECTIONS } from './reference.mjs';
@@ -53,7 +60,8 @@ function addPages({ converter, logger, project }) {
     // A search prefers short pages, so the decisions would come before the tasks.
     if (parent !== project) page.relevanceBoost = 0.3;
     // It also prefers names, so the types of the API would come before the guides.
-    else if (frontmatter.category !== 'Internals') page.relevanceBoost = 6;
+    else if (frontmatter.category !== 'Internals' && title !== 'Changelog')
+      page.relevanceBoost = 12;
     pages.set(path, page);
     project.registerReflection(page, undefined, path);
     parent.addChild(page);
@@ -72,6 +80,15 @@ function addPages({ converter, logger, project }) {
     add(path, parent, parent === project ? { category: firstLineOf(chapters.at(-1)) } : {});
   }
   project.readme = parse(CONTENTS);
+}
+
+/** Makes a word in a heading count more in the search than one in the text. */
+function indexHeadings({ searchResults, searchFields, searchFieldWeights }) {
+  searchFieldWeights.headings = 5;
+  searchResults.forEach(({ content }, at) => {
+    const text = Comment.combineDisplayParts(content);
+    searchFields[at].headings = text.match(/^##+ .*/gm)?.join(' ');
+  });
 }
 
 /** Turns code in headings into text, because TypeDoc would leave it out of their anchors. */
@@ -116,11 +133,13 @@ const options = {
   searchInDocuments: true,
   highlightLanguages: ['bash', 'console', 'go', 'js', 'json', 'python', 'ts', 'yaml'],
   customCss: join(import.meta.dirname, 'site.css'),
+  customJs: join(import.meta.dirname, 'search.js'),
   markdownItLoader: extendMarkdown,
   // TypeDoc would refuse links to folders. `addPages` checks the paths instead.
   validation: { invalidPath: false },
 };
 const { app, project } = await convert(options, addPages);
+app.renderer.on(IndexEvent.PREPARE_INDEX, indexHeadings);
 app.renderer.on(PageEvent.END, addDiagramScripts);
 await app.generateOutputs(project);
 for (const path of DIAGRAM_SCRIPTS) {
