@@ -2,7 +2,7 @@ import { checkLists } from '../checkers/lists.js';
 import { checkHistory, checkLastWrites } from '../checkers/register.js';
 import { checkAtomicity, checkTotal } from '../checkers/transactions.js';
 import { MemberState } from '../../core/view/view.js';
-import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
+import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluster.js';
 import { BALANCE, Workload } from './workload.js';
 import { coverage } from './coverage.js';
 
@@ -101,6 +101,8 @@ export function kills(forMs: number): Scenario {
     const restarts: Promise<void>[] = [];
     const running = new Set(cluster.daemons);
     for (let time = 0; time < 2 || performance.now() < endMs; time += 1) {
+      // On a slow machine, all processes can be starting at once.
+      await waitFor('a running process', DONE_MS, () => running.size > 0);
       // Both kinds of process are killed, however short the run is.
       const victim = pick([cluster.servers, [cluster.leader]][time] ?? [...running]);
       running.delete(victim);
