@@ -6,6 +6,7 @@ import type { Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, LearnProbe, SnapshotChunk } from '../protocol/messages.js';
 import { messageBytes } from '../protocol/message-size.js';
 import { wholeOf } from '../protocol/meta-pieces.js';
+import { hasLeft } from '../view/view.js';
 
 /** Further chunks are ignored. The bounded tables of a log are far smaller. */
 const MOST_SNAPSHOT_BYTES = 512 * 2 ** 20;
@@ -92,7 +93,10 @@ export class CatchUpReceiver {
 
   /** Call at each tick while the replica is a learner. */
   tick(host: LogHostWith<'causal'>): void {
-    if (host.now - this.reportedMs >= host.settings.resendMs) this.report(host);
+    if (host.now - this.reportedMs < host.settings.resendMs) return;
+    // The successor of a removed primary may need many seconds until its first probe (M1).
+    const primary = host.view.members.get(this.primary);
+    if (primary !== undefined && !hasLeft(primary)) this.report(host);
   }
 
   /** Sends the progress of the copy to the primary, once it is durable. */

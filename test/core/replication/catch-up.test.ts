@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ChangePhase, NO_CHANGE } from '../../../src/core/view/view.js';
+import { ChangePhase, MemberState, NO_CHANGE } from '../../../src/core/view/view.js';
 import { Node, text, threeServers } from '../cluster.js';
 import { LOG, rowOf, viewOf } from '../views.js';
 
@@ -22,6 +22,28 @@ describe('catch-up', () => {
     // The former holder gives its copy up.
     cluster.pass(300);
     expect(cluster.node(1).store.buckets.size).toBe(0);
+  });
+
+  test('a learner stops reporting to a primary that was removed (M1)', () => {
+    const cluster = threeServers();
+    cluster.run(1, cluster.set('k', 'v'));
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    cluster.adopt(viewOf(2, rowOf(1, [1, 2, 3], [1, 2, 3, 4]), [1, 2, 3, 4]));
+    cluster.pass(500);
+    let reports = 0;
+    // The probes of the next primary do not arrive.
+    cluster.lost = ({ to, message }) => {
+      if (to === 1 && message.type === 'copyProgress') reports += 1;
+      return to === 1 || to === 4;
+    };
+    cluster.pass(500);
+    expect(reports).toBeGreaterThan(0);
+    const next = viewOf(3, rowOf(3, [2, 3], [2, 3, 4]), [1, 2, 3, 4]);
+    const removed = { ...next.members.get(1)!, state: MemberState.Replaced, givenUp: 3 };
+    cluster.adopt({ ...next, members: new Map(next.members).set(1, removed) }, [2, 3, 4]);
+    reports = 0;
+    cluster.pass(2000);
+    expect(reports).toBe(0);
   });
 
   test('one that may be admitted already is not emptied: proposals are voided first (D2)', () => {
