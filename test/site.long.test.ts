@@ -100,6 +100,8 @@ describe('the site', () => {
 
     test.each([
       ['namespace', 'Choosing a namespace'],
+      ['dead server', 'Add, replace and remove servers'],
+      ['restore backup', 'Back up and recover'],
       ['replace a dead server', 'Add, replace and remove servers'],
       ['How do I restore a backup?', 'Back up and recover'],
       ['two machines are lost', 'Back up and recover'],
