@@ -88,7 +88,7 @@ export async function fuzz(
   const forMs = seconds * 1000;
   const addresses = cluster.daemons.flatMap(({ listen, ports }) => [listen, ports?.http ?? listen]);
   const { certsDir } = cluster;
-  const token = await prepareEtcd(cluster);
+  const token = await prepare(cluster);
   const hostile = kinds.includes(PROTOCOL)
     ? await HostileClient.of(cluster, new Prng(seed), ['normal 1', 'normal 2', 'normal 3'])
     : null;
@@ -150,10 +150,11 @@ async function hanging({ servers, certsDir }: LocalCluster): Promise<string[]> {
   return faults;
 }
 
-/** Creates the namespace of etcd's API. Resolves to the attacker's token, or to '' without TLS. */
-async function prepareEtcd({ clientOptions, certsDir }: LocalCluster): Promise<string> {
+/** Creates what the attacks use. Resolves to the attacker's token, or to '' without TLS. */
+async function prepare({ clientOptions, certsDir }: LocalCluster): Promise<string> {
   const client = await connect({ ...clientOptions, timeoutMs: PATIENT_MS });
   try {
+    await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
     await client.admin.namespaces.create('etcd', { kind: 'ordered' });
     if (certsDir === undefined) return '';
     await client.admin.users.grant('attacker', { namespace: 'etcd', read: true, write: true });
@@ -199,7 +200,6 @@ async function work(
   forMs: number,
 ): Promise<{ latencies: number[]; failures: Map<string, number> }> {
   const client = await connect(options);
-  await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
   coverage.expect('etcd put', 'set', 'get');
   const latencies: number[] = [];
   const failures = new Map<string, number>();
