@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import type { RowChange } from '../view/replica-set-changes.js';
+import { headedBy, type RowChange } from '../view/replica-set-changes.js';
 import type { LogRow } from '../view/view.js';
 
 /**
@@ -46,19 +46,46 @@ export class BrokenLinks {
       const [primary] = left;
       if (primary === undefined || !left.some((other) => this.has(primary, other))) break;
       const within = (one: Ordinal): number => left.filter((other) => this.has(one, other)).length;
-      const refuses = (one: Ordinal): number => Number(this.refuses(one));
-      const everywhere = (one: Ordinal): number => this.links.get(one)?.size ?? 0;
       const worst = left
         .filter((one) => one === primary || this.has(primary, one))
         .toReversed()
-        .toSorted(
-          (a, b) =>
-            within(b) - within(a) || refuses(b) - refuses(a) || everywhere(b) - everywhere(a),
-        )[0];
+        .toSorted((a, b) => within(b) - within(a) || this.compare(a, b))[0];
       left.splice(left.indexOf(worst ?? primary), 1);
     }
     if (left.length === row.replicas.length) return null;
     return { replicas: left, target: row.target, floor: row.floor, sets: true };
+  }
+
+  /**
+   * Returns one end of each link, which should lead no log, because a transaction needs a link
+   * between the primaries of its keys. The other end leads a log with it in the target. Without
+   * such a log the two would exchange no beacons, and the link would seem to be back.
+   */
+  followers(rows: readonly LogRow[]): Set<Ordinal> {
+    const leads = (one: Ordinal, other: Ordinal): boolean =>
+      rows.some(({ replicas, target }) => replicas[0] === one && target.includes(other));
+    return new Set(
+      this.pairs().flatMap(([one, other]) => {
+        const [better, worse] = this.compare(other, one) <= 0 ? [one, other] : [other, one];
+        return leads(better, worse) ? [worse] : leads(worse, better) ? [better] : [];
+      }),
+    );
+  }
+
+  /** Makes a secondary primary that may lead and has a link to the whole set, if there is one. */
+  handedOver(row: LogRow, mayLead: (server: Ordinal) => boolean): RowChange | null {
+    const { replicas, target, floor } = row;
+    const next = replicas.find(
+      (one) => mayLead(one) && !replicas.some((other) => this.has(one, other)),
+    );
+    if (next === undefined || row.ending !== null) return null;
+    return { replicas: headedBy(replicas, next), target, floor, sets: true };
+  }
+
+  /** Sorts the server first that is more likely to be at fault. */
+  private compare(a: Ordinal, b: Ordinal): number {
+    const everywhere = (one: Ordinal): number => this.links.get(one)?.size ?? 0;
+    return Number(this.refuses(b)) - Number(this.refuses(a)) || everywhere(b) - everywhere(a);
   }
 
   private link(from: Ordinal, to: Ordinal): void {

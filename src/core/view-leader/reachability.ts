@@ -178,8 +178,9 @@ export class Reachability {
   /**
    * Links that are cut. Peers report a dead server, too, so a link counts only when both ends sent
    * heartbeats long after the silence began, and the view leader has tried to connect to both.
+   * `longerMs`: only links that have counted for this time.
    */
-  brokenLinks(now: number): BrokenLinks {
+  brokenLinks(now: number, longerMs = 0): BrokenLinks {
     const refuses = (server: Ordinal): boolean =>
       (this.contacts.get(server)?.failingMs ?? Infinity) < Infinity;
     const links = new BrokenLinks(refuses);
@@ -189,7 +190,7 @@ export class Reachability {
         const extraMs = Math.max(...[server, other].map((end) => this.strain.extraMs(end, now)));
         const isProven = ends.every(
           ({ heardMs, endedMs }) =>
-            heardMs - sinceMs >= this.believedMs + extraMs && endedMs >= sinceMs,
+            heardMs - sinceMs >= this.believedMs + extraMs + longerMs && endedMs >= sinceMs,
         );
         if (isProven) links.add(server, other);
       }

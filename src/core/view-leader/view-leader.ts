@@ -122,6 +122,8 @@ export class ViewLeader {
   private readonly change: RebalanceProgress;
   private readonly planner: Planner;
   /** Revision of the draft at which there was nothing left to do. */
+  /** Servers that should lead no log: see `BrokenLinks.followers`. */
+  private followers = new Set<Ordinal>();
   private settledAt = -1;
   private readonly reachability: Reachability;
   private readonly floors: WriteFloors;
@@ -516,15 +518,14 @@ export class ViewLeader {
     }
     const isVoid = admit === NOBODY;
     const { minInSync } = parameters;
-    const { isFit } = this.slow;
     const locate = (server: Ordinal): Member => this.draft.member(server)!;
     const change = isVoid
       ? { ...row, sets: true }
-      : withAdmitted(row, admit, minInSync, isFit, locate);
+      : withAdmitted(row, admit, minInSync, this.mayLead, locate);
     const reason = isVoid ? 'proposals voided' : `moved buckets to server ${admit}`;
     this.draft.setRow(row, change, reason, dueMs);
     if (!isVoid) this.change.moved(from, request, this.draft.newBuckets(row, admit), dueMs);
-    if (change.replicas.every(isFit)) return;
+    if (change.replicas.every(this.slow.isFit)) return;
     this.slow.settleRows();
     this.change.finish();
   }
@@ -610,6 +611,7 @@ export class ViewLeader {
     if (down.length > 0) this.settleRows();
     if (brake !== '') return;
     this.settleLinks(now);
+    this.separatePrimaries(now);
     const overdue = this.floors.overdue(now, (server) => this.detector.downForMs(server, now));
     this.replace(new Set([...replaced, ...overdue]), now);
   }
@@ -697,6 +699,26 @@ export class ViewLeader {
     }
   }
 
+  private readonly mayLead = (server: Ordinal): boolean =>
+    this.slow.isFit(server) && !this.followers.has(server);
+
+  /** Hands over the logs of one end of each link that stays cut, so that transactions continue. */
+  private separatePrimaries(now: number): void {
+    const { draft } = this;
+    const broken = this.reachability.brokenLinks(now, this.settings.downAfterMs);
+    // `tidy` gives the logs back.
+    if (this.followers.size > 0) this.settledAt = -1;
+    this.followers = broken.followers(broken.any ? draft.rows() : []);
+    if (this.followers.size === 0) return;
+    for (const row of draft.rows()) {
+      const [primary = NOBODY] = row.replicas;
+      const change = this.followers.has(primary) ? broken.handedOver(row, this.mayLead) : null;
+      if (change === null) continue;
+      draft.setRow(row, change, `server ${primary} and another primary do not hear each other`);
+      draft.markFault();
+    }
+  }
+
   /** Returns false if the server is on another machine: see `renamedWith`. */
   private renameMachine(known: Member, machine: string): boolean {
     const isPresent = (server: Ordinal): boolean => this.starts.has(server) && this.isLive(server);
@@ -751,7 +773,7 @@ export class ViewLeader {
     let [swaps, waits] = [0, false];
     for (const row of this.draft.rows()) {
       if (swaps >= SWAPS) return false;
-      const change = tidied(row, this.slow.isFit);
+      const change = tidied(row, this.mayLead);
       if (change === null) continue;
       const leaving = row.replicas.filter((server) => !change.replicas.includes(server));
       const isNeeded = leaving.some((server) => !this.isReleased(row, server));

@@ -129,7 +129,7 @@ export function tidied(row: LogRow, isUp: IsUp): RowChange | null {
   return { replicas: target, target, floor: row.floor, sets: true };
 }
 
-function headedBy(members: readonly Ordinal[], primary: Ordinal | undefined): Ordinal[] {
+export function headedBy(members: readonly Ordinal[], primary: Ordinal | undefined): Ordinal[] {
   if (primary === undefined) return [...members];
   return [primary, ...members.filter((ordinal) => ordinal !== primary)];
 }

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { Heartbeat } from '../../../src/core/protocol/messages.js';
-import { MemberState } from '../../../src/core/view/view.js';
+import { type LogRow, MemberState } from '../../../src/core/view/view.js';
 import { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
@@ -214,6 +214,43 @@ test('a cut link leaves a set to one server only at a heartbeat of that server (
     expect(sets()).toEqual(before);
   }
   expect(sets().filter((set) => set.includes(','))).toEqual([]);
+});
+
+describe.each([4, 5])('a link between two of %d servers that stays cut', (servers) => {
+  const pairs = [1, 2, 3, 4].flatMap((one) => [1, 2, 3, 4].slice(one).map((other) => [one, other]));
+
+  /** True if the two ends exchange beacons for this log. */
+  const spans = ({ replicas, target }: LogRow, ends: readonly number[]): boolean =>
+    ends.includes(replicas[0]!) && ends.every((end) => target.includes(end));
+
+  /** Returns the ends that lead a log. They report the link only while they exchange beacons. */
+  function passCut(harness: LeaderHarness, ends: readonly number[], forMs: number): number[] {
+    const [one = 0, other = 0] = ends;
+    for (let ms = 0; ms < forMs; ms += 100) {
+      const arePeers = harness.logs().some((row) => spans(row, ends));
+      harness.unheard.set(one, arePeers ? [other] : []).set(other, arePeers ? [one] : []);
+      for (const row of harness.logs()) if (!spans(row, ends)) harness.admit(row);
+      harness.pass(100);
+    }
+    return ends.filter((end) => harness.logs().some(({ replicas }) => replicas[0] === end));
+  }
+
+  test.each(pairs)('leaves one of %d and %d as a primary, if they report it', (...ends) => {
+    const harness = founded(servers);
+    const primaries = (): unknown[] => harness.view.rows.map(({ replicas }) => replicas[0]);
+    const planned = primaries();
+    // Among five servers, some exchange no beacons, so no server reports their link.
+    const isReported = servers === 4 || harness.logs().some((row) => spans(row, ends));
+    expect(passCut(harness, ends, 4000)).toHaveLength(isReported ? 1 : 2);
+    const { epoch } = harness.view;
+    passCut(harness, ends, 10_000);
+    expect(harness.view.epoch).toBe(epoch);
+    expect(harness.view.rows.every(({ replicas }) => replicas.length >= 2)).toBe(true);
+
+    harness.unheard.clear();
+    harness.finish();
+    expect(primaries()).toEqual(planned);
+  });
 });
 
 test('a server reports a cut link although epochs come more often than every two leases', () => {
