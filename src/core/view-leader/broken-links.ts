@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import { headedBy, type RowChange } from '../view/replica-set-changes.js';
+import { headedBy, learns, type RowChange } from '../view/replica-set-changes.js';
 import type { LogRow } from '../view/view.js';
 
 /**
@@ -58,12 +58,12 @@ export class BrokenLinks {
 
   /**
    * Returns one end of each link, which should lead no log, because a transaction needs a link
-   * between the primaries of its keys. The other end leads a log with it in the target. Without
-   * such a log the two would exchange no beacons, and the link would seem to be back.
+   * between the primaries of its keys. The other end leads a log with it as a learner. Without
+   * such a log the two might exchange no beacons, and the link would seem to be back.
    */
   followers(rows: readonly LogRow[]): Set<Ordinal> {
     const leads = (one: Ordinal, other: Ordinal): boolean =>
-      rows.some(({ replicas, target }) => replicas[0] === one && target.includes(other));
+      rows.some((row) => row.replicas[0] === one && learns(row, other));
     return new Set(
       this.pairs().flatMap(([one, other]) => {
         const [better, worse] = this.compare(other, one) <= 0 ? [one, other] : [other, one];
