@@ -24,7 +24,7 @@ export default {
   roots: ['<rootDir>/test'],
   testMatch: SUITES[process.env.SUITE || 'all'].map((path) => `<rootDir>/${path}`),
   // A worker keeps the modules of all files that it has run, which slows its garbage collection.
-  workerIdleMemoryLimit: '500MB',
+  workerIdleMemoryLimit: '200MB',
   testSequencer: '<rootDir>/test/support/sequencer.js',
   testTimeout: 60_000,
   extensionsToTreatAsEsm: ['.ts'],

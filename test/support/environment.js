@@ -1,18 +1,35 @@
-import { runInContext } from 'node:vm';
+import { AsyncLocalStorage } from 'node:async_hooks';
+import vm from 'node:vm';
 
 import { TestEnvironment } from 'jest-environment-node';
 
-/** Globals that hot code reads, and that no test replaces. */
-const BUILT_IN = `Array, ArrayBuffer, BigInt, DataView, Float64Array, Int32Array, JSON, Map, Math,
-  Number, Object, Reflect, Set, String, Symbol, Uint8Array, Uint32Array`;
+/** Every `expect` records two stacks, for which Jest allows 100 frames. */
+const STACK_FRAMES = 20;
+
+/** Jest leaves one enabled for each file, and every later promise pays for all of them. */
+const storages = new Set();
+const { run } = AsyncLocalStorage.prototype;
+AsyncLocalStorage.prototype.run = function (...args) {
+  storages.add(this);
+  return run.apply(this, args);
+};
 
 /**
- * Jest's environment with the built-in globals as constants. In a `vm` context each read of a
- * global is a call into Node.js, which takes a third of the time of tests that compute much.
+ * Jest's environment with an ordinary global object. In its own `vm` context each read of a global
+ * is a call into Node.js, which takes a third of the time of tests that compute much.
  */
 export default class Environment extends TestEnvironment {
-  async setup() {
-    await super.setup();
-    runInContext(`const { ${BUILT_IN} } = globalThis;`, this.getVmContext());
+  constructor(config, context) {
+    const { createContext } = vm;
+    vm.createContext = () => createContext(vm.constants.DONT_CONTEXTIFY);
+    super(config, context);
+    vm.createContext = createContext;
+    this.global.Error.stackTraceLimit = STACK_FRAMES;
+  }
+
+  async teardown() {
+    for (const storage of storages) storage.disable();
+    storages.clear();
+    await super.teardown();
   }
 }
