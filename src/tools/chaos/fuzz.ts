@@ -107,13 +107,16 @@ export async function fuzz(
     worker.once('error', reject);
   });
   const credentials = credentialsOf(certsDir === undefined ? {} : { certsDir });
-  const etcds = cluster.servers.map(({ listen }) => new EtcdConnection(listen, credentials));
+  const open = (): EtcdConnection[] =>
+    cluster.servers.map(({ listen }) => new EtcdConnection(listen, credentials));
+  // Bad input may delay its own connection, so the normal client has others (R1).
+  const [normal, probed] = [open(), open()];
   const [{ latencies, failures }, ...found] = await Promise.all([
-    work(cluster.clientOptions, etcds, forMs),
-    kinds.includes('etcd') ? probe(etcds, new Prng(seed), forMs) : [],
+    work(cluster.clientOptions, normal, forMs),
+    kinds.includes('etcd') ? probe(probed, new Prng(seed), forMs) : [],
     hostile?.run(forMs) ?? [],
   ]).finally(() => {
-    for (const etcd of etcds) etcd.close();
+    for (const etcd of [...normal, ...probed]) etcd.close();
     for (const daemon of cluster.daemons) if (!daemon.alive) say(daemon.logTail());
   });
   coverage.add(await attacks);
