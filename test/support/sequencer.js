@@ -1,8 +1,5 @@
 import { readFileSync } from 'node:fs';
 
-/** Starts six processes during one call, which takes over 30 s beside another busy cluster. */
-const AMONG_SHORT = /\/stopped-time\./;
-
 /**
  * Runs the files that share clusters together, so that those start once and are not idle. Short
  * files follow the slow ones, so that all workers finish together. Sandboxes come last, because
@@ -12,7 +9,7 @@ export default class Sequencer {
   sort(tests) {
     const ranked = tests.map((test) => {
       const text = readFileSync(test.path, 'utf8');
-      const isSlow = /\/(?:e2e|smoke)\/|\.long\./.test(test.path) && !AMONG_SHORT.test(test.path);
+      const isSlow = /\/(?:e2e|smoke)\/|\.long\./.test(test.path);
       const rank = text.includes('sharedCluster(') ? 0 : isSlow ? 1 : 2;
       return { test, rank: text.includes('describeInSandbox(') ? 3 : rank, size: text.length };
     });

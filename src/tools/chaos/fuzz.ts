@@ -88,7 +88,7 @@ export async function fuzz(
   const forMs = seconds * 1000;
   const addresses = cluster.daemons.flatMap(({ listen, ports }) => [listen, ports?.http ?? listen]);
   const { certsDir } = cluster;
-  const token = await prepare(cluster);
+  const token = await prepareEtcd(cluster);
   const hostile = kinds.includes(PROTOCOL)
     ? await HostileClient.of(cluster, new Prng(seed), ['normal 1', 'normal 2', 'normal 3'])
     : null;
@@ -107,16 +107,13 @@ export async function fuzz(
     worker.once('error', reject);
   });
   const credentials = credentialsOf(certsDir === undefined ? {} : { certsDir });
-  const open = (): EtcdConnection[] =>
-    cluster.servers.map(({ listen }) => new EtcdConnection(listen, credentials));
-  // Bad input may delay its own connection, so the normal client has others (R1).
-  const [normal, probed] = [open(), open()];
+  const etcds = cluster.servers.map(({ listen }) => new EtcdConnection(listen, credentials));
   const [{ latencies, failures }, ...found] = await Promise.all([
-    work(cluster.clientOptions, normal, forMs),
-    kinds.includes('etcd') ? probe(probed, new Prng(seed), forMs) : [],
+    work(cluster.clientOptions, etcds, forMs),
+    kinds.includes('etcd') ? probe(etcds, new Prng(seed), forMs) : [],
     hostile?.run(forMs) ?? [],
   ]).finally(() => {
-    for (const etcd of [...normal, ...probed]) etcd.close();
+    for (const etcd of etcds) etcd.close();
     for (const daemon of cluster.daemons) if (!daemon.alive) say(daemon.logTail());
   });
   coverage.add(await attacks);
@@ -153,11 +150,10 @@ async function hanging({ servers, certsDir }: LocalCluster): Promise<string[]> {
   return faults;
 }
 
-/** Creates what the attacks use. Resolves to the attacker's token, or to '' without TLS. */
-async function prepare({ clientOptions, certsDir }: LocalCluster): Promise<string> {
+/** Creates the namespace of etcd's API. Resolves to the attacker's token, or to '' without TLS. */
+async function prepareEtcd({ clientOptions, certsDir }: LocalCluster): Promise<string> {
   const client = await connect({ ...clientOptions, timeoutMs: PATIENT_MS });
   try {
-    await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
     await client.admin.namespaces.create('etcd', { kind: 'ordered' });
     if (certsDir === undefined) return '';
     await client.admin.users.grant('attacker', { namespace: 'etcd', read: true, write: true });
@@ -203,6 +199,7 @@ async function work(
   forMs: number,
 ): Promise<{ latencies: number[]; failures: Map<string, number> }> {
   const client = await connect(options);
+  await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
   coverage.expect('etcd put', 'set', 'get');
   const latencies: number[] = [];
   const failures = new Map<string, number>();
