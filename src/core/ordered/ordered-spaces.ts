@@ -368,7 +368,8 @@ export class OrderedSpaces implements SpaceWriter {
     const { revision, committed } = known;
     const refusal = committed ? null : this.refusalOf(space, ordered, revision);
     const leases = ordered.type === 'grant' ? [{ lease: ordered.lease, ttlMs: ordered.ttlMs }] : [];
-    const result = refusal ?? this.resultOf(space, answerAt(revision, { leases }));
+    const succeeded = committed || !(ordered.type === 'restore' && ordered.isLast);
+    const result = refusal ?? this.resultOf(space, answerAt(revision, { leases, succeeded }));
     this.host.requests.answer(request, result);
   }
 

@@ -136,7 +136,9 @@ export class Restores {
     const raised = skippedTo(spaces.rows.stateOf(space, false), versionFloor);
     const written = [{ key: Row.state, value: packState(raised) }];
     const answer = answerAt(raised.revision, { succeeded: false });
-    const entry = spaces.logRows(operation, space, written, answer);
+    spaces.logRows(null, space, written, answer);
+    // The entry of the request has no rows, which tells its retry that nothing was restored (D4).
+    const entry = spaces.logRows(operation, space, [], answer);
     log.awaits(entry.sequence, request, operation, 'written');
   }
 

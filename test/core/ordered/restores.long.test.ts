@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
-import type { KeyVersion, RestorePart } from '../../../src/core/common/ordered.js';
+import { type KeyVersion, RAISE, type RestorePart } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { BEING_RESTORED } from '../../../src/core/ordered/restores.js';
 import { mayCarryOut, Right } from '../../../src/core/view/access.js';
@@ -78,6 +78,30 @@ test('a namespace with a transaction is not changed, even before that is committ
   expect(cluster.run(1, part({ keys: [KEY] }))?.ordered?.succeeded).toBe(false);
   expect(keysOf(cluster.run(1, asked(read())))).toEqual(['b']);
 });
+
+test.each(['new', 'half restored', 'in use'])(
+  'in a namespace that is %s, a retry of each kind of write gets the first answer (D4)',
+  (state) => {
+    const writes = [
+      () => part(),
+      () => part({ keys: [KEY] }),
+      () => part({ isLast: true }),
+      () => part(RAISE),
+      () => asked({ type: 'grant', lease: 7, ttlMs: 60_000 }),
+      () => asked({ type: 'revoke', lease: 7 }),
+      () => asked({ type: 'compact', revision: 2 }),
+      () => asked(transaction([put('c', '')])),
+    ];
+    for (const write of writes) {
+      const cluster = ordered();
+      if (state === 'half restored') cluster.run(1, part());
+      if (state === 'in use') cluster.run(1, asked(transaction([put('b', '')])));
+      const operation = write();
+      const { code, ordered: answer } = cluster.run(1, operation)!;
+      expect(cluster.run(1, operation)).toMatchObject({ code, ordered: answer });
+    }
+  },
+);
 
 test('all rights for a namespace do not allow to restore it', () => {
   const grants = Object.values(Right).map((right) => ({
