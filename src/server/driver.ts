@@ -33,7 +33,7 @@ import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { CpuLoad } from './cpu-load.js';
 import { loadMs } from './load-clock.js';
-import { TimeSlice } from './time-slice.js';
+import { SlicedSteps, TimeSlice } from './time-slice.js';
 import { WriteDelay } from './write-delay.js';
 
 /** Interval at which a server that stops checks whether it is still needed. */
@@ -149,6 +149,8 @@ export class Driver implements Outbox {
   private beatMs = monotonicMs();
   private readonly writeDelay = new WriteDelay();
   private readonly slice = new TimeSlice();
+  /** Pages that have been read. Each can take milliseconds, and dozens arrive together (R1). */
+  private readonly pages = new SlicedSteps();
   private stopped = false;
   private readonly load = new CpuLoad();
 
@@ -470,8 +472,10 @@ export class Driver implements Outbox {
   ): void {
     const complete = async (): Promise<void> => {
       try {
-        const value = await work;
-        this.run((now) => this.machine.complete(completion(value), now, this));
+        const done = completion(await work);
+        const pass = (): void => this.run((now) => this.machine.complete(done, now, this));
+        if (done.type === 'scanned') this.pages.add(pass);
+        else pass();
       } catch (error) {
         if (error instanceof DamagedBucket) {
           const found: Completion = { type: 'damaged', token, error };

@@ -1,5 +1,7 @@
 import process from 'node:process';
 
+import { clock } from '../runtime/clock.js';
+
 /** The usual length of a slice, and the most that it lasts in a process that waits for a CPU. */
 const SLICE_MS = { usual: 5, most: 100 } as const;
 
@@ -35,5 +37,37 @@ export class TimeSlice {
     if (ms < this.mostMs && this.cpuMs() - this.beganCpuMs < SLICE_MS.usual) return false;
     this.endedMs = now;
     return true;
+  }
+}
+
+/**
+ * Runs steps in order, and without delay until they have taken one slice. The others wait for the
+ * next turn of the event loop. The caller bounds their number.
+ */
+export class SlicedSteps {
+  private readonly steps: (() => void)[] = [];
+  /** Adds up over turns, which spares idle turns a callback. */
+  private spentMs = 0;
+
+  constructor(private readonly now = clock.now) {}
+
+  /** The step must not throw, nor call `add`. */
+  add(step: () => void): void {
+    this.steps.push(step);
+    if (this.spentMs < SLICE_MS.usual) this.runSlice();
+  }
+
+  private runSlice(): void {
+    for (let step = this.steps.shift(); step !== undefined; step = this.steps.shift()) {
+      const beganMs = this.now();
+      step();
+      this.spentMs += this.now() - beganMs;
+      if (this.spentMs < SLICE_MS.usual) continue;
+      clock.setImmediate(() => {
+        this.spentMs = 0;
+        this.runSlice();
+      });
+      return;
+    }
   }
 }

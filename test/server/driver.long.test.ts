@@ -109,6 +109,29 @@ test('operations that take long let everything else have its turn, and keep thei
   await end();
 });
 
+test('pages that take long let everything else have its turn, and keep their order (R1)', async () => {
+  const { driver, store, end } = await driven();
+  jest.spyOn(store, 'scan').mockResolvedValue({ records: [], more: false });
+  const tokens = Array.from({ length: 32 }, (_, token) => token);
+  const passed: number[] = [];
+  let before = tokens.length;
+  await new Promise<void>((resolve) => {
+    jest.spyOn(driver.machine, 'complete').mockImplementation((completion) => {
+      if (completion.type !== 'scanned') return;
+      const endMs = performance.now() + 2;
+      while (performance.now() < endMs);
+      if (passed.push(completion.token) === tokens.length) resolve();
+    });
+    const page = { buckets: [0], start: '', end: '', records: 1, bytes: 1 };
+    for (const token of tokens) driver.scan(token, page);
+    // What arrived on a connection.
+    setImmediate(() => (before = passed.length));
+  });
+  expect(before).toBeLessThan(tokens.length / 2);
+  expect(passed).toEqual(tokens);
+  await end();
+});
+
 test.each([
   ['ScanLog', 'Strong'],
   ['Clear', 'Strong'],
