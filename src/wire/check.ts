@@ -168,6 +168,10 @@ class Check {
       const tag = numberAt(input);
       const wire = tag & 7;
       const number = Math.floor(tag / 8);
+      // The generated code would stop at 0, and take a larger number for that of another field.
+      if (number === 0 || number > LAST_FIELD) {
+        throw new WireError(`a field has the invalid number ${number}`);
+      }
       const field = shape.fields[number];
       const range = field?.range ?? null;
       if (range?.kind === 'many' && field !== undefined) {
@@ -291,3 +295,5 @@ function numberAt(input: ProtobufReader): number {
 }
 
 const LAST_FACTOR = 128 ** 9;
+/** The largest number of a field in protobuf. */
+const LAST_FIELD = 2 ** 29 - 1;

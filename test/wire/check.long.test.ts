@@ -7,9 +7,11 @@ import { Code } from '../../src/core/common/codes.js';
 import { WireError } from '../../src/wire/binary.js';
 import { checkRanges, described, fieldName, OutOfRange } from '../../src/wire/check.js';
 import { ENUMS, FIELDS, REQUESTS } from '../../src/wire/gen/fields.js';
+import { Context } from '../../src/wire/gen/kvs/v1/kv.js';
 import type { FieldRange } from '../../src/wire/range-kinds.js';
 import { RANGES, type RequestMessage } from '../../src/wire/ranges.js';
 import { packedPage } from '../support/packages.js';
+import * as fc from '../support/properties.js';
 
 interface Field {
   readonly message: RequestMessage;
@@ -122,6 +124,30 @@ describe('a request is refused, and its refusal names the field', () => {
     expect(refusalOf('GetRequest', Buffer.from([10, 5, 65]))).toBeInstanceOf(WireError);
     expect(refusalOf('GetRequest', whole(1000, 7))).toBeNull();
   });
+});
+
+test('no field escapes its check under a number that the decoder reads as another one', () => {
+  // Protobuf has numbers from 1 to 2^29 - 1. The decoder keeps 32 bits of a tag, and stops at 0.
+  for (const { message, number } of fields) {
+    for (const alias of [0, 2 ** 29 + number, 2 ** 40 + number]) {
+      expect(() => checkRanges(message, whole(alias, 1))).toThrow('invalid number');
+    }
+  }
+});
+
+test('what passes the check can be decoded', () => {
+  const byte = fc.constantFrom<number>(0, 1, 2, 3, 8, 16, 18, 24, 26, 34, 128, 255);
+  const property = fc.property(fc.array(byte, { maxLength: 12 }), (bytes) => {
+    try {
+      checkRanges('Context', Buffer.from(bytes));
+    } catch (error) {
+      if (error instanceof WireError) return;
+      throw error;
+    }
+    expect(() => Context.decode(Buffer.from(bytes))).not.toThrow();
+  });
+  const examples: [number[]][] = [[[34, 8, 128, 18, 8, 8, 64, 128, 0, 18]]];
+  fc.assert(property, { numRuns: 2000, examples });
 });
 
 test('a field that is there once cannot be repeated a million times', () => {

@@ -6,7 +6,7 @@ import { bothOf, type Context, NO_CONTEXT } from '../../core/common/session-cont
 import { namespaceText } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import { WireError } from '../../wire/binary.js';
+import { decoded, WireError } from '../../wire/binary.js';
 import { checkRanges } from '../../wire/check.js';
 import { contextFromWire, contextToWire } from '../../wire/convert-causal.js';
 import { Context as WireContext } from '../../wire/gen/kvs/v1/kv.js';
@@ -71,7 +71,7 @@ function contextOf(token: string, { clusterId, namespaces }: View): Context {
   const bytes = Buffer.from(parts.position, 'base64');
   try {
     checkRanges('Context', bytes);
-    return contextFromWire(WireContext.decode(bytes));
+    return contextFromWire(decoded(WireContext, bytes));
   } catch (error) {
     if (error instanceof WireError) throw unusable(`cannot be read: ${error.message}`);
     throw error;
