@@ -651,8 +651,11 @@ test('watchers are created, notified and removed in turns, also if all answers a
     look();
     return largest;
   }
+  // Early watchers are notified many times, so the number of responses does not show this.
+  const areCreated = (): boolean =>
+    all.every(({ responses }) => responses.filter(({ created }) => created).length === 200);
   const answerAll = async (): Promise<void> => {
-    while (sent() < 2 * 50 * 200) {
+    while (sent() < 2 * 50 * 200 || !areCreated()) {
       primary.steps.push(...primary.steps.splice(0).filter((step) => !step()));
       await nextTurn();
     }
