@@ -4,7 +4,7 @@ SHELL := /bin/bash
 BIN := node_modules/.bin
 INSTALLED := node_modules/.install-stamp
 TYPEDOC := scripts/docs/node_modules/.install-stamp
-JEST = NODE_OPTIONS="$$NODE_OPTIONS --experimental-vm-modules --disable-warning=ExperimentalWarning" \
+JEST = NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWarning' \
   $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=$(or $(WORKERS),2)
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \

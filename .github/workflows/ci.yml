@@ -45,4 +45,4 @@ jobs:
           init-shell: none
           generate-run-shell: false
           post-cleanup: none
-      - run: TEST_NODE=node .ci/run
+      - run: .ci/run

@@ -208,8 +208,7 @@ test.each(['node', 'node24', 'node26'].map(programPath).filter((path) => path !=
     const root = temporaryDirectory();
     const script = application(join(root, 'state'), `await kvs.add('n'); await kvs.close();`);
     writeFileSync(join(root, 'app.mjs'), script.at(-1)!);
-    // The options of this version of Node.js may not fit another one.
-    const { says, said } = start([node, '--watch', join(root, 'app.mjs')], { NODE_OPTIONS: '' });
+    const { says, said } = start([node, '--watch', join(root, 'app.mjs')]);
     await says(/(Completed|Failed) running/);
     expect(said).toMatchObject({ stdout: expect.stringContaining('Completed') });
   },
