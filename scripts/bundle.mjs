@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url';
 
 import { build } from 'esbuild';
 
+import { writeCodeCache } from './code-cache.mjs';
 import { checkBundled, IN_CONSOLE, IN_LIBRARIES, termsOf } from './pack/bundled.mjs';
 
 const dist = fileURLToPath(new URL('../dist/', import.meta.url));
@@ -76,3 +77,4 @@ checkBundled(page.metafile, IN_CONSOLE);
 const outputs = Object.keys({ ...metafile.outputs, ...page.metafile.outputs });
 const made = new Set(outputs.map((path) => basename(path)));
 for (const name of await readdir(outdir)) if (!made.has(name)) await rm(join(outdir, name));
+await writeCodeCache();
