@@ -1,6 +1,6 @@
-// Compiles the three programs in dist/programs to V8's bytecode, which halves the CPU time of their
-// start. The bytecode fits only the Node.js that made it, so the packages do not contain it.
-// bin/launch.mjs loads it.
+// Compiles the three programs in dist/programs to V8's bytecode, which bin/launch.mjs loads. That
+// saves half of the CPU time of a client's start, and a third of a daemon's. The bytecode fits only
+// the Node.js that made it, so the packages do not contain it.
 import { createHash } from 'node:crypto';
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { isBuiltin } from 'node:module';
@@ -63,7 +63,7 @@ export async function writeCodeCache() {
   // An entry names the other files of its program by their hashes.
   const inputs = PROGRAMS.map((program) => `dist/programs/${program}`);
   const hash = createHash('sha256').update(process.version);
-  for (const path of [...inputs, 'package-lock.json', 'scripts/code-cache.mjs']) {
+  for (const path of [...inputs, 'node_modules/.package-lock.json', 'scripts/code-cache.mjs']) {
     hash.update(await readFile(root + path));
   }
   const stamp = hash.digest('hex');
