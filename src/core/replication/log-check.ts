@@ -110,7 +110,8 @@ export class LogCheck {
 
   /** Call when the primary sent a message that cannot be accepted before the check is over. */
   hurry(): void {
-    if (this.host.now - this.sentMs >= HURRY_MS) this.ask();
+    // The next tick ends a check that only waited. A request could name entries that are cut.
+    if (this.host.now - this.sentMs >= HURRY_MS && !this.isDone) this.ask();
   }
 
   /** Handles an answer. Returns true when the check is over. */

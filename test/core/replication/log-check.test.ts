@@ -177,6 +177,23 @@ describe('a server that starts again', () => {
     expect(text(cluster.run(1, cluster.get('k')))).toBe('c');
   });
 
+  test('with all entries, fetches none if a write arrives as its wait for a view ends (V3)', () => {
+    const cluster = three();
+    cluster.viewWaitMs = DEFAULT_SERVER_SETTINGS.viewWaitMs;
+    for (const value of ['a', 'b']) cluster.run(1, cluster.set('k', value));
+    const primary = cluster.node(1);
+    primary.forgets = true;
+    cluster.restart(2, 2);
+    cluster.pass(cluster.viewWaitMs - 100);
+    // The wait ends between two ticks.
+    cluster.now += 100;
+    const write = cluster.submit(1, cluster.set('k', 'c'));
+    cluster.settle();
+    cluster.pass(2000);
+    expect(evictions(primary)).toEqual([]);
+    expect(cluster.results.get(write)?.code).toBe(Code.Ok);
+  });
+
   test('as the only replica in sync, asks its learners', () => {
     const cluster = three();
     cluster.run(1, cluster.set('k', 'a'));
