@@ -102,7 +102,9 @@ export class OrderedWatcher {
     if (code !== Code.Compacted) return;
     const start = request.after + 1;
     history.checkCompacted(name, start);
-    if (version <= start) {
+    // A watch can begin with the compacted transaction, unless a full disk has displaced it.
+    const isDisplaced = version === start && world.hosts.some((host) => host.wasDiskFull);
+    if (version <= start && !isDisplaced) {
       history.violated('W1', `${name}: a watch from ${start} was refused as before ${version}`);
     }
   }

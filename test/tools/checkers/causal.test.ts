@@ -1,0 +1,36 @@
+import { describe, expect, test } from '@jest/globals';
+
+import { CausalHistory } from '../../../src/tools/checkers/causal.js';
+
+const CLOCK = 7;
+
+/** Returns a history in which a session has seen its own value expire. */
+function expired(): CausalHistory {
+  const history = new CausalHistory();
+  history.answered(history.begin(1, 'k', 'brief', 10), CLOCK);
+  history.read(1, 'k', null, CLOCK);
+  return history;
+}
+
+describe('the checker of causal sessions', () => {
+  test('reports an expired value that returns while all clocks are right', () => {
+    const history = expired();
+    history.read(1, 'k', 'brief', CLOCK);
+    expect(history.violations).toMatchObject([{ promise: 'D5' }]);
+  });
+
+  test('accepts an expired value that returns after a clock was set back', () => {
+    const history = expired();
+    history.isTimeRight = () => false;
+    history.read(1, 'k', 'brief', CLOCK);
+    expect(history.violations).toEqual([]);
+  });
+
+  test('reports a deleted value that returns, also with a wrong clock', () => {
+    const history = expired();
+    history.isTimeRight = () => false;
+    history.answered(history.begin(1, 'k', null), CLOCK + 1);
+    history.read(1, 'k', 'brief', CLOCK);
+    expect(history.violations).toMatchObject([{ promise: 'D5' }]);
+  });
+});
