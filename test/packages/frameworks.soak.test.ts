@@ -231,8 +231,12 @@ describeWith('node24')('the recipe keeps one count through reloads and restarts'
     await project.produce();
   });
 
-  test.each(['Install', 'npm install nitropack'])('Nitro (%s)', async (install) => {
+  test.each([
+    ['Install', 'serverDir'],
+    ['npm install nitropack', 'srcDir'],
+  ])('Nitro (%s)', async (install, option) => {
     const project = new Project('Nitro');
+    project.write('nitro.config.js', project.read('nitro.config.js').replace('serverDir', option));
     await project.install(install);
     await project.develop('server/routes/visits.js');
     await project.release();
