@@ -416,6 +416,11 @@ function rots({ disk, weather }: Settings, random: Prng): boolean {
   return calm && random.chance(0.5);
 }
 
+/** True for runs with only `restoreBesideDeposed`: other faults seldom leave it three replicas. */
+function deposes({ servers, view }: Settings, random: Prng): boolean {
+  return Math.min(servers, view.replicaCount) >= 3 && random.chance(0.3);
+}
+
 /**
  * Injects faults until `untilMs`. Each run draws the kinds of faults that it uses (swarm testing:
  * Groce et al. 2012), so that some runs have many of one kind.
@@ -452,7 +457,8 @@ export class Faults {
     const links = random.fork('clients');
     const ofClients = world.isPunctual ? [] : CLIENT_FAULTS.filter(() => links.chance(0.3));
     const all = [...drawn, ...(loses ? [loseDisk, loseDisk] : []), ...more, ...slow, ...ofClients];
-    this.kinds = chosen ?? all;
+    const isDeposing = !world.isPunctual && deposes(settings, random.fork('deposed'));
+    this.kinds = chosen ?? (isDeposing ? [restoreBesideDeposed] : all);
     this.next();
   }
 
