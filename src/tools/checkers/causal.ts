@@ -156,9 +156,7 @@ export class CausalHistory {
     }
     this.hasClock(write, clock);
     const seen = { clock, write, deletes: false };
-    // Expiry assumes synchronised clocks: one that was set back revives what it has seen expire.
-    const mayReturn = must?.write === write && write.ttlMs > 0 && !this.isTimeRight();
-    if (must !== undefined && isOlder(seen, must) && !mayReturn) {
+    if (must !== undefined && isOlder(seen, must)) {
       const what = `${value} of clock ${clock}, but had seen, or depended on, clock ${must.clock}`;
       this.violated(
         key,
@@ -218,7 +216,10 @@ export class CausalHistory {
       this.violated(key, `nothing was read, but clock ${must.clock} had been seen`, must.clock);
     }
     // An isolated server with a wrong clock may end a value that is still alive elsewhere.
-    const isOver = must !== undefined && this.mayBeDeleted(key, must.clock, false);
+    const isOver =
+      must !== undefined &&
+      this.mayBeDeleted(key, must.clock, false) &&
+      !this.mayReturn(must.write);
     // The expired value must not return.
     if (isOver) note(past, key, { ...must, deletes: true });
     const [only] = met;
@@ -226,7 +227,13 @@ export class CausalHistory {
     const origins = new Set((this.taken.get(nameOf(key, clock)) ?? []).map(({ origin }) => origin));
     if (only === undefined || met.length > 1 || origins.size > 1) return;
     for (const [other, dependency] of only.past) note(past, other, dependency);
-    if (only.ttlMs < LONG_TTL_MS) note(past, key, { clock, write: only, deletes: true });
+    if (only.ttlMs < LONG_TTL_MS && !this.mayReturn(only)) {
+      note(past, key, { clock, write: only, deletes: true });
+    }
+  }
+
+  private mayReturn(write: CausalWrite | null): boolean {
+    return write !== null && write.ttlMs > 0 && !this.isTimeRight();
   }
 
   /**

@@ -59,8 +59,6 @@ export class Host {
   broken = false;
   /** Error of the wall clock until it is corrected. */
   wallErrorMs = 0;
-  /** True once one of its disks has been full. */
-  wasDiskFull = false;
   /** Number of starts and crashes, so that a pending start can be cancelled. */
   private life = 0;
   private killedLife = -1;
@@ -141,7 +139,6 @@ export class Host {
   /** Sets whether the disk is full. */
   fill(isFull: boolean): void {
     this.disk.isFull = isFull;
-    this.wasDiskFull ||= isFull;
     this.process?.noteDiskSpace();
   }
 

@@ -19,13 +19,6 @@ describe('the checker of causal sessions', () => {
     expect(history.violations).toMatchObject([{ promise: 'D5' }]);
   });
 
-  test('accepts an expired value that returns after a clock was set back', () => {
-    const history = expired();
-    history.isTimeRight = () => false;
-    history.read(1, 'k', 'brief', CLOCK);
-    expect(history.violations).toEqual([]);
-  });
-
   test('reports a deleted value that returns, also with a wrong clock', () => {
     const history = expired();
     history.isTimeRight = () => false;

@@ -102,9 +102,7 @@ export class OrderedWatcher {
     if (code !== Code.Compacted) return;
     const start = request.after + 1;
     history.checkCompacted(name, start);
-    // A watch can begin with the compacted transaction, unless a full disk has displaced it.
-    const isDisplaced = version === start && world.hosts.some((host) => host.wasDiskFull);
-    if (version <= start && !isDisplaced) {
+    if (version <= start) {
       history.violated('W1', `${name}: a watch from ${start} was refused as before ${version}`);
     }
   }
