@@ -33,6 +33,10 @@ const SILENCE_MS = 5000;
 /** Most groups of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED = 'its time ended in the queue of a key or log; no key was changed; allow more time';
+const ANSWERED: Refusal = {
+  code: Code.Unavailable,
+  detail: 'its request was revoked or timed out before the commit; no key was changed; try again',
+};
 /** Stands in a decision for a member that has left, and so gets no result. */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
@@ -223,10 +227,12 @@ export class Coordinator {
     return isLost ? { code: Code.LockLost, detail: LOCK_LOST } : null;
   }
 
-  private revocationOf(requests: Transaction['requests']): Result | null {
-    for (const { request } of requests) {
+  private revocationOf(requests: Transaction['requests']): Refusal | null {
+    for (const { request, operation } of requests) {
       const revocation = this.host.requests.revocationOf(request);
       if (revocation !== null) return revocation;
+      // `Revocations` knows only open requests, and answers a revoked one while this log stands.
+      if (operation.identity !== '' && !this.host.requests.isOpen(request)) return ANSWERED;
     }
     return null;
   }

@@ -23,7 +23,8 @@ import {
   transaction,
 } from '../ordered/namespace.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
-import { as, both, setUsers } from '../users.js';
+import { as, both, setUsers, viewWithUsers } from '../users.js';
+import { rowOf, viewOf } from '../views.js';
 
 const ANN = { ann: [...both(0, ''), ...both(FIRST_ORDERED, '')] };
 const { NotAllowed, Ok, OutcomeUnknown, Unavailable } = Code;
@@ -85,6 +86,27 @@ describe.each([1, 2, 3])('at server %d', (at) => {
     expect(cluster.results.get(request)?.code).toBe(NotAllowed);
     expect(cluster.run(1, cluster.getr(['a', 'b']))).toMatchObject({ code: Ok, records: [] });
   });
+});
+
+test.each([
+  ['permission', {}],
+  ['token', ANN],
+])('a setr whose %s was revoked does not commit after its log has stood', (_, users) => {
+  const cluster = two();
+  setUsers(cluster, ANN, [{ hash: 'ab', expiresMs: 0 }]);
+  cluster.lost = ({ message }) => message.type === 'vote';
+  const request = open(cluster, 1, cluster.setr([write('a'), write('b')]));
+  // In a new epoch the primary has no ticks until its earlier entries are committed.
+  cluster.lost = ({ to }) => to === 1;
+  cluster.run(1, cluster.set('g', ''));
+  const view = viewWithUsers(cluster, users);
+  const { rows, logs } = viewOf(view.epoch, [rowOf(view.epoch, [1, 3, 2]), view.rows[1]!], []);
+  cluster.adopt({ ...view, rows, logs });
+  cluster.pass(600);
+  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
+  cluster.lost = () => false;
+  cluster.pass(2000);
+  expect(cluster.run(1, cluster.getr(['a', 'b']))).toMatchObject({ code: Ok, records: [] });
 });
 
 test('a write that waits is refused when a token of its user is revoked', () => {
