@@ -91,17 +91,24 @@ test('a forbidden lease does not keep others of the same renewal from being rene
   expect(answer?.ordered?.leases).toEqual([{ lease: 8, ttlMs: 60_000 }]);
 });
 
-test('a revocation is checked again when the keys are deleted', () => {
+test.each([
+  ['permission', {}],
+  ['token', USERS],
+])('the %s for a revocation is checked again when the keys are deleted', (_, users) => {
   const cluster = leased(['a1', 'a2']);
+  setUsers(cluster, USERS, [{ hash: 'ab', expiresMs: 0 }]);
   const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
   // The view is adopted while the keys are read.
   const node = cluster.node(1);
-  const view = viewWithUsers(cluster, {});
+  const view = viewWithUsers(cluster, users);
   node.machine.peer(0, { type: 'viewUpdate', view, delta: null }, cluster.now, node);
   node.machine.durable({ type: 'adopt', view }, cluster.now, node);
   cluster.pass(200);
   expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
   expect(keysOf(ask(cluster, '', read()))).toEqual(['a1', 'a2']);
+  setUsers(cluster, USERS);
+  expect(ask(cluster, 'ann', { type: 'revoke', lease })?.code).toBe(Ok);
+  expect(keysOf(ask(cluster, '', read()))).toEqual([]);
 });
 
 test.each([1, 2, 3])('a logged revocation that waits at server %d is not refused', (at) => {

@@ -19,7 +19,8 @@ test('a lease is due soon after its end, and never before', () => {
     } else {
       const ttlMs = random.whole(1, 2000);
       const isRevoked = random.chance(0.1);
-      if (isRevoked) timers.revoke(lease, asked({ type: 'revoke', lease }));
+      const operation = asked({ type: 'revoke', lease });
+      if (isRevoked) timers.revoke(lease, { operation, users: new Map() });
       else timers.start(lease, ttlMs, now);
       ends.set(lease, isRevoked ? -Infinity : now + ttlMs);
     }

@@ -4,11 +4,12 @@ import type { Operation } from '../../common/operation.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
 import type { Damage } from '../../protocol/integrity.js';
 import type { HostWith } from '../../protocol/server-context.js';
-import { mayChange, type Users } from '../../view/access.js';
+import { hasLostToken, mayChange, type Users } from '../../view/access.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { LeaseRow } from '../rows.js';
 import type { SpaceWriter } from '../space-writer.js';
 import { keysShownBy } from '../transaction-writes.js';
+import type { Revoker } from './lease-timers.js';
 
 /** See `Leases.walkHeld`. */
 type WalkKeys = (
@@ -91,6 +92,12 @@ export class LeaseAccess {
   /** True if the user may delete these keys by revoking their lease. */
   mayDelete(user: string, { prefix }: Space, keys: readonly Key[]): boolean {
     return keys.every((key) => mayChange(this.host.view.users, user, prefix + key));
+  }
+
+  /** Like `mayDelete`, at the end of a lease. That may come after its request was answered. */
+  mayEnd({ operation: { identity }, users }: Revoker, space: Space, keys: readonly Key[]): boolean {
+    if (hasLostToken(users, this.host.view.users, identity)) return false;
+    return this.mayDelete(identity, space, keys);
   }
 
   /** Returns null if the row of the lease does not decide it. */

@@ -1,11 +1,18 @@
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId } from '../../common/ordered.js';
 import { Shares } from '../../common/shares.js';
+import type { Users } from '../../view/access.js';
 
 /** Leases whose times end within the same period are found together. */
 const PERIOD_MS = 32;
 /** The period of due leases that requests wait for. It comes before all others. */
 const AWAITED = -Infinity;
+
+/** The request that revoked a lease, and the users of the view in which it did. */
+export interface Revoker {
+  readonly operation: Operation;
+  readonly users: Users;
+}
 
 interface Timer {
   /** 0: the lease is revoked, or being ended. */
@@ -13,8 +20,8 @@ interface Timer {
   readonly endMs: number;
   /** Number of the period at whose beginning the lease is due. */
   readonly period: number;
-  /** The request that revoked the lease; null if it is not revoked. */
-  readonly revoker: Operation | null;
+  /** Null if the lease is not revoked. */
+  readonly revoker: Revoker | null;
   readonly owner: string;
 }
 
@@ -85,8 +92,8 @@ export class LeaseTimers {
   }
 
   /** Makes the lease due at once. */
-  revoke(lease: LeaseId, revoker: Operation): void {
-    const { owner = revoker.identity } = this.timers.get(lease) ?? {};
+  revoke(lease: LeaseId, revoker: Revoker): void {
+    const { owner = revoker.operation.identity } = this.timers.get(lease) ?? {};
     this.put(lease, { ttlMs: 0, endMs: -Infinity, revoker, owner });
   }
 

@@ -572,7 +572,7 @@ export class Leases {
       this.awaitEnd(request, operation, space, lease);
     } else {
       const table = this.tableOf(space);
-      table.timers.revoke(lease, operation);
+      table.timers.revoke(lease, { operation, users: this.host.view.users });
       this.endNext(space, table);
       this.host.requests.markUncertain(request, operation);
       this.awaitEnd(request, operation, space, lease);
@@ -895,9 +895,10 @@ export class Leases {
   /** Reads the keys of a lease, as far as its end must list or check them. No write waits. */
   private readKeys(table: Table, lease: LeaseId, ending: Ending): void {
     const { space, timers } = table;
-    const user = timers.get(lease)?.revoker?.identity;
+    const { revoker = null } = timers.get(lease) ?? {};
+    const user = revoker?.operation.identity;
     const mayDelete = (some: readonly Key[]): boolean =>
-      user === undefined || this.access.mayDelete(user, space, some);
+      revoker === null || this.access.mayEnd(revoker, space, some);
     const isChecked = mayDelete([this.spaces.rows.leaseOf(space, lease)?.start ?? '']);
     const { users } = this.host.view;
     const found: FoundKeys = { keys: [], isAll: true, isAllowed: true, user, users };
@@ -927,7 +928,7 @@ export class Leases {
     const ranges = () => (isAll ? keys.map(only) : [rangeWith(start)]);
     if (this.spaces.readSets.isReserved(space, 0, ranges)) return;
     const isChecked =
-      timers.get(lease)!.revoker?.identity === user && this.host.view.users === users;
+      timers.get(lease)!.revoker?.operation.identity === user && this.host.view.users === users;
     // Also if the end meets damage.
     this.endLater(table, lease);
     if (isAll) this.finish(space, timers, lease, keys);
@@ -947,17 +948,18 @@ export class Leases {
     const held = keys.filter((key) => this.isHeld(space, lease, key));
     const { revoker = null } = timers.get(lease) ?? {};
     // The keys or the permissions may have changed since the lease was revoked.
-    if (revoker !== null && !this.access.mayDelete(revoker.identity, space, held)) {
+    if (revoker !== null && !this.access.mayEnd(revoker, space, held)) {
       this.keep(space, timers, lease);
       return;
     }
-    const user = revoker?.identity ?? rows.leaseOf(space, lease)?.owner ?? '';
+    const operation = revoker?.operation ?? null;
+    const user = operation?.identity ?? rows.leaseOf(space, lease)?.owner ?? '';
     // Otherwise the sweep would count hidden keys against the next lease with this id.
     if (held.length < keys.length) this.spaces.sweep(space, keys);
     const deleted = held.map((key) => deletionOf(key, modified));
     const end = [{ key: leaseRow(lease), value: null }];
-    if (deleted.length > 0) this.spaces.write(revoker, space, deleted, {}, end);
-    else this.spaces.logRows(revoker, space, end, answerAt(modified - 1));
+    if (deleted.length > 0) this.spaces.write(operation, space, deleted, {}, end);
+    else this.spaces.logRows(operation, space, end, answerAt(modified - 1));
     this.onEnded(space, lease, deleted, { user, isExpiry: revoker === null });
   }
 
@@ -971,12 +973,12 @@ export class Leases {
     const first = keys.find((key) => this.isHeld(space, lease, key));
     if (first === undefined) return;
     const { start, owner } = spaces.rows.leaseOf(space, lease) ?? ENDED_LEASE;
-    const { revoker } = timers.get(lease)!;
-    const cause = { user: revoker?.identity ?? owner, isExpiry: revoker === null };
+    const operation = timers.get(lease)!.revoker?.operation ?? null;
+    const cause = { user: operation?.identity ?? owner, isExpiry: operation === null };
     const large = { ranges: [{ start: first, end: justAfter(start), lease }], counts: new Map() };
     const deleted = [deletionOf(first, revision + 1)];
     const end = [{ key: leaseRow(lease), value: null }];
-    spaces.writeWithRanges(revoker, space, deleted, { ...large, ...cause }, {}, end);
+    spaces.writeWithRanges(operation, space, deleted, { ...large, ...cause }, {}, end);
     this.onEnded(space, lease, deleted, cause);
   }
 

@@ -304,7 +304,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(LeaseTimers.prototype, 'revoke', (original, _, [lease, revoker]) =>
-        original(lease, { ...revoker, client: '' }),
+        original(lease, { ...revoker, operation: { ...revoker.operation, client: '' } }),
       ),
   },
   {
