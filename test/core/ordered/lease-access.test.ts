@@ -9,7 +9,17 @@ import { Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import type { Cluster } from '../cluster.js';
 import { as, both, setUsers, viewWithUsers } from '../users.js';
-import { answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+import {
+  answerOf,
+  asked,
+  keysOf,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  transaction,
+  withSmallPages,
+} from './namespace.js';
 
 const lease = 7;
 const { NotAllowed, Ok, OutcomeUnknown } = Code;
@@ -91,24 +101,29 @@ test('a forbidden lease does not keep others of the same renewal from being rene
   expect(answer?.ordered?.leases).toEqual([{ lease: 8, ttlMs: 60_000 }]);
 });
 
-test.each([
-  ['permission', {}],
-  ['token', USERS],
-])('the %s for a revocation is checked again when the keys are deleted', (_, users) => {
-  const cluster = leased(['a1', 'a2']);
-  setUsers(cluster, USERS, [{ hash: 'ab', expiresMs: 0 }]);
-  const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
-  // The view is adopted while the keys are read.
-  const node = cluster.node(1);
-  const view = viewWithUsers(cluster, users);
-  node.machine.peer(0, { type: 'viewUpdate', view, delta: null }, cluster.now, node);
-  node.machine.durable({ type: 'adopt', view }, cluster.now, node);
-  cluster.pass(200);
-  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
-  expect(keysOf(ask(cluster, '', read()))).toEqual(['a1', 'a2']);
-  setUsers(cluster, USERS);
-  expect(ask(cluster, 'ann', { type: 'revoke', lease })?.code).toBe(Ok);
-  expect(keysOf(ask(cluster, '', read()))).toEqual([]);
+// With 20 keys, the lease ends with a range tombstone.
+describe.each([2, 20])('a lease with %d keys', (length) => {
+  const keys = Array.from({ length }, (_, at) => `a${10 + at}`);
+
+  test.each([
+    ['permission', {}],
+    ['token', USERS],
+  ])('the %s for a revocation is checked again when the keys are deleted', (_, users) => {
+    const cluster = leased(keys, withSmallPages([]));
+    setUsers(cluster, USERS, [{ hash: 'ab', expiresMs: 0 }]);
+    const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
+    // The view is adopted while the keys are read.
+    const node = cluster.node(1);
+    const view = viewWithUsers(cluster, users);
+    node.machine.peer(0, { type: 'viewUpdate', view, delta: null }, cluster.now, node);
+    node.machine.durable({ type: 'adopt', view }, cluster.now, node);
+    cluster.pass(200);
+    expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
+    expect(keysOf(ask(cluster, '', read()))).toEqual(keys);
+    setUsers(cluster, USERS);
+    expect(ask(cluster, 'ann', { type: 'revoke', lease })?.code).toBe(Ok);
+    expect(keysOf(ask(cluster, '', read()))).toEqual([]);
+  });
 });
 
 test.each([1, 2, 3])('a logged revocation that waits at server %d is not refused', (at) => {
