@@ -1,7 +1,7 @@
 // What scripts/leveldb/classic-level.patch changes. Torn batches and the salvage are in
 // engine-files.long.test.ts.
 import { execFileSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -95,6 +95,24 @@ const areGetsRight = (rows: Rows): boolean =>
       const failure = await rows.put('other', NEWER).catch(typedEngineError);
       expect(failure).toMatchObject({ code: 'DAMAGED' });
     }));
+
+  test('a deleted row stays deleted when a snapshot has spread its versions over tables', async () => {
+    const options = { valueEncoding: 'buffer', writeBufferSize: 2 ** 24, maxFileSize: 2 ** 22 };
+    const rows: Rows = new ClassicLevel(await temporaryDirectory(), options);
+    // Two tables in level 2, and one in level 1.
+    for (const keys of [['a'], ['y'], ['a', 'y']]) await writeTable(rows, keys, 1);
+    const snapshot = rows.snapshot();
+    for (let version = 0; version < 60; version += 1) await rows.put('key', randomBytes(100_000));
+    await rows.del('key');
+    // Four tables in level 0 begin a compaction into level 1.
+    for (let table = 0; table < 4; table += 1) await writeTable(rows, ['a', 'y'], 2);
+    const isCompacted = (): boolean => rows.getProperty('leveldb.num-files-at-level0') === '0';
+    await waitFor('a compaction', 50_000, async () => isCompacted());
+    await snapshot.close();
+    await rows.compactRange('a', 'y');
+    expect(await rows.keys().all()).toEqual(['a', 'y']);
+    await rows.close();
+  });
 
   test('a huge size in a footer does not abort the process', () =>
     withTables(async (rows, flip, table) => {
