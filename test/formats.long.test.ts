@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 
 import { describe, expect, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import { failureLine, failureOf } from '../src/cli/exit-code.js';
 import { verify } from '../src/cli/backup/contents.js';
@@ -15,6 +14,7 @@ import { BlockWriter } from '../src/wire/backup-blocks.js';
 import { viewToWire } from '../src/wire/convert-view.js';
 import { FORMATS, type StoredKind } from '../src/core/common/formats.js';
 import { NO_RECORD } from '../src/core/election/record.js';
+import { ClassicLevel } from '../src/storage/leveldb.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../src/storage/storage.js';
 import { LocalViewStore } from '../src/viewstore/local.js';
 import { decodeRecord } from '../src/viewstore/record-codec.js';

@@ -1,17 +1,13 @@
 // Puts the patched binary of classic-level into dist/leveldb (docs/decisions/0015). It is compiled
-// once for each patch, version and platform, and kept in ~/.cache/kvs for all checkouts. If it
-// cannot be built, the programs use the stock binary.
-//
-//   node scripts/leveldb/build.mjs [--required | --cached]
-//
-// --required: exit with 1 in that case. --cached: never compile. CXX names another compiler.
+// once for each patch, version and platform, and kept in ~/.cache/kvs for all checkouts. CXX names
+// another compiler.
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import process from 'node:process';
-import { parseArgs, promisify } from 'node:util';
+import { promisify } from 'node:util';
 
 const ROOT = resolve(import.meta.dirname, '../..');
 const PACKAGE = join(ROOT, 'node_modules/classic-level');
@@ -111,17 +107,14 @@ async function build(cached) {
   }
 }
 
-const flag = { type: 'boolean' };
-const { values: options } = parseArgs({ options: { required: flag, cached: flag } });
 const target = join(ROOT, 'dist/leveldb', `${PLATFORM}.node`);
 try {
   const cached = cachePath();
-  if (!fs.existsSync(cached) && !options.cached) await build(cached);
+  if (!fs.existsSync(cached)) await build(cached);
   install(cached, target);
 } catch (error) {
   // It may be of another patch.
   fs.rmSync(target, { force: true });
-  const outcome = options.required ? 'LevelDB was not built' : 'kvs will use the stock LevelDB';
-  if (!options.cached) process.stderr.write(`${outcome}: ${error.message}\n`);
-  if (options.required) process.exitCode = 1;
+  process.stderr.write(`LevelDB was not built: ${error.message}\n`);
+  process.exitCode = 1;
 }

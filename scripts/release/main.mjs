@@ -70,7 +70,6 @@ function release(sources, files) {
 
   say(`building ${version} from the commit ${commit}`);
   run(sources, ['make', 'build'], { npm_config_prefer_offline: 'true' });
-  run(sources, [process.execPath, 'scripts/leveldb/build.mjs', '--required']);
   run(sources, [process.execPath, 'scripts/pack/main.mjs', files]);
   packChart(sources, files);
   const checksums = checksumsOf(files);

@@ -2,7 +2,6 @@ import { resolve } from 'node:path';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import { setAside } from '../storage/data-directory.js';
-import { IS_PATCHED } from '../storage/leveldb.js';
 import { StorageError, toError, typedEngineError } from '../storage/storage-error.js';
 import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
@@ -10,8 +9,6 @@ import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
 
 const LEADER_PORT = 7400;
-const STOCK_ENGINE =
-  'this server runs the stock LevelDB, which finds damage late (docs/production.md)';
 
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
@@ -59,7 +56,6 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   if (clusterId === '') options.log.info(`${directory} has no data: this is the new server ${id}`);
   else
     options.log.info(`server ${id} of cluster ${clusterId} starts with the data in ${directory}`);
-  if (!IS_PATCHED) options.log.info(STOCK_ENGINE);
   if (settings.trustsTables)
     options.log.warn('tables are not checked: values may be old or absent');
   const process = new ServerProcess(options, leaders, storage, fail);

@@ -1,4 +1,4 @@
-// classic-level, with the patched binary of scripts/leveldb where that loads (docs/decisions/0015).
+// classic-level, with the patched binary of scripts/leveldb (docs/decisions/0015).
 // Import the class only from here: the binary must be chosen before the first database exists.
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
@@ -13,39 +13,24 @@ interface PatchedBinding {
   readonly crc32c: (bytes: Uint8Array) => number;
 }
 
-/** Replaces the functions that classic-level's JavaScript calls. Returns null if they stay. */
-function loadPatched(): PatchedBinding | null {
-  if (process.env['KVS_LEVELDB'] === 'stock') return null;
-  const load = createRequire(import.meta.url);
-  // This module is two folders deep as a source, compiled, and bundled.
-  const folder = join(fileURLToPath(import.meta.url), '../../../dist/leveldb');
-  try {
-    const binding: PatchedBinding = load(join(folder, `${process.platform}-${process.arch}.node`));
-    Object.assign(load('classic-level/binding.js'), binding);
-    return binding;
-  } catch {
-    // It was not built, or for another architecture or C library.
-    return null;
-  }
-}
+const load = createRequire(import.meta.url);
+// This module is two folders deep as a source, compiled, and bundled.
+const folder = join(fileURLToPath(import.meta.url), '../../../dist/leveldb');
+const patched: PatchedBinding = load(join(folder, `${process.platform}-${process.arch}.node`));
+Object.assign(load('classic-level/binding.js'), patched);
 
-const patched = loadPatched();
-
-/** False with the stock binary, which does not verify the blocks that it reads. */
-export const IS_PATCHED = patched !== null;
-
-/** LevelDB's CRC-32C, which uses the CPU's instruction on x64. The stock binary exports none. */
-export const nativeCrc = patched?.crc32c;
+/** LevelDB's CRC-32C, which uses the CPU's instruction on x64. */
+export const nativeCrc = patched.crc32c;
 
 /** Returns how many reads of this process have corrected a bit. It stays flipped in its file. */
 export function correctedBlocks(): number {
-  return patched?.corrected_blocks() ?? 0;
+  return patched.corrected_blocks();
 }
 
 /**
  * Returns freed memory to the system, in the thread pool (malloc_trim(3)). Otherwise the arena of
- * each thread keeps the most that it ever held. Needs the patched binary and glibc.
+ * each thread keeps the most that it ever held. Needs glibc.
  */
 export async function trimMemory(): Promise<void> {
-  await patched?.trim_memory();
+  await patched.trim_memory();
 }

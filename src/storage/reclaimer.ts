@@ -1,7 +1,6 @@
 import type { DiskUse } from '../core/protocol/messages.js';
 import { bytesIn, freeBytesAt } from './disk-space.js';
 import type { Engine } from './engine/engine.js';
-import { IS_PATCHED } from './leveldb.js';
 
 const LOOK_MS = 5000;
 /** With more writes between two looks, the engine compacts enough by itself for most garbage. */
@@ -77,12 +76,7 @@ export class Reclaimer {
       const logBytes = await bytesIn(logDirectory);
       const freeBytes = await freeBytesAt(logDirectory);
       this.tableBytes = tableBytes;
-      this.use = {
-        dataBytes: tableBytes + valueBytes,
-        logBytes,
-        freeBytes,
-        stockEngine: !IS_PATCHED,
-      };
+      this.use = { dataBytes: tableBytes + valueBytes, logBytes, freeBytes };
       if (this.isDue(tableBytes, neededBytes)) this.compacting ??= this.compact();
     } catch {
       // The storage was closed meanwhile, or the disk is broken, which the next write reports.

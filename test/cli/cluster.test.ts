@@ -56,7 +56,7 @@ const view: View = {
 };
 
 const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
-const disk = { dataBytes: 8192, logBytes: 5 * 2 ** 20, freeBytes: 2 ** 34, stockEngine: false };
+const disk = { dataBytes: 8192, logBytes: 5 * 2 ** 20, freeBytes: 2 ** 34 };
 const held = {
   disk,
   buckets: 2,

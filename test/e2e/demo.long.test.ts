@@ -1,6 +1,6 @@
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, readdirSync, symlinkSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
@@ -10,7 +10,7 @@ import { expect, test } from '@jest/globals';
 
 import { Exit } from '../../src/cli/exit-code.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
-import { afterTest, temporaryDirectory } from './support.js';
+import { afterTest } from './support.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 const DEMO = join(root, 'dist/tools/demo/main.js');
@@ -29,28 +29,8 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Returns a function that runs a command in a new checkout, on a machine without a compiler. */
-function withoutCompiler() {
-  const cwd = temporaryDirectory();
-  for (const name of 'Makefile package.json tsconfig.base.json bin data proto scripts src'.split(
-    ' ',
-  )) {
-    const options = { recursive: true, filter: (path: string) => !path.endsWith('node_modules') };
-    cpSync(join(root, name), join(cwd, name), options);
-  }
-  symlinkSync(join(root, 'node_modules'), join(cwd, 'node_modules'));
-  const env = { ...process.env, CXX: 'no-compiler', XDG_CACHE_HOME: cwd, MAKEFLAGS: '' };
-  return (command: string) => promisify(execFile)('sh', ['-c', command], { cwd, env });
-}
-
-test('the demo needs no compiler, passes its checks, fits 100 columns, and numbers servers', async () => {
-  const run = withoutCompiler();
-  // This is the step of `make build` and `make test` that would compile.
-  const build = 'node scripts/leveldb/build.mjs';
-  expect((await run(build)).stderr).toMatch(/^kvs will use the stock LevelDB: .*compiler/m);
-  await expect(run(`${build} --required`)).rejects.toMatchObject({ code: 1 });
-  const { stdout } = await run('make -s --no-print-directory -o node_modules/.install-stamp run');
-  expect(stdout).toMatch(/^engine +stock LevelDB on server/m);
+test('the demo passes its checks, fits 100 columns, and numbers servers', async () => {
+  const { stdout } = await promisify(execFile)(process.execPath, [DEMO]);
   expect(stdout).toMatch(/^committed .* by two-phase commit between/m);
   expect(stdout).toMatch(/^epoch \d+: 4 servers; moved /m);
   // These two commands print ids and directories.

@@ -19,7 +19,6 @@ import { promisify } from 'node:util';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
-import { IS_PATCHED } from '../../src/storage/leveldb.js';
 import { examplesIn, patient, shellLinesIn } from '../e2e/example-project.js';
 import { tarballs } from '../support/packages.js';
 
@@ -189,7 +188,7 @@ test.each(['proto', 'deploy', 'docs'])('the server package has all files of %s',
   expect(packed).toEqual(own);
 });
 
-(IS_PATCHED ? test : test.skip)('the server package has the patched LevelDB', () => {
+test('the server package has the patched LevelDB', () => {
   const root = join(cwd, 'node_modules/@kvsdb/server');
   expect(readdirSync(join(root, 'dist/leveldb'))).toContain(
     `${process.platform}-${process.arch}.node`,

@@ -61,7 +61,6 @@ function commit(files: Record<string, string> = {}): void {
     'CHANGELOG.md': '# Changelog\n\n## 1.2.3 (2030-01-01)\n\n## 1.2.2\n',
     'README.md': 'npm install ../kvs/kvsdb-client-1.2.3.tgz\n',
     Makefile: 'build:\n\ttest ! -e dist\ntest:\n\ttest -e "$$TEST_TARBALLS/packed.tgz"\n',
-    'scripts/leveldb/build.mjs': '',
     'scripts/pack/main.mjs':
       "(await import('node:fs')).writeFileSync(`${process.argv[2]}/packed.tgz`, 'abc');",
     ...files,
@@ -120,11 +119,6 @@ test('refuses copyleft and unknown licences, and names their packages', () => {
   };
   commit(dependingOn({ ...refused, e: 'MIT' }));
   expect(refusal().match(/\w+(?=@1)/g)).toEqual(Object.keys(refused));
-});
-
-test('refuses a build without the patched LevelDB', () => {
-  commit({ 'scripts/leveldb/build.mjs': 'process.exit(1);' });
-  expect(refusal()).toContain('--required: exit code 1');
 });
 
 test('leaves no files if the steps of the README fail', () => {

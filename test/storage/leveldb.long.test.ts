@@ -8,7 +8,7 @@ import process from 'node:process';
 
 import { describe, expect, test } from '@jest/globals';
 
-import { ClassicLevel, correctedBlocks, IS_PATCHED } from '../../src/storage/leveldb.js';
+import { ClassicLevel, correctedBlocks } from '../../src/storage/leveldb.js';
 import { typedEngineError } from '../../src/storage/storage-error.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { temporaryDirectory } from './support.js';
@@ -48,7 +48,7 @@ async function withTables(
 const areGetsRight = (rows: Rows): boolean =>
   NEWER.equals(Buffer.concat(KEYS.map((key) => rows.getSync(key)!)));
 
-(IS_PATCHED || process.env['CI'] ? describe : describe.skip)('the patched LevelDB', () => {
+describe('the patched LevelDB', () => {
   (process.platform === 'linux' ? test : test.skip)('freed memory returns to the system', () => {
     // The buffers that stay keep malloc from shrinking its heap by itself.
     const script = `
@@ -137,20 +137,5 @@ const areGetsRight = (rows: Rows): boolean =>
         for (let round = 0; round < 100; round += 1) await rows.keys().all();
         return tablesOf(rows) !== tables;
       });
-    }));
-
-  test('the stock binary and the patched one open the files of each other', () =>
-    withTables(async (rows) => {
-      await rows.put('logged', Buffer.from('patched'));
-      await rows.close();
-      const script = `
-        const { ClassicLevel } = await import('classic-level');
-        const rows = new ClassicLevel(process.argv[1]);
-        await rows.compactRange('a', 'z');
-        await rows.put('logged', (await rows.get('logged')) + ', stock');`;
-      execFileSync(process.execPath, ['--input-type=module', '-e', script, rows.location]);
-      await rows.open();
-      expect(areGetsRight(rows)).toBe(true);
-      expect(String(rows.getSync('logged'))).toBe('patched, stock');
     }));
 });

@@ -84,14 +84,7 @@ describe('to the view leader', () => {
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),
-          disk: fc.option(
-            fc.record({
-              dataBytes: whole,
-              logBytes: whole,
-              freeBytes: whole,
-              stockEngine: fc.boolean(),
-            }),
-          ),
+          disk: fc.option(fc.record({ dataBytes: whole, logBytes: whole, freeBytes: whole })),
           stall: fc.option(fc.record({ buckets: some(small), awaited: some(small), ms: whole })),
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),

@@ -65,7 +65,6 @@ export async function showStatus(session: Session): Promise<void> {
       leaders: answer.leaders.map(leaderFields),
       store: storeFields(answer.store),
       upgrade: upgradeFields(answer.upgrade),
-      stock_engine: stockServers(answer),
       brake: answer.brake,
       warnings,
     },
@@ -168,7 +167,6 @@ function screen(session: Session, findings: Observed, warnings: readonly string[
     ['servers', isFromOldView ? `not known; ${up + down} in the view` : servers],
     ...leaderLines(answer),
     ...(answer.upgrade === undefined ? [] : [['version', upgradeLine(answer.upgrade)]]),
-    ...engineLines(stockServers(answer)),
     ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],
     ...poolReplicas.map((replicas) => [
       '',
@@ -182,19 +180,6 @@ function screen(session: Session, findings: Observed, warnings: readonly string[
     ...warnings.flatMap(warningLines),
   ];
   return lines.map(([name = '', text = '']) => `${name.padEnd(12)} ${text}`).join('\n');
-}
-
-function stockServers({ members }: GetStatusResponse): Ordinal[] {
-  return members.flatMap(({ member, disk }) =>
-    member?.state === MemberState.Up && disk?.stockEngine === true ? [member.ordinal] : [],
-  );
-}
-
-/** It is a stated limit, and no warning. */
-function engineLines(stock: readonly Ordinal[]): string[][] {
-  const servers = `${stock.length === 1 ? 'server' : 'servers'} ${stock.join(', ')}`;
-  const text = `stock LevelDB on ${servers}: damage is found late (docs/production.md)`;
-  return stock.length === 0 ? [] : [['engine', text]];
 }
 
 /** A single view leader with its directory needs no lines. */

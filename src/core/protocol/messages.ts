@@ -536,8 +536,6 @@ export interface DiskUse {
   readonly logBytes: number;
   /** Free space of the file system. */
   readonly freeBytes: number;
-  /** True with the stock binary of LevelDB, which does not verify the blocks that it reads. */
-  readonly stockEngine: boolean;
 }
 
 /** Server to view leader, every heartbeat interval. */

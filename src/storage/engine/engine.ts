@@ -44,7 +44,6 @@ import type { BatchMark } from './batch-mark.js';
 import { ChainedLevel } from './chained-level.js';
 import { Checkpoint } from './checkpoint.js';
 import { Snapshots, type State } from './snapshots.js';
-import { IS_PATCHED } from '../leveldb.js';
 import { remedyFor, StorageError, toError } from '../storage-error.js';
 
 export interface EngineSettings {
@@ -210,8 +209,7 @@ export class Engine implements StateStore {
     const database: Database = new ChainedLevel(directory, ports.mark, {
       // Halves what the engine writes when it merges tables, which delays the log on the same disk.
       compression: true,
-      // The stock binary maps tables into memory, and a larger cache would raise `growthBytes`.
-      ...(IS_PATCHED && { cacheSize: settings.blockBytes }),
+      cacheSize: settings.blockBytes,
       maxFileSize: TABLE_BYTES,
       verifies: settings.trustsTables !== true,
       maxOpenFiles: Math.max(

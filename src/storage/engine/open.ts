@@ -112,7 +112,7 @@ async function compactionBytes(database: Database): Promise<number> {
  */
 export function growthBytes(database: Database, comingBytes: number, writtenBytes: number): number {
   const { allBytes, upperBytes } = levelsOf(database);
-  // Has the rows that are only in write-ahead files. The stock binary adds its cache of blocks.
+  // Has the rows that are only in write-ahead files.
   const memoryBytes = Number(database.getProperty('leveldb.approximate-memory-usage'));
   const newBytes = comingBytes + Math.min(memoryBytes, writtenBytes);
   const mostBytes = Math.max(upperBytes + newBytes, MERGED_BYTES) + MERGED_BYTES + NEW_TABLE_BYTES;

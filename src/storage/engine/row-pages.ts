@@ -3,7 +3,6 @@ import type { Buffer } from 'node:buffer';
 import type { Iterator, IteratorOptions } from 'classic-level';
 
 import { BufferView } from '../codec/bytes.js';
-import { IS_PATCHED } from '../leveldb.js';
 import type { Database } from './open.js';
 
 export type KeyedRow = readonly [rowKey: Buffer, row: Buffer];
@@ -23,7 +22,7 @@ export class RowPages {
    */
   async nextv(size: number): Promise<KeyedRow[]> {
     const entries = await this.iterator.nextv(size);
-    return IS_PATCHED && entries.length > 0 ? rowsIn(entries[0]![1]) : entries;
+    return entries.length > 0 ? rowsIn(entries[0]![1]) : entries;
   }
 
   seek(rowKey: Buffer): void {

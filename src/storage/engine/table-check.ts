@@ -26,10 +26,8 @@ export async function checkReadable(directory: string): Promise<void> {
 }
 
 /**
- * Verifies every block of LevelDB's tables (D7), also those that nothing reads. The stock binary
- * verifies none: it would skip the rows of a damaged block, return older ones, make that permanent
- * in its next compaction, or abort the process. A single flipped bit is corrected in its file,
- * because it would otherwise cost the whole copy.
+ * Verifies every block of LevelDB's tables (D7), also those that nothing reads. A single flipped
+ * bit is corrected in its file, because it would otherwise cost the whole copy.
  */
 export class TableCheck {
   /** Tables that `next` has yet to check in this round. Newer ones wait for the next round. */

@@ -18,13 +18,6 @@ const Tag = { Comparator: 1, CompactPointer: 5, DeletedFile: 6, NewFile: 7 } as 
 /** The polynomial of CRC-32C, reflected. */
 const POLYNOMIAL = 0x82f63b78 | 0;
 const MASK_DELTA = 0xa282ead8;
-/** Row n has the CRC of each byte that n zeros follow (slicing-by-16). */
-const CRC = new Int32Array(16 * 256);
-for (let at = 0; at < CRC.length; at += 1) {
-  let sum = at < 256 ? at : CRC[at - 256]!;
-  for (let bit = 0; bit < 8; bit += 1) sum = shifted(sum);
-  CRC[at] = sum;
-}
 
 /** A block of a table, without its trailer. */
 export interface BlockHandle {
@@ -92,7 +85,10 @@ function* recordsIn(manifest: Buffer): Generator<Buffer> {
     for (let at = 0; at + FRAGMENT_HEADER_BYTES <= page.length;) {
       const typeAt = at + FRAGMENT_HEADER_BYTES - 1;
       const end = typeAt + 1 + page.readUInt16LE(at + 4);
-      if (end > page.length || page.readUInt32LE(at) !== masked(crc(page.subarray(typeAt, end)))) {
+      if (
+        end > page.length ||
+        page.readUInt32LE(at) !== masked(nativeCrc(page.subarray(typeAt, end)))
+      ) {
         parts = null;
         break;
       }
@@ -134,7 +130,7 @@ export function* blocksIn(table: Buffer): Generator<BlockHandle | null> {
 export function isIntactBlock(table: Buffer, { offset, length }: BlockHandle): boolean {
   if (!(offset + length + TRAILER_BYTES <= table.length)) return false;
   const end = offset + length + 1;
-  return table.readUInt32LE(end) === masked(crc(table.subarray(offset, end)));
+  return table.readUInt32LE(end) === masked(nativeCrc(table.subarray(offset, end)));
 }
 
 /**
@@ -144,7 +140,7 @@ export function isIntactBlock(table: Buffer, { offset, length }: BlockHandle): b
 export function correctBit(table: Buffer, { offset, length }: BlockHandle): number {
   if (!(offset + length + TRAILER_BYTES <= table.length)) return -1;
   const end = offset + length + 1;
-  const [sum, stored] = [crc(table.subarray(offset, end)), table.readUInt32LE(end)];
+  const [sum, stored] = [nativeCrc(table.subarray(offset, end)), table.readUInt32LE(end)];
   const flip = (bit: number): number => {
     const at = Math.floor(bit / 8);
     table[at]! ^= 1 << (bit % 8);
@@ -182,31 +178,6 @@ function uncompressed(bytes: Buffer): Buffer {
 
 function shifted(sum: number): number {
   return (sum >>> 1) ^ (sum & 1 ? POLYNOMIAL : 0);
-}
-
-/** Returns the CRC-32C. Node.js has only the CRC-32 of another polynomial. */
-function crc(bytes: Buffer): number {
-  if (nativeCrc !== undefined) return nativeCrc(bytes);
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  let [sum, at] = [~0, 0];
-  for (const last = bytes.length - 16; at <= last; at += 16) {
-    sum =
-      sliced(view.getInt32(at + 12, true), 0) ^
-      sliced(view.getInt32(at + 8, true), 1024) ^
-      sliced(view.getInt32(at + 4, true), 2048) ^
-      sliced(view.getInt32(at, true) ^ sum, 3072);
-  }
-  for (; at < bytes.length; at += 1) sum = CRC[(sum ^ bytes[at]!) & 0xff]! ^ (sum >>> 8);
-  return ~sum;
-}
-
-function sliced(word: number, rowAt: number): number {
-  return (
-    CRC[rowAt + 768 + (word & 0xff)]! ^
-    CRC[rowAt + 512 + ((word >>> 8) & 0xff)]! ^
-    CRC[rowAt + 256 + ((word >>> 16) & 0xff)]! ^
-    CRC[rowAt + (word >>> 24)]!
-  );
 }
 
 /** Returns a CRC in the form that LevelDB stores. */

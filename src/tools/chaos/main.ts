@@ -4,7 +4,6 @@ import process from 'node:process';
 
 import { Command, Option } from 'commander';
 
-import { IS_PATCHED } from '../../storage/leveldb.js';
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { makeCertificates } from '../harness/certificates.js';
 import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
@@ -270,12 +269,11 @@ program
   });
 program
   .command('bits')
-  .description('bits flip in the tables of running servers; needs the patched LevelDB')
+  .description('bits flip in the tables of running servers')
   .option('--bits <n>', 'how many; at least 20', Number, 300)
   .option('--tls', 'the cluster has certificates', false)
   .action(async ({ bits, tls }: { bits: number; tls: boolean }) => {
-    if (IS_PATCHED) await run((cluster) => flipBits(cluster, bits, say), [], undefined, tls);
-    else skip('the patched LevelDB is not built');
+    await run((cluster) => flipBits(cluster, bits, say), [], undefined, tls);
   });
 for (const [name, faults] of Object.entries(FAULTS)) {
   const command = program.commands.find((known) => known.name() === name);

@@ -24,7 +24,7 @@ ssize_t pread(int fd, void *to, size_t bytes, off_t at) { return pread64(fd, to,
 
 /**
  * Delays each read of a table or a value file by 1 ms, like a network disk without a page cache.
- * Needs Linux and `cc`. The stock LevelDB maps its tables, so they are not delayed there.
+ * Needs Linux and `cc`.
  */
 export class SlowDisk {
   private readonly library: string;

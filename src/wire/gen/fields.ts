@@ -1024,7 +1024,6 @@ export const FIELDS = {
     dataBytes: [1, 'uint64'],
     logBytes: [2, 'uint64'],
     freeBytes: [3, 'uint64'],
-    stockEngine: [4, 'bool'],
   },
   Usage: {
     resource: [1, 'string'],

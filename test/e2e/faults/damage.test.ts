@@ -6,7 +6,6 @@ import { promisify } from 'node:util';
 
 import { credentials } from '@grpc/grpc-js';
 import { expect, jest, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import { internals } from '../../../src/client/internal.js';
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
@@ -21,6 +20,7 @@ import {
   encodeRecord,
   recordKey,
 } from '../../../src/storage/engine/rows.js';
+import { ClassicLevel } from '../../../src/storage/leveldb.js';
 import {
   KeyValueServiceClient,
   type ScanRequest,

@@ -48,13 +48,6 @@ describeInSandbox(...PROGRAMS)('production on Kubernetes', () => {
     await cluster.untilHealthy();
   });
 
-  test('has the patched LevelDB in its image', async () => {
-    const script =
-      "import('/opt/kvs/dist/storage/leveldb.js').then((it) => console.log(it.IS_PATCHED))";
-    const command = `kubectl -n kvs exec kvs-server-0 -- node --eval "${script}"`;
-    expect(await cluster.run(command)).toContain('true');
-  });
-
   test('serves clients of kvs and of etcd at the addresses in its notes', async () => {
     const notes = await cluster.run('helm get notes kvs -n kvs');
     expect(cluster.page.text).toContain(`${/KVS_URL=.*/.exec(notes)![0]}/carts`);

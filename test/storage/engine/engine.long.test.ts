@@ -2,7 +2,6 @@ import { cp, readdir, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { describe, expect, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DamagedBucket, damageMark } from '../../../src/core/protocol/outbox.js';
@@ -12,6 +11,7 @@ import { countsIn } from '../../../src/tools/sim/store.js';
 import { BatchMark } from '../../../src/storage/engine/batch-mark.js';
 import { BucketCounts } from '../../../src/storage/engine/bucket-counts.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
+import { ClassicLevel } from '../../../src/storage/leveldb.js';
 
 import {
   pageAfter,

@@ -2,7 +2,6 @@
 import { setImmediate as turn } from 'node:timers/promises';
 
 import { expect, jest, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import { LIMITS } from '../../../src/core/common/limits.js';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
@@ -14,6 +13,7 @@ import { Pace } from '../../../src/storage/engine/pace.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { RowPages } from '../../../src/storage/engine/row-pages.js';
 import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
+import { ClassicLevel } from '../../../src/storage/leveldb.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
 import { sweep } from '../../support/suite.js';

@@ -3,11 +3,11 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import { Pace } from '../../../src/storage/engine/pace.js';
 import { TableCheck } from '../../../src/storage/engine/table-check.js';
 import { blocksIn, tablesIn } from '../../../src/storage/engine/table-format.js';
+import { ClassicLevel } from '../../../src/storage/leveldb.js';
 import { temporaryDirectory } from '../support.js';
 
 /** Writes a table in each round. Long keys make the manifest span pages, and indexes compress. */

@@ -537,8 +537,6 @@ export interface DiskUse {
   logBytes: number;
   /** Free space of the file system. */
   freeBytes: number;
-  /** The server runs the stock binary of LevelDB, which does not verify the blocks that it reads. */
-  stockEngine: boolean;
 }
 
 /** The part of its share of a resource that a user holds. */
@@ -5737,7 +5735,7 @@ export const CommitStall: MessageFns<CommitStall> = {
 };
 
 function createBaseDiskUse(): DiskUse {
-  return { dataBytes: 0, logBytes: 0, freeBytes: 0, stockEngine: false };
+  return { dataBytes: 0, logBytes: 0, freeBytes: 0 };
 }
 
 export const DiskUse: MessageFns<DiskUse> = {
@@ -5750,9 +5748,6 @@ export const DiskUse: MessageFns<DiskUse> = {
     }
     if (message.freeBytes !== 0) {
       writer.uint32(24).uint64(message.freeBytes);
-    }
-    if (message.stockEngine !== false) {
-      writer.uint32(32).bool(message.stockEngine);
     }
     return writer;
   },
@@ -5794,14 +5789,6 @@ export const DiskUse: MessageFns<DiskUse> = {
             message.freeBytes = longToNumber(reader.uint64());
             continue;
           }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
-            message.stockEngine = reader.bool();
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5822,7 +5809,6 @@ export const DiskUse: MessageFns<DiskUse> = {
     message.dataBytes = object.dataBytes ?? 0;
     message.logBytes = object.logBytes ?? 0;
     message.freeBytes = object.freeBytes ?? 0;
-    message.stockEngine = object.stockEngine ?? false;
     return message;
   },
 };
