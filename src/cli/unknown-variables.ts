@@ -28,6 +28,8 @@ export function unknownVariables(env: NodeJS.ProcessEnv): string[] {
   const services = names.flatMap((name) => /^(.+)_SERVICE_HOST$/.exec(name)?.[1] ?? []);
   const isKnown = (name: string): boolean =>
     SETTINGS.some((one) => name === `KVS_${one}`) ||
+    // It has no option, because only tests set it.
+    name === 'KVS_TEST_SIZES' ||
     FOR_CHILDREN.test(name) ||
     services.some((one) => name.startsWith(one) && OF_SERVICE.test(name.slice(one.length)));
   return names

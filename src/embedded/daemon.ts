@@ -124,6 +124,6 @@ export async function waitFor(
 
 /** Returns the environment without `KVS_…` settings for the caller's own cluster. */
 export function environment(more: Record<string, string>): NodeJS.ProcessEnv {
-  const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('KVS_'));
+  const kept = Object.entries(process.env).filter(([name]) => !/^KVS_(?!TEST_SIZES$)/.test(name));
   return { ...Object.fromEntries(kept), ...more };
 }

@@ -49,6 +49,7 @@ import { PeerNetwork } from './peer-network.js';
 import { OwnAddress } from './own-address.js';
 import { ServerReadiness } from './readiness.js';
 import { keyValueService } from './service.js';
+import { sized } from '../storage/test-sizes.js';
 
 export interface ServerOptions extends GuardOptions, AuditOptions {
   /** `HOST[:PORT]` of the view leader, or several separated by commas. */
@@ -357,7 +358,7 @@ export class ServerProcess {
       this.guard.credentials,
     );
     const digestEveryMs = this.options.scrubIntervalMs;
-    const { cacheBytes } = divideMemory(this.options.memoryBytes);
+    const { cacheBytes } = divideMemory(sized('caches', this.options.memoryBytes));
     const { countsStops = false } = this.options;
     const bounds = boundsFor(this.options.memoryBytes);
     const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, bounds, countsStops };

@@ -7,6 +7,7 @@ import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js
 import { parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
+import { sized, SIZES_SEED } from '../storage/test-sizes.js';
 
 const LEADER_PORT = 7400;
 
@@ -35,12 +36,12 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
   const { promise: failed, resolve: end } = deferred<Error>();
   const fail = (error: Error): void => end(typedEngineError(error));
-  const { rowBytes, blockBytes } = divideMemory(options.memoryBytes);
-  const sized = scaledSettings(options.diskScale ?? 1);
+  const { rowBytes, blockBytes } = divideMemory(sized('caches', options.memoryBytes));
+  const scaled = scaledSettings(options.diskScale ?? 1);
   const settings = {
-    ...sized,
-    log: { ...sized.log, checksPath: options.checksLogPath === true },
-    engine: { ...sized.engine, memoryBytes: rowBytes, blockBytes },
+    ...scaled,
+    log: { ...scaled.log, checksPath: options.checksLogPath === true },
+    engine: { ...scaled.engine, memoryBytes: rowBytes, blockBytes },
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
     trustsTables: options.ifDamaged === 'salvage',
@@ -56,6 +57,10 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   if (clusterId === '') options.log.info(`${directory} has no data: this is the new server ${id}`);
   else
     options.log.info(`server ${id} of cluster ${clusterId} starts with the data in ${directory}`);
+  if (SIZES_SEED !== null)
+    options.log.warn(
+      `KVS_TEST_SIZES is ${SIZES_SEED}: caches and files have tiny sizes, for tests`,
+    );
   if (settings.trustsTables)
     options.log.warn('tables are not checked: values may be old or absent');
   const process = new ServerProcess(options, leaders, storage, fail);

@@ -1,14 +1,15 @@
 import type { DiskUse } from '../core/protocol/messages.js';
 import { bytesIn, freeBytesAt } from './disk-space.js';
 import type { Engine } from './engine/engine.js';
+import { sized } from './test-sizes.js';
 
-const LOOK_MS = 5000;
+const LOOK_MS = sized('reclaimMs', 5000);
 /** With more writes between two looks, the engine compacts enough by itself for most garbage. */
 const BUSY_BYTES = 512 * 1024;
 /** Garbage that may stay in the engine's tables: a part of their live bytes, and a fixed size. */
 const GARBAGE = {
   usual: { part: 0.5, bytes: 256 * 1024 },
-  busy: { part: 1, bytes: 256 * 1024 * 1024 },
+  busy: { part: 1, bytes: sized('garbage', 256 * 1024 * 1024) },
 } as const;
 /** On a disk that is short of space, deleting these bytes is worth another compaction. */
 const DELETED_BYTES = 16 * 1024 * 1024;

@@ -20,6 +20,7 @@ import type { LogSettings } from './log/log.js';
 import { Reclaimer } from './reclaimer.js';
 import { releaseReserve, Reserve, shrinkReserve } from './reserve.js';
 import { damaged, remedyFor, StorageError, toError, typed } from './storage-error.js';
+import { sized } from './test-sizes.js';
 
 export interface StorageSettings {
   readonly log: LogSettings;
@@ -53,7 +54,7 @@ export interface StoragePorts {
  * engine, so rare checkpoints give keys more time to be overwritten. A restart replays the log
  * since the last one. Restart times are in docs/decisions/0015.
  */
-const CHECKPOINT_BYTES = 20 * 1024 * 1024;
+const CHECKPOINT_BYTES = sized('checkpoint', 20 * 1024 * 1024);
 const CHECKPOINT_SHARE = 4;
 
 /** Large values count this part, because replaying them takes less time for each byte. */
@@ -72,7 +73,7 @@ const AMPLE_BYTES = 8 * 2 ** 30;
 const FORMAT_FACTOR = 17 / 16;
 
 /** The replay waits for the engine when this number of bytes is in memory. */
-const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
+const REPLAY_OVERLAY_BYTES = sized('replay', 32 * 1024 * 1024);
 
 /** Returns the defaults, with the sizes of files and buffers multiplied by `scale`. */
 export function scaledSettings(scale: number): StorageSettings {

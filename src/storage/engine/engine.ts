@@ -45,6 +45,7 @@ import { ChainedLevel } from './chained-level.js';
 import { Checkpoint } from './checkpoint.js';
 import { Snapshots, type State } from './snapshots.js';
 import { remedyFor, StorageError, toError } from '../storage-error.js';
+import { sized } from '../test-sizes.js';
 
 export interface EngineSettings {
   /** Memory for rows that were recently read or written, in bytes. See `RowMemory`. */
@@ -60,10 +61,10 @@ export interface EngineSettings {
 }
 
 export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
-  memoryBytes: 64 * 1024 * 1024,
-  blockBytes: 8 * 1024 * 1024,
-  writeBufferBytes: 16 * 1024 * 1024,
-  valueFileBytes: 8 * 1024 * 1024,
+  memoryBytes: sized('caches', 64 * 1024 * 1024),
+  blockBytes: sized('caches', 64 * 1024 * 1024) / 8,
+  writeBufferBytes: sized('writeBuffer', 16 * 1024 * 1024),
+  valueFileBytes: sized('valueFile', 8 * 1024 * 1024),
 };
 
 export interface EnginePorts {
@@ -77,27 +78,28 @@ export interface EnginePorts {
  * Writes are gathered for this time, or up to this number of bytes, before they go into the engine.
  * A row that is overwritten meanwhile costs nothing there.
  */
-const DRAIN_DELAY_MS = 30_000;
-const DRAIN_BYTES = 8 * 1024 * 1024;
+const DRAIN_DELAY_MS = sized('layerMs', 30_000);
+const DRAIN_BYTES = sized('layer', 8 * 1024 * 1024);
 /** If as much is gathered while older writes go into the engine, these do not pause for clients. */
-const BEHIND_BYTES = 3 * 1024 * 1024;
+const BEHIND_BYTES = (3 / 8) * DRAIN_BYTES;
 
 /** Deletes in the layers that a scan copies for each record of its page, at first. */
 const DELETES_PER_RECORD = 16;
 /** Most deletes in the layers that the first read of a page passes: about 30 ms. */
-const MANY_DELETES = 4096;
+const MANY_DELETES = sized('layerDeletes', 4096);
 /**
  * Part of a bulk page that may come from the layers; it ends early if they have more. The layers
  * hold few of all records, so a copy of a whole page of them would mostly be thrown away.
  */
 const BULK_FROM_LAYERS = 1 / 8;
 
-const TABLE_BYTES = 4 * 1024 * 1024;
+const TABLE_BYTES = sized('table', 4 * 1024 * 1024);
+const BLOCK_BYTES = sized('block', 4096);
 /**
  * An open table has its index and its filter in memory, about `bytes`. A read of any other table
  * must load both first. LevelDB uses at most a fifth of the file descriptors for all tables.
  */
-const OPEN_TABLES = { least: 1034, bytes: 32 * 1024 } as const;
+const OPEN_TABLES = { least: sized('openTables', 1034), bytes: 32 * 1024 } as const;
 
 /**
  * With 12 tables in level 0, LevelDB accepts no batch. In a large engine that lasts many seconds,
@@ -211,6 +213,7 @@ export class Engine implements StateStore {
       compression: true,
       cacheSize: settings.blockBytes,
       maxFileSize: TABLE_BYTES,
+      blockSize: BLOCK_BYTES,
       verifies: settings.trustsTables !== true,
       maxOpenFiles: Math.max(
         OPEN_TABLES.least,

@@ -5,12 +5,13 @@ import { NOWHERE, type RowPlace } from './place-table.js';
 import type { Pace } from './pace.js';
 import type { RowMemory } from './row-memory.js';
 import { LARGE_BYTES } from './value-entries.js';
+import { sized } from '../test-sizes.js';
 
 /** Longer lists are not merged, because a merge cannot pause. */
 const MOST_MERGED = 16_384;
 
 /** Rows that are sorted in one turn of the event loop: about 2 ms. */
-export const SORTED_AT_ONCE = 2048;
+export const SORTED_AT_ONCE = sized('sortedRows', 2048);
 /** Rows that are merged before the clock is read again. */
 const MERGED_AT_ONCE = 256;
 /** Lists that one merge reads. It compares the first rows of all of them for each row. */

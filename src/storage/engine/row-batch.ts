@@ -6,11 +6,12 @@ import type { DatabaseBatch, Database } from './open.js';
 import { countsKey, countsRow, encodeRecord, linkIn, witnessKey } from './rows.js';
 import { LARGE_BYTES, NewEntries } from './value-entries.js';
 import type { ValueChanges, ValueFiles } from './value-files.js';
+import { sized } from '../test-sizes.js';
 
 /** Size of the rows of one batch. The engine copies them twice before they are on the disk. */
-const ROW_BYTES = 1024 * 1024;
+const ROW_BYTES = sized('batch', 1024 * 1024);
 /** Size of its large values: half a file, so that garbage collection keeps up with the writes. */
-const VALUE_BYTES = 4 * 1024 * 1024;
+const VALUE_BYTES = sized('valueFile', 8 * 1024 * 1024) / 2;
 /** Most links that it replaces, because it waits until they are read. */
 const REPLACED = 1024;
 

@@ -20,6 +20,7 @@ import { BucketCounts } from './bucket-counts.js';
 import { bucketOf, damagedKey, editionOf, keyOf, linkIn, rowRange } from './rows.js';
 import { type KeyedRow, RowPages } from './row-pages.js';
 import type { RowIterator, SharedReads } from './shared-reads.js';
+import { sized } from '../test-sizes.js';
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
@@ -38,11 +39,11 @@ export interface Source {
 
 export type RowDecoder = Pick<ValueFiles, 'decode' | 'fetch' | 'reads'>;
 
-const ROWS_AT_ONCE = 512;
+const ROWS_AT_ONCE = sized('scanRows', 512);
 /** A bulk page begins with a short read, because this many large values may fill it. */
 const FIRST_BULK_RECORDS = 64;
 /** An iterator stops reading ahead when it has this many bytes. */
-const BYTES_AT_ONCE = 128 * 1024;
+const BYTES_AT_ONCE = sized('scanPage', 128 * 1024);
 /** A smaller part of the rows of a read is copied, so that it does not keep all in memory. */
 const SPARSE = 1 / 5;
 /** Large values that a merge reads from a slow disk at a time. */

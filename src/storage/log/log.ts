@@ -16,6 +16,7 @@ import { FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, frameMark } from './segment.j
 import type { LogRecord } from '../../core/protocol/outbox.js';
 import { headOf, readRecord, writeRecord } from '../codec/record-codec.js';
 import { remedyFor, StorageError, systemCode, toError } from '../storage-error.js';
+import { sized } from '../test-sizes.js';
 
 export interface LogSettings {
   /** Size of a segment file. */
@@ -32,8 +33,8 @@ export interface LogSettings {
 }
 
 export const DEFAULT_LOG_SETTINGS: LogSettings = {
-  segmentBytes: 64 * 1024 * 1024,
-  retainBytes: 256 * 1024 * 1024,
+  segmentBytes: sized('logSegment', 64 * 1024 * 1024),
+  retainBytes: sized('retainedLog', 256 * 1024 * 1024),
 };
 
 export interface LogPorts {
