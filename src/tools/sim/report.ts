@@ -1,4 +1,5 @@
 import type { Key } from '../../core/common/ids.js';
+import { KNOWN } from '../checkers/known-failures.js';
 import type { RunReport } from './run.js';
 
 const STORY_CALLS = 50;
@@ -22,6 +23,14 @@ export function tellShrunk(failed: RunReport, smallest: RunReport, sabotage: str
     tellFailure(smallest, sabotage),
     `  shrunk from ${before} to ${after}; the whole run: ${commandOf(failed, sabotage)}`,
   ].join('\n');
+}
+
+/** Returns the known failures of a run, and the command that replays it; '' if it has none. */
+export function tellKnown(outcome: RunReport, sabotage: string): string {
+  const { seed, known } = outcome;
+  if (known.length === 0) return '';
+  const lines = known.map(({ promise, what }) => `seed ${seed}: ${KNOWN} of ${promise}: ${what}`);
+  return [...new Set(lines), `  replay: ${commandOf(outcome, sabotage)}`].join('\n');
 }
 
 /** Returns the operations on a key in order; if there are many, those around the violation. */

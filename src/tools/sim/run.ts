@@ -8,6 +8,7 @@ import { checkChanges } from '../checkers/changes.js';
 import type { Coverage } from '../checkers/coverage.js';
 import { kindsSentBy } from '../checkers/operation-kinds.js';
 import { checkSpread } from '../checkers/spread.js';
+import { isListed, knownFailures } from '../checkers/known-failures.js';
 import { checkLists } from '../checkers/lists.js';
 import { checkHistory, checkLastWrites } from '../checkers/register.js';
 import { CausalHistory } from '../checkers/causal.js';
@@ -37,7 +38,7 @@ import { RangeOwner } from './clients/range-owner.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Script } from './clients/client.js';
 import { SimulatedUsers } from './clients/users.js';
-import { type Fault, FAULT_KINDS, Faults, LYING_DISK_KINDS } from './faults/faults.js';
+import { type Fault, FAULT_KINDS, Faults, LYING_DISK_KINDS, stepWall } from './faults/faults.js';
 import { writeToFullDisk } from './faults/full-disk.js';
 import { changeLoads } from './faults/loads.js';
 import { History, type Violation } from '../checkers/history.js';
@@ -71,7 +72,7 @@ import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
 import { Stops } from './stops.js';
-import { World } from './world.js';
+import { WALL_SET_BACK, World } from './world.js';
 
 /** Clients continue for this time after the last fault, ms. */
 const HEALING_MS = 3_000;
@@ -98,8 +99,12 @@ const WITH_LONG_MOVE = 0.1;
 const WITH_CONTENTION = 0.05;
 /** Share of the runs that end with stops of a whole second cluster. */
 const WITH_STOPS = 0.1;
+/** Share of the causal runs in which clocks may be set back, and no causal value expires. */
+const WITH_CLOCKS_SET_BACK = 0.3;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
+
+const KNOWN_FAILURES = knownFailures();
 
 /** The result of one seed. */
 export interface RunReport {
@@ -107,7 +112,10 @@ export interface RunReport {
   readonly limits: Limits;
   readonly settings: Settings;
   readonly faults: readonly Fault[];
+  /** Broken promises, apart from the known failures. */
   readonly violations: readonly Violation[];
+  /** Broken promises that docs/known-failures.md lists. */
+  readonly known: readonly Violation[];
   /** Keys whose history took too long to check. */
   readonly undecided: readonly Key[];
   readonly history: History;
@@ -247,7 +255,8 @@ class Run {
       limits,
       settings,
       faults: injected,
-      violations,
+      violations: violations.filter((one) => !isListed(one, KNOWN_FAILURES)),
+      known: violations.filter((one) => isListed(one, KNOWN_FAILURES)),
       undecided,
       history,
       namespaceOperations: this.namespaceOperations(),
@@ -271,7 +280,13 @@ class Run {
     const impossible = ordered + watchers > 0 || this.hasHostile ? LYING_DISK_KINDS : [];
     coverage.expect(...FAULT_KINDS.filter((kind) => !impossible.includes(kind)));
     if (this.hasHostile) coverage.expect(...HOSTILE_KINDS);
-    coverage.expect('fault long move', 'fault contention', 'fault stops', ...GROUP_KINDS);
+    coverage.expect(
+      'fault long move',
+      'fault contention',
+      'fault stops',
+      WALL_SET_BACK,
+      ...GROUP_KINDS,
+    );
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
   }
@@ -334,9 +349,11 @@ class Run {
   }
 
   private beginCausal(): void {
-    const { world, random, play, causal, limits, settings } = this;
+    const { world, random, play, causal, limits, settings, sabotage } = this;
     const { causal: clients = 0 } = limits;
     if (clients === 0) return;
+    const isDrawn = sabotage === HONEST && random.fork('set back').chance(WITH_CLOCKS_SET_BACK);
+    world.causalValuesExpire = !isDrawn && sabotage.faults?.includes(stepWall) !== true;
     // Refused with shards, because all servers of a shard hold its data.
     const isCounted = settings.view.policy !== 'shards';
     const replicas = isCounted ? random.fork('replicas').whole(0, 3) : 0;

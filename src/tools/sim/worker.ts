@@ -2,7 +2,7 @@ import { parentPort } from 'node:worker_threads';
 
 import type { Counted } from '../checkers/coverage.js';
 import { ASSERTION, isCaughtByChecker } from './assertions.js';
-import { tellFailure, tellShrunk } from './report.js';
+import { tellFailure, tellKnown, tellShrunk } from './report.js';
 import { type Limits, run } from './run.js';
 import { SABOTAGES } from './sabotage/all.js';
 import { HONEST } from './sabotage/sabotage.js';
@@ -24,8 +24,10 @@ export interface Told {
   readonly coverage: Counted;
   readonly undecided: number;
   readonly virtualMs: number;
-  /** '' if every promise was kept. */
+  /** '' if every promise was kept, apart from the known failures. */
   readonly failure: string;
+  /** '' if no failure of docs/known-failures.md occurred. */
+  readonly known: string;
   readonly isCaughtByChecker: boolean;
   /** The first assertion that failed; '' if none did. */
   readonly assertion: string;
@@ -50,6 +52,7 @@ async function serve({
     undecided: outcome.undecided.length,
     virtualMs: outcome.virtualMs,
     failure: outcome.violations.length === 0 ? '' : await tell(),
+    known: tellKnown(outcome, name),
     isCaughtByChecker: isCaughtByChecker(outcome.violations),
     assertion: outcome.violations.find(({ promise }) => promise === ASSERTION)?.what ?? '',
   };

@@ -1,3 +1,4 @@
+import { TIME_ERROR } from '../../core/causal/clock.js';
 import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
 import type { BucketId, LogId, Ordinal } from '../../core/common/ids.js';
@@ -139,6 +140,7 @@ export class Host {
   /** Sets whether the disk is full. */
   fill(isFull: boolean): void {
     this.disk.isFull = isFull;
+    this.world.wasDiskFull ||= isFull;
     this.process?.noteDiskSpace();
   }
 
@@ -246,6 +248,8 @@ export class Host {
   }
 }
 
+export const WALL_SET_BACK = 'fault wall clock set back';
+
 /** A whole cluster: its machines, network, disks and clocks, on one virtual time. */
 export class World implements ServerWorld, LeaderWorld {
   readonly clock = new Clock();
@@ -267,6 +271,10 @@ export class World implements ServerWorld, LeaderWorld {
   refusedRegistrations = 0;
   /** True once an operator has cancelled a move, which may leave copies in one domain. */
   wasCancelled = false;
+  /** True once a disk was full. */
+  wasDiskFull = false;
+  /** True if causal clients write values that expire during the run. See `allowedWallStep`. */
+  causalValuesExpire = false;
   shortChunks: number;
   /** Most records that a scan of a store returns at once. */
   pageRecords = 5;
@@ -317,6 +325,18 @@ export class World implements ServerWorld, LeaderWorld {
       this.hosts.push(new Host(this, node, this.newDisk(node, own), own));
     }
     this.lookAgain();
+  }
+
+  /**
+   * Returns the step that a fault may apply to a wall clock, ms. A replica whose clock is more than
+   * `TIME_ERROR` behind may serve an expired causal value again, so beside such values that step
+   * goes forward instead.
+   */
+  allowedWallStep(byMs: number): number {
+    if (byMs * STEPS >= -TIME_ERROR) return byMs;
+    if (this.causalValuesExpire) return -byMs;
+    this.coverage.count(WALL_SET_BACK);
+    return byMs;
   }
 
   /** `wallErrorMs`: error of the machine's wall clock. Its usual difference outlasts restarts. */

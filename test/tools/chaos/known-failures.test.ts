@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 
 import { expect, test } from '@jest/globals';
 
-import { knownFailures } from '../../../src/tools/chaos/known-failures/list.js';
+import { isListed, knownFailures } from '../../../src/tools/checkers/known-failures.js';
 import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
 
 /** Returns the sections of a page. `id` is empty unless the heading is that of a promise. */
@@ -54,4 +54,13 @@ test('a check must be a command, with the message of its failure', () => {
   expect(() => knownFailures(`${entry}\`c\``)).toThrow('lacks "Fails with"');
   const [failure] = knownFailures(`${entry}\`c\`\n- Fails with: \`d\``);
   expect(failure?.check).toEqual({ command: 'c', sign: 'd' });
+});
+
+test('a violation is known only if it has the promise and the message of an entry', () => {
+  const listed = knownFailures(
+    '## A\n- Promises: D1, W1\n- Cause: b\n- Check: `c`\n- Fails with: `too late`',
+  );
+  expect(isListed({ promise: 'W1', what: 'a watch began too late', keys: [] }, listed)).toBe(true);
+  expect(isListed({ promise: 'D2', what: 'a watch began too late', keys: [] }, listed)).toBe(false);
+  expect(isListed({ promise: 'W1', what: 'a watch is silent', keys: [] }, listed)).toBe(false);
 });

@@ -70,7 +70,7 @@ export class CausalClient {
     const draw = random.real();
     if (draw < 0.02) await this.count(key);
     else if (draw < 0.1) await this.scan(key);
-    else if (draw < 0.12) await this.outlive();
+    else if (draw < 0.12 && world.causalValuesExpire) await this.outlive();
     else if (draw < 0.5) await this.read(key);
     else await this.write(key, draw < 0.85 ? this.nextValue() : null);
   }
@@ -164,9 +164,9 @@ export class CausalClient {
   }
 
   private drawTtl(): number {
-    const { random } = this;
+    const { random, world } = this;
     if (!random.chance(0.25)) return 0;
-    return random.chance(0.3) ? LONG_TTL_MS : random.whole(1, 1000);
+    return random.chance(0.3) || !world.causalValuesExpire ? LONG_TTL_MS : random.whole(1, 1000);
   }
 }
 

@@ -102,9 +102,13 @@ export class OrderedWatcher {
     if (code !== Code.Compacted) return;
     const start = request.after + 1;
     history.checkCompacted(name, start);
-    if (version <= start) {
-      history.violated('W1', `${name}: a watch from ${start} was refused as before ${version}`);
-    }
+    if (version > start) return;
+    // docs/known-failures.md lists this case by its message.
+    const why =
+      version === start && world.wasDiskFull
+        ? 'although that is the oldest revision, after a disk was full'
+        : `as before ${version}`;
+    history.violated('W1', `${name}: a watch from ${start} was refused ${why}`);
   }
 
   /** Continues at the compacted revision, or with a snapshot. */

@@ -53,7 +53,7 @@ const wrongWall: Injector = (world, random) => {
   const host = random.pick(world.hosts);
   const { process } = host;
   if (process === null) return null;
-  const byMs = random.pick([-3_600_000, -500, 500, 3_600_000]);
+  const byMs = world.allowedWallStep(random.pick([-3_600_000, -500, 500, 3_600_000]));
   const forMs = random.pick([10, 300, 3_000]);
   process.stepWall(byMs);
   world.clock.after(forMs, () => process.setWall(host.wallErrorMs));

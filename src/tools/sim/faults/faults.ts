@@ -342,7 +342,7 @@ export const stepWall: Injector = (world, random) => {
   const { running } = world;
   if (running.length === 0) return null;
   const process = random.pick(running);
-  const byMs = Math.floor(random.between(-7_200_000, 7_200_000));
+  const byMs = world.allowedWallStep(Math.floor(random.between(-7_200_000, 7_200_000)));
   process.stepWall(byMs);
   return `wall clock on host ${process.node} set by ${byMs} ms`;
 };

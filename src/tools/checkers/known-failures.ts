@@ -1,6 +1,11 @@
 import { readFileSync } from 'node:fs';
 
-const PAGE = new URL('../../../../docs/known-failures.md', import.meta.url);
+import type { Violation } from './history.js';
+
+/** Begins the line with which a check reports a listed failure instead of failing. */
+export const KNOWN = 'known failure';
+
+const PAGE = new URL('../../../docs/known-failures.md', import.meta.url);
 
 export interface KnownFailure {
   readonly title: string;
@@ -13,6 +18,13 @@ export interface KnownFailure {
 /** Returns the entries of docs/known-failures.md. Throws if one lacks a field. */
 export function knownFailures(page = readFileSync(PAGE, 'utf8')): KnownFailure[] {
   return page.split(/^## /m).slice(1).map(entryOf);
+}
+
+/** True if the violation breaks a promise of a listed failure, and has its message. */
+export function isListed({ promise, what }: Violation, listed: readonly KnownFailure[]): boolean {
+  return listed.some(
+    ({ promises, check }) => promises.includes(promise) && what.includes(check.sign),
+  );
 }
 
 function entryOf(section: string): KnownFailure {

@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process';
 import process from 'node:process';
 
-import { type KnownFailure, knownFailures } from './list.js';
+import { KNOWN, type KnownFailure, knownFailures } from '../checkers/known-failures.js';
 
 function verdictOf({ check }: KnownFailure): string {
   process.stdout.write(`$ ${check.command}\n`);
@@ -11,8 +11,10 @@ function verdictOf({ check }: KnownFailure): string {
   const { status, stdout, stderr } = spawnSync(check.command, options);
   const output = stdout + stderr;
   process.stdout.write(output);
-  if (status === 0) return 'PASSED this time';
-  if (output.includes(check.sign)) return 'still fails';
+  const hasSign = output.includes(check.sign);
+  if (status === 0) return hasSign ? 'still fails' : 'PASSED this time';
+  // The simulator reports a listed failure as known, so it has failed for another reason.
+  if (hasSign && !output.includes(`${KNOWN} of `)) return 'still fails';
   process.exitCode = 1;
   return 'FAILS DIFFERENTLY';
 }
