@@ -20,7 +20,6 @@ const SUITES = {
 
 /** Needs NODE_OPTIONS=--experimental-vm-modules: `make test` or `npm test` set it. */
 export default {
-  testEnvironment: '<rootDir>/test/support/environment.js',
   roots: ['<rootDir>/test'],
   testMatch: SUITES[process.env.SUITE || 'all'].map((path) => `<rootDir>/${path}`),
   // A worker keeps the modules of all files that it has run, which slows its garbage collection.
