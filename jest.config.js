@@ -14,8 +14,9 @@ delete process.env.KVS_URL;
 /** The tier of a test follows from its path. The Makefile sets SUITE; the default is `all`. */
 const SUITES = {
   short: ['test/!(*.long|*.soak).test.ts', 'test/!(e2e)/**/!(*.long|*.soak).test.ts'],
+  landing: ['test/**/!(*.long|*.soak).test.ts', 'test/@(core|storage)/**/*.long.test.ts'],
+  soak: ['test/*.long.test.ts', 'test/!(core|storage)/**/*.long.test.ts', 'test/**/*.soak.test.ts'],
   all: ['test/**/!(*.soak).test.ts'],
-  soak: ['test/**/*.soak.test.ts'],
 };
 
 /** Needs NODE_OPTIONS=--experimental-vm-modules: `make test` or `npm test` set it. */

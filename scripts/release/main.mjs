@@ -76,7 +76,7 @@ function release(sources, files) {
   writeFileSync(join(files, 'SHA256SUMS'), checksums);
 
   say('following the README with these packages');
-  run(sources, ['make', '-o', 'build', 'test', 'TEST=packages/newcomer'], { TEST_TARBALLS: files });
+  run(sources, ['make', '-o', 'build', 'test', 'TEST=e2e/newcomer'], { TEST_TARBALLS: files });
 
   cpSync(files, DESTINATION, { recursive: true });
   say(`${version} (${commit}) is in ${DESTINATION}; nothing was published\n${checksums.trimEnd()}`);

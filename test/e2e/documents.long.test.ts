@@ -90,7 +90,7 @@ test('docs/errors.md has every code with which an operation is refused', () => {
   expect(names.filter((name) => !page.includes(`| \`${name}\` |`))).toEqual(['OK']);
 });
 
-// test/packages/newcomer.long.test.ts runs those of the README.
+// newcomer.test.ts runs those of the README.
 test('docs/install.md sets up a project with the commands of the README', () => {
   const lines = shellLinesIn('docs/install.md').filter((line) => /^(?:npm init|npx) /.test(line));
   expect(lines).toHaveLength(2);

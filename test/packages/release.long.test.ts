@@ -1,4 +1,4 @@
-// `make release` in a small repository whose build and tests are stand-ins. newcomer.long.test.ts has the
+// `make release` in a small repository whose build and tests are stand-ins. e2e/newcomer.test.ts has the
 // steps that it runs with the real packages.
 import { execFileSync, spawnSync } from 'node:child_process';
 import {

@@ -19,7 +19,7 @@ import { promisify } from 'node:util';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
-import { examplesIn, patient, shellLinesIn } from '../e2e/example-project.js';
+import { examplesIn, patient, shellLinesIn } from './example-project.js';
 import { tarballs } from '../support/packages.js';
 
 jest.setTimeout(300_000);
