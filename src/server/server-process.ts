@@ -357,7 +357,7 @@ export class ServerProcess {
       (message) => this.link?.send(message),
       this.guard.credentials,
     );
-    const digestEveryMs = this.options.scrubIntervalMs;
+    const digestEveryMs = sized('scrubMs', this.options.scrubIntervalMs);
     const { cacheBytes } = divideMemory(sized('caches', this.options.memoryBytes));
     const { countsStops = false } = this.options;
     const bounds = boundsFor(this.options.memoryBytes);

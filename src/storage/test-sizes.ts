@@ -28,6 +28,8 @@ const RANGES = {
   scanRows: [8, 128],
   scanPage: [2 * KIB, 32 * KIB],
   garbage: [256 * KIB, 2048 * KIB],
+  scrubMs: [500, 3000],
+  tableScrubMs: [500, 5000],
   reclaimMs: [500, 5000],
 } as const;
 

@@ -2,7 +2,7 @@
 // engine-files.long.test.ts.
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -48,11 +48,17 @@ async function withTables(
 const areGetsRight = (rows: Rows): boolean =>
   NEWER.equals(Buffer.concat(KEYS.map((key) => rows.getSync(key)!)));
 
+/** Returns what a module prints that has `gc` and the exports of leveldb.ts. */
+function numberFrom(script: string): number {
+  const names = `const { ClassicLevel, trimMemory } = await import('./dist/storage/leveldb.js');`;
+  const args = ['--expose-gc', '--input-type=module', '-e', names + script];
+  return Number.parseInt(execFileSync(process.execPath, args).toString());
+}
+
 describe('the patched LevelDB', () => {
   (process.platform === 'linux' ? test : test.skip)('freed memory returns to the system', () => {
     // The buffers that stay keep malloc from shrinking its heap by itself.
     const script = `
-      const { trimMemory } = await import('./dist/storage/leveldb.js');
       let kept = Array.from({ length: 4096 }, () => Buffer.alloc(32768, 1));
       kept = kept.filter((_, at) => at % 16 === 15);
       gc();
@@ -60,9 +66,94 @@ describe('the patched LevelDB', () => {
       const before = process.memoryUsage.rss();
       await trimMemory();
       console.log(String(before - process.memoryUsage.rss()), kept.length);`;
-    const args = ['--expose-gc', '--input-type=module', '-e', script];
-    const freedBytes = Number.parseInt(execFileSync(process.execPath, args).toString());
-    expect(freedBytes).toBeGreaterThan(64 * 2 ** 20);
+    expect(numberFrom(script)).toBeGreaterThan(64 * 2 ** 20);
+  });
+
+  (process.platform === 'linux' ? test : test.skip)(
+    'threads, written batches and closed iterators keep no memory',
+    async () => {
+      // The batches and iterators stay reachable, as they do until a full garbage collection.
+      const script = `
+        const rows = new ClassicLevel(${JSON.stringify(await temporaryDirectory())});
+        const [kept, value] = [[], 'x'.repeat(12 << 20)];
+        await rows.open();
+        const before = process.memoryUsage.rss();
+        for (let round = 0; round < 12; round += 1) {
+          const batch = rows.batch().put('key', value);
+          await batch.write();
+          const iterator = rows.iterator();
+          await iterator.nextv(1);
+          await iterator.close();
+          kept.push(batch, iterator);
+        }
+        await rows.close();
+        gc();
+        gc();
+        await trimMemory();
+        console.log(String(process.memoryUsage.rss() - before), kept.length);`;
+      expect(numberFrom(script)).toBeLessThan(24 * 2 ** 20);
+    },
+  );
+
+  test('the manifest and LOG do not grow with the number of compactions', async () => {
+    const path = await temporaryDirectory();
+    const rows: Rows = new ClassicLevel(path, { valueEncoding: 'buffer', maxFileSize: 2 ** 16 });
+    const bytesOf = (start: string): number =>
+      readdirSync(path)
+        .filter((name) => name.startsWith(start))
+        .reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
+    const key = 'a long key, which each record and each line has'.repeat(8);
+    for (let version = 1; version <= 300; version += 1) {
+      await rows.put(key, valueOf(key, version));
+      await rows.compactRange(key, key);
+    }
+    await rows.close();
+    expect(bytesOf('MANIFEST')).toBeLessThan(8192);
+    expect(bytesOf('LOG')).toBeLessThan(2 ** 18 + 4096);
+    await rows.open();
+    expect(rows.getSync(key)).toEqual(valueOf(key, 300));
+    await rows.close();
+  });
+
+  test.each(['MANIFEST-#', '#.dbtmp'])(
+    'no row is lost if the file %s of a new manifest cannot be created',
+    async (pattern) => {
+      const path = await temporaryDirectory();
+      const rows: Rows = new ClassicLevel(path, { valueEncoding: 'buffer', maxFileSize: 2 ** 13 });
+      await rows.open();
+      const obstacles = Array.from({ length: 100 }, (_, at) =>
+        join(path, pattern.replace('#', String(at + 4).padStart(6, '0'))),
+      );
+      for (const obstacle of obstacles) mkdirSync(obstacle);
+      let written = 0;
+      const writeAll = async (): Promise<void> => {
+        for (; written < KEYS.length; written += 1) await writeTable(rows, [KEYS[written]!], 1);
+      };
+      await expect(writeAll()).rejects.toMatchObject({ code: 'LEVEL_IO_ERROR' });
+      await rows.close();
+      for (const obstacle of obstacles) rmdirSync(obstacle);
+      await rows.open();
+      expect(written).toBeGreaterThan(1);
+      expect(await rows.keys().all()).toEqual(KEYS.slice(0, written));
+      await rows.close();
+    },
+  );
+
+  test('a row that is flushed during a manual compaction is found afterwards', async () => {
+    const options = { valueEncoding: 'buffer', writeBufferSize: 2 ** 16, maxFileSize: 2 ** 26 };
+    const rows: Rows = new ClassicLevel(await temporaryDirectory(), options);
+    const many = Array.from({ length: 50_000 }, (_, at) => `y${at}`);
+    // Levels 1 and 2 each get a table on both sides of the keys that follow.
+    for (const keys of [['a'], many, ['a'], many]) await writeTable(rows, keys, 1);
+    const state = { isCompacted: false };
+    void rows.compactRange('a', 'z').then(() => (state.isCompacted = true));
+    const written: string[] = [];
+    do {
+      written.push(`m${written.length}`);
+      await rows.put(written.at(-1)!, Buffer.alloc(2 ** 16));
+    } while (!state.isCompacted);
+    expect(written.filter((key) => rows.getSync(key) === undefined)).toEqual([]);
+    await rows.close();
   });
 
   test('D7: a flipped bit anywhere in an open table changes no answer', () =>

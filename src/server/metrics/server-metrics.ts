@@ -175,6 +175,16 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     storage.store.overlayBytes,
   );
   page.counter(
+    'kvs_engine_compactions_total',
+    'Times that the storage engine has merged tables',
+    storage.store.compactions,
+  );
+  page.counter(
+    'kvs_engine_cache_misses_total',
+    'Single records that were read from the storage engine, because the cache lacked them',
+    storage.store.cacheMisses,
+  );
+  page.counter(
     'kvs_blocking_reads_total',
     'Reads of a slow disk that blocked the event loop; a few each second measure its speed',
     storage.store.values.reads.blocked,

@@ -59,8 +59,6 @@ export class BatchMark {
   }
 
   private async write(number: number): Promise<void> {
-    // On macOS, LevelDB's flush leaves the batch in the drive's cache, and this one empties that.
-    if (process.platform === 'darwin') await this.file.sync();
     await writeFully(this.file, encode(number), 0);
     this.number = number;
   }

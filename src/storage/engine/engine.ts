@@ -236,6 +236,17 @@ export class Engine implements StateStore {
     return this.active.bytes + this.draining.bytes;
   }
 
+  /** Number of times that LevelDB has merged tables since it was opened. */
+  get compactions(): number {
+    const { database } = this;
+    return database.status === 'open' ? Number(database.getProperty('leveldb.compactions')) : 0;
+  }
+
+  /** Number of single rows that were read from LevelDB, because memory lacked them. */
+  get cacheMisses(): number {
+    return this.loader.misses;
+  }
+
   /** How far compactions are behind, in tables of level 0; 0 while they keep up. */
   get backlog(): number {
     const { database } = this;

@@ -24,6 +24,8 @@ const READS_AT_ONCE = 20;
  * because the written row may have been stored and evicted by then.
  */
 export class RowLoader {
+  /** Number of rows that were read from the engine. */
+  misses = 0;
   /** The reads under way that are not void. Each resolves to the bytes that it has loaded. */
   private readonly pending = new Map<string, Promise<number>>();
   /** Rows that link to large values, for their heads and sizes. The values may have moved since. */
@@ -43,6 +45,7 @@ export class RowLoader {
     if (!this.memory.mayLack(bucket, key)) return undefined;
     const link = isHead ? this.linkOf(bucket, key) : undefined;
     if (link !== undefined) return link;
+    this.misses += 1;
     const beganMs = performance.now();
     const row = this.database.getSync(rowKey);
     this.values.reads.onBlocked(beganMs);
@@ -132,6 +135,7 @@ export class RowLoader {
 
   /** Holds no value file. If garbage collection moves the value meanwhile, the read fails. */
   private async read(rowKey: Buffer, isHead: boolean) {
+    this.misses += 1;
     const row = await this.database.get(rowKey);
     const link = row === undefined || isHead ? null : linkIn(rowKey, row);
     const entry = link === null ? undefined : await this.values.fetch(link);

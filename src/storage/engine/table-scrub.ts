@@ -4,9 +4,10 @@ import { damaged, remedyFor, StorageError, systemCode, toError } from '../storag
 import type { BatchMark } from './batch-mark.js';
 import { Pace, type PauseAfter } from './pace.js';
 import { type Table, TableCheck } from './table-check.js';
+import { sized } from '../test-sizes.js';
 
 /** A running server checks this much at this interval: a GB in about five minutes. */
-const STEP = { bytes: 16 * 1024 * 1024, ms: 5000 } as const;
+const STEP = { bytes: 16 * 1024 * 1024, ms: sized('tableScrubMs', 5000) } as const;
 
 interface ScrubCallbacks {
   readonly onFatal: (error: StorageError) => void;
@@ -39,7 +40,7 @@ export class TableScrub {
   }
 
   /**
-   * `live` lists the tables, because the manifest grows for as long as the engine is open. `uses`:
+   * `live` lists the tables, because LevelDB changes the manifest while it is open. `uses`:
    * see `ScrubRest`.
    */
   start(live: () => Table[], uses: () => number, pauseAfter: PauseAfter): void {

@@ -29,6 +29,7 @@ export const FAULTS = {
   lock: ['kill of a holder', 'stop of a holder'],
   etcd: ['kill', 'pause', 'join'],
   mixed: ['kill', 'pause', 'backup', 'drain', 'join', 'pause of the view leader'],
+  storage: ['kill', 'close'],
   // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
   fuzz: [],
   cut: ['cut link'],

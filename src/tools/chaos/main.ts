@@ -28,6 +28,7 @@ import { kills, pauses, stalls, underFaults } from './scenarios.js';
 import { cutPeers, deafServer, onIslands } from './unheard.js';
 import { burst } from './burst.js';
 import { coverage, FAULTS } from './coverage.js';
+import { storageAgainstModel, type StorageOptions } from './storage/run.js';
 
 const FUZZ_KINDS = [...Object.keys(ATTACKS), PROTOCOL];
 
@@ -220,6 +221,15 @@ program
   .option('--records <n>', 'records of 1 kB that are stored and overwritten', Number, 50_000)
   .action((options: MixedOptions) =>
     run((cluster) => mixedLoad(cluster, options, say), [], undefined, true),
+  );
+program
+  .command('storage')
+  .description('the log and the engine with very small sizes, under kills, against a model')
+  .option('--seed <n>', 'the first one', Number, Date.now() % 1_000_000_000)
+  .option('--seeds <n>', 'least number of seeds', Number, 10)
+  .option('--seconds <n>', 'least duration', Number, 0)
+  .action((options: StorageOptions) =>
+    withClusters((_, directory) => storageAgainstModel(directory, options, say), sayKept),
   );
 program
   .command('fuzz')

@@ -1,5 +1,6 @@
 import { rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect, type KvsClient } from '../../../client/index.js';
@@ -11,6 +12,8 @@ import { checkWorkload } from '../scenarios.js';
 import { Workload } from '../workload.js';
 import { Tenants } from './tenants.js';
 import { type Sample, sampleOf, trendsOf } from './trends.js';
+import { EngineCounts, REACHED } from './engine-counts.js';
+import { SIZES_SEED } from '../../../storage/test-sizes.js';
 
 const SERVERS = 5;
 /** These first servers and the view leader are never restarted, so their leaks would show. */
@@ -34,13 +37,18 @@ export interface MixedOptions {
 /**
  * Mixed load on five servers with TLS and default settings. Each round has one fault, move or
  * backup, and its history is checked. Throws if a promise is broken, a call of the steady load
- * fails, or memory, open files, disk use or latency grow.
+ * fails, or memory, open files, disk use or latency grow. With `KVS_TEST_SIZES`, the servers that
+ * start in a round draw new sizes, and the run must reach compactions and cache misses.
  */
 export async function mixedLoad(
   cluster: LocalCluster,
   options: MixedOptions,
   say: (line: string) => void,
 ): Promise<void> {
+  if (SIZES_SEED !== null) {
+    say(`KVS_TEST_SIZES=${SIZES_SEED}`);
+    coverage.expect(...Object.values(REACHED));
+  }
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const client = await connect(cluster.clientOptions);
@@ -52,9 +60,12 @@ export async function mixedLoad(
     const tenants = new Tenants(client);
     const stage = { cluster, client, records, tenants, say };
     const samples: Sample[] = [];
+    const counts = new EngineCounts(cluster);
     const rounds = async (): Promise<void> => {
       for (let round = 0; round < options.rounds; round += 1) {
+        if (SIZES_SEED !== null) process.env['KVS_TEST_SIZES'] = `${SIZES_SEED}.${round}`;
         samples.push(await runRound(stage, round, options.seconds));
+        await counts.collect();
       }
     };
     await Promise.all([tenants.run(), rounds().finally(() => tenants.stop())]);

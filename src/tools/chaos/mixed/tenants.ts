@@ -3,18 +3,23 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { type KvsClient, KvsError } from '../../../client/index.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import { coverage } from '../coverage.js';
+import { Owner } from './owner.js';
 
 const THINK_MS = 50;
 const KEYS = 100;
 /** Short, so that the history reaches its final size early in a run. */
 const HISTORY_MS = 120_000;
+const OWNED_HISTORY_MS = 10_000;
+/** An owner scans in one of this number of turns. */
+const SCAN_TURNS = 10;
 const TTL_MS = 30_000;
 const CATCH_UP_MS = 30_000;
 
 /**
- * Callers that use the same handles for a whole run: a watch, a lock, a counter, expiring values
- * and a causal session. Each checks its answers, and none of their calls may fail, except that
- * the session has to wait for a killed server that alone has some of its writes (D5, H1).
+ * Callers that use the same handles for a whole run: a watch, a lock, a counter, expiring values,
+ * a causal session, and an `Owner` in each kind of namespace. Each checks its answers, and none of
+ * their calls may fail, except that a session has to wait for a killed server that alone has some
+ * of its writes (D5, H1).
  */
 export class Tenants {
   /** Set while a killed server is away. Resolves when it is in sync again. */
@@ -53,6 +58,9 @@ export class Tenants {
     await Promise.all([
       follow(),
       write(),
+      this.own('hashed'),
+      this.own('ordered'),
+      this.own('causal'),
       this.repeat('add under a lock', async (turn) => {
         const sum = await client.withLock('lock', (under) => client.add('counter', 1, { under }));
         expect('D4', sum.value, turn);
@@ -70,6 +78,38 @@ export class Tenants {
 
   stop(): void {
     this.isStopping = true;
+  }
+
+  private async own(kind: 'hashed' | 'ordered' | 'causal'): Promise<void> {
+    const name = `owned-${kind}`;
+    const history = { ms: OWNED_HISTORY_MS };
+    await this.client.admin.namespaces.create(name, {
+      kind,
+      ...(kind === 'ordered' && { history }),
+    });
+    const isCausal = kind === 'causal';
+    const causal = isCausal ? this.client.namespace(name, { kind }) : null;
+    const ranges = causal ?? this.client.namespace(name);
+    const owner = new Owner({ keys: causal?.session() ?? ranges, ranges, isCausal });
+    const read = (work: () => Promise<void>) => (isCausal ? this.acrossRestart(work) : work());
+    await this.repeat(`writes and gets of ${kind} keys`, async (turn) => {
+      await owner.write();
+      await read(() => owner.get());
+      if (turn % SCAN_TURNS !== 1) return;
+      await read(() => owner.scan());
+      coverage.count(`scan of ${kind} keys`);
+    });
+    await owner.getAll();
+    if (isCausal) {
+      const isEqual = () =>
+        owner.compareRange().then(
+          () => true,
+          () => false,
+        );
+      // The comparison below reports the difference.
+      await waitFor('equal replicas', CATCH_UP_MS, isEqual).catch(() => undefined);
+    }
+    await owner.compareRange();
   }
 
   /** A causal read that lacks the writes of a killed server must succeed after its restart. */

@@ -1,0 +1,109 @@
+import { Buffer } from 'node:buffer';
+import { createHash } from 'node:crypto';
+
+import type { BucketId, Key } from '../../../core/common/ids.js';
+import type { StoredRecord } from '../../../core/common/operation.js';
+import { keyIn } from '../../../core/view/namespace.js';
+import { Prng } from '../../checkers/prng.js';
+
+export const BUCKETS: readonly BucketId[] = [0, 1, 2, 3, 4, 5];
+export const NAMESPACES = [0, 1, 2];
+/** Parts of keys. Rows escape the first two, and short keys are prefixes of longer ones. */
+const KEY_PARTS = ['\0', '\x01', '\x02', '/', 'a', 'b', '\xfe', 'a longer part of a key'];
+const NOISE_BYTES = 256 * 1024;
+
+/** One change of the store. A `clear` is for the bucket of the key. */
+export interface Write extends StoredRecord {
+  /** Also its sequence in the log. */
+  readonly version: number;
+  readonly kind: 'put' | 'append' | 'remove' | 'clear';
+}
+
+/**
+ * What the storage must hold. Each write depends only on the seed and its sequence, so a process
+ * can rebuild the model after a kill without trusting the disk.
+ */
+export class Model {
+  /** All keys that writes may name, in order. */
+  readonly keys: readonly Key[];
+  readonly records = new Map<Key, StoredRecord>();
+  /** The last write that `records` has. */
+  sequence: number = 0;
+  private readonly buckets = new Map<Key, BucketId>();
+  /** The same keys. Most writes are for the first ones. */
+  private readonly byHeat: readonly Key[];
+  private readonly noise = Buffer.alloc(NOISE_BYTES);
+  private readonly mix: Readonly<Record<'skew' | 'remove' | 'clear' | 'large' | 'bytes', number>>;
+
+  constructor(private readonly seed: number) {
+    const random = new Prng(seed);
+    for (const count = random.pick([300, 1000, 3000]); this.buckets.size < count;) {
+      const parts = Array.from({ length: random.whole(1, 6) }, () => random.pick(KEY_PARTS));
+      this.buckets.set(keyIn(random.pick(NAMESPACES), parts.join('')), random.pick(BUCKETS));
+    }
+    this.byHeat = Array.from(this.buckets.keys());
+    this.keys = this.byHeat.toSorted();
+    // Values from the second half can be compressed.
+    for (let at = 0; at < NOISE_BYTES / 2; at += 1) this.noise[at] = random.next();
+    this.mix = {
+      skew: random.pick([1, 2, 4]),
+      remove: random.pick([0.05, 0.2, 0.5]),
+      clear: random.pick([0, 0.0002, 0.002]),
+      large: random.pick([0, 0.05, 0.3]),
+      bytes: random.pick([200, 1000, 2000]),
+    };
+  }
+
+  bucketOf(key: Key): BucketId {
+    return this.buckets.get(key)!;
+  }
+
+  writeAt(version: number): Write {
+    const { byHeat, noise, mix } = this;
+    const random = new Prng(this.seed).fork(String(version));
+    const key = byHeat[Math.floor(byHeat.length * random.real() ** mix.skew)]!;
+    const start = random.whole(0, 0.6 * NOISE_BYTES);
+    const bytes = random.chance(mix.large) ? random.whole(2000, 9000) : random.whole(0, mix.bytes);
+    const value = noise.subarray(start, start + bytes);
+    if (random.chance(mix.clear)) return { kind: 'clear', key, value, version };
+    if (random.chance(mix.remove)) return { kind: 'remove', key, value, version };
+    return { kind: random.chance(0.1) ? 'append' : 'put', key, value, version };
+  }
+
+  apply({ kind, key, value, version }: Write): void {
+    const { records } = this;
+    this.sequence = version;
+    const before = kind === 'append' ? records.get(key)?.value : undefined;
+    if (kind === 'remove') records.delete(key);
+    else if (kind === 'clear') {
+      for (const one of this.keys)
+        if (this.bucketOf(one) === this.bucketOf(key)) records.delete(one);
+    } else {
+      records.set(key, { key, value: before ? Buffer.concat([before, value]) : value, version });
+    }
+  }
+
+  /** Returns the records of these buckets in key order. Later writes do not change the list. */
+  listOf(buckets: readonly BucketId[], start: Key = '', end: Key = ''): StoredRecord[] {
+    const list: StoredRecord[] = [];
+    for (const key of this.keys) {
+      if (key < start || (end !== '' && key >= end)) continue;
+      const record = this.records.get(key);
+      if (record !== undefined && buckets.includes(this.bucketOf(key))) list.push(record);
+    }
+    return list;
+  }
+
+  /** Returns what `Engine.digest` must return for the bucket. */
+  digestOf(bucket: BucketId): string {
+    const hash = createHash('sha256');
+    const head = Buffer.alloc(16);
+    for (const { key, value, version } of this.listOf([bucket])) {
+      head.writeUInt32BE(key.length);
+      head.writeUInt32BE(value.length, 4);
+      head.writeDoubleBE(version, 8);
+      hash.update(head).update(key, 'latin1').update(value);
+    }
+    return hash.digest('hex');
+  }
+}
