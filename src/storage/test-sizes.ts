@@ -11,13 +11,13 @@ const KIB = 1024;
 /** The least and the largest value that a seed draws: bytes, ms or a number of things. */
 const RANGES = {
   caches: [128 * KIB, 1024 * KIB],
-  layer: [4 * KIB, 64 * KIB],
-  layerMs: [50, 2000],
+  layer: [16 * KIB, 128 * KIB],
+  layerMs: [200, 2000],
   layerDeletes: [16, 256],
   sortedRows: [8, 128],
-  batch: [4 * KIB, 128 * KIB],
-  writeBuffer: [32 * KIB, 128 * KIB],
-  table: [4 * KIB, 32 * KIB],
+  batch: [16 * KIB, 128 * KIB],
+  writeBuffer: [64 * KIB, 256 * KIB],
+  table: [8 * KIB, 32 * KIB],
   block: [KIB, 4 * KIB],
   openTables: [32, 512],
   valueFile: [32 * KIB, 512 * KIB],
@@ -25,12 +25,13 @@ const RANGES = {
   retainedLog: [1024 * KIB, 4096 * KIB],
   checkpoint: [64 * KIB, 1024 * KIB],
   replay: [64 * KIB, 1024 * KIB],
-  scanRows: [8, 128],
-  scanPage: [2 * KIB, 32 * KIB],
+  scanRows: [32, 256],
+  scanPage: [16 * KIB, 64 * KIB],
   garbage: [256 * KIB, 2048 * KIB],
-  scrubMs: [500, 3000],
-  tableScrubMs: [500, 5000],
-  reclaimMs: [500, 5000],
+  scrubMs: [1000, 4000],
+  tableScrub: [64 * KIB, 512 * KIB],
+  tableScrubMs: [1000, 5000],
+  reclaimMs: [1000, 5000],
 } as const;
 
 /**

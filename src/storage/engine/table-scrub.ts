@@ -7,7 +7,10 @@ import { type Table, TableCheck } from './table-check.js';
 import { sized } from '../test-sizes.js';
 
 /** A running server checks this much at this interval: a GB in about five minutes. */
-const STEP = { bytes: 16 * 1024 * 1024, ms: sized('tableScrubMs', 5000) } as const;
+const STEP = {
+  bytes: sized('tableScrub', 16 * 1024 * 1024),
+  ms: sized('tableScrubMs', 5000),
+} as const;
 
 interface ScrubCallbacks {
   readonly onFatal: (error: StorageError) => void;

@@ -219,6 +219,7 @@ program
   .option('--rounds <n>', 'how many faults, moves and backups', Number, 60)
   .option('--seconds <n>', 'least duration of a round', Number, 60)
   .option('--records <n>', 'records of 1 kB that are stored and overwritten', Number, 50_000)
+  .option('--pace <factor>', 'multiplies the rate of the steady load', Number, 1)
   .action((options: MixedOptions) =>
     run((cluster) => mixedLoad(cluster, options, say), [], undefined, true),
   );

@@ -85,6 +85,7 @@ export class Workload {
   private readonly startMs = performance.now();
   /** Start of all keys. */
   private readonly prefix: string;
+  private readonly thinkMs: number;
   private made = 0;
   private stopping = false;
   private running: Promise<unknown> = Promise.resolve();
@@ -92,8 +93,9 @@ export class Workload {
   constructor(
     leader: string,
     private readonly clients: number,
-    { prefix = '', credentials = PLAIN } = {},
+    { prefix = '', credentials = PLAIN, pace = 1 } = {},
   ) {
+    this.thinkMs = THINK_MS / pace;
     this.prefix = prefix;
     this.accounts = Array.from({ length: ACCOUNTS }, (_, index) => `${prefix}account${index}`);
     this.views = new ViewSource(leader, '', TIMEOUT_MS, credentials);
@@ -157,7 +159,7 @@ export class Workload {
         const call = await this.perform(client, this.single(key, versions.get(key) ?? 0));
         if (call.outcome === 'ok' && call.result) versions.set(key, call.result.version);
       }
-      await new Promise((resolve) => setTimeout(resolve, Math.random() * 2 * THINK_MS));
+      await new Promise((resolve) => setTimeout(resolve, Math.random() * 2 * this.thinkMs));
     }
   }
 

@@ -5,7 +5,7 @@ import type { CausalKeys, Entry, Namespace } from '../../../client/index.js';
 
 const KEYS = 1000;
 /** Keys of one step. Their calls run at once. */
-const STEP = { writes: 10, gets: 30 } as const;
+const STEP = { writes: 20, gets: 100 } as const;
 /** Half of the writes are for this part of the keys, so that a snapshot keeps many versions. */
 const HOT_PART = 0.1;
 const DELETED_PART = 0.2;

@@ -32,6 +32,8 @@ export interface MixedOptions {
   /** Least duration of a round. */
   readonly seconds: number;
   readonly records: number;
+  /** Multiplies the rates of all callers but the owners. Very small sizes make each call dearer. */
+  readonly pace: number;
 }
 
 /**
@@ -57,14 +59,14 @@ export async function mixedLoad(
     const sizes = { records: options.records, valueBytes: VALUE_BYTES };
     const records = new Records(client.namespace('records'), sizes);
     await records.fill();
-    const tenants = new Tenants(client);
+    const tenants = new Tenants(client, options.pace);
     const stage = { cluster, client, records, tenants, say };
     const samples: Sample[] = [];
     const counts = new EngineCounts(cluster);
     const rounds = async (): Promise<void> => {
       for (let round = 0; round < options.rounds; round += 1) {
         if (SIZES_SEED !== null) process.env['KVS_TEST_SIZES'] = `${SIZES_SEED}.${round}`;
-        samples.push(await runRound(stage, round, options.seconds));
+        samples.push(await runRound(stage, round, options));
         await counts.collect();
       }
     };
@@ -87,20 +89,21 @@ interface Stage {
 }
 
 /** The first quarter of a round is calm, and gives its sample. */
-async function runRound(stage: Stage, round: number, seconds: number): Promise<Sample> {
+async function runRound(stage: Stage, round: number, options: MixedOptions): Promise<Sample> {
+  const { seconds, pace } = options;
   const { cluster, client, records, tenants, say } = stage;
   const endMs = performance.now() + 1000 * seconds;
   const event = EVENTS[round % EVENTS.length]!;
   const prefix = `round${round}/`;
   const credentials = credentialsOf({ certsDir: cluster.certsDir! });
-  const workload = new Workload(cluster.leaderAddress, CLIENTS, { prefix, credentials });
+  const workload = new Workload(cluster.leaderAddress, CLIENTS, { prefix, credentials, pace });
   try {
     await workload.start();
-    await records.during(WRITES_PER_SECOND, () => pause(250 * seconds));
+    await records.during(pace * WRITES_PER_SECOND, () => pause(250 * seconds));
     const lasting = [cluster.leader, ...cluster.servers.slice(0, LASTING)];
     const used = sampleOf(lasting, dirname(cluster.leader.directory));
     const sample = { ...used, 'writes: latency, ms': records.medianMs };
-    const load = await records.during(WRITES_PER_SECOND, async () => {
+    const load = await records.during(pace * WRITES_PER_SECOND, async () => {
       const healed = cause(event, stage).then(() =>
         cluster.settled(cluster.servers.filter(({ alive }) => alive).length, SETTLE_MS),
       );

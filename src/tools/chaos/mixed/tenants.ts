@@ -9,6 +9,8 @@ const THINK_MS = 50;
 const KEYS = 100;
 /** Short, so that the history reaches its final size early in a run. */
 const HISTORY_MS = 120_000;
+/** Rare large steps cost the servers far less than frequent small ones. */
+const OWNER_THINK_MS = 400;
 const OWNED_HISTORY_MS = 10_000;
 /** An owner scans in one of this number of turns. */
 const SCAN_TURNS = 10;
@@ -28,7 +30,11 @@ export class Tenants {
   private written = 0;
   private watched = 0;
 
-  constructor(private readonly client: KvsClient) {}
+  /** `pace`: see `MixedOptions`. */
+  constructor(
+    private readonly client: KvsClient,
+    private readonly pace: number,
+  ) {}
 
   /** Resolves after `stop`. Rejects as soon as a call fails or a promise is broken. */
   async run(): Promise<void> {
@@ -92,13 +98,14 @@ export class Tenants {
     const ranges = causal ?? this.client.namespace(name);
     const owner = new Owner({ keys: causal?.session() ?? ranges, ranges, isCausal });
     const read = (work: () => Promise<void>) => (isCausal ? this.acrossRestart(work) : work());
-    await this.repeat(`writes and gets of ${kind} keys`, async (turn) => {
+    const step = async (turn: number): Promise<void> => {
       await owner.write();
       await read(() => owner.get());
       if (turn % SCAN_TURNS !== 1) return;
       await read(() => owner.scan());
       coverage.count(`scan of ${kind} keys`);
-    });
+    };
+    await this.repeat(`writes and gets of ${kind} keys`, step, OWNER_THINK_MS);
     await owner.getAll();
     if (isCausal) {
       const isEqual = () =>
@@ -125,14 +132,18 @@ export class Tenants {
     }
   }
 
-  private async repeat(name: string, step: (turn: number) => Promise<void>): Promise<void> {
+  private async repeat(
+    name: string,
+    step: (turn: number) => Promise<void>,
+    thinkMs = THINK_MS / this.pace,
+  ): Promise<void> {
     coverage.expect(name);
     for (let turn = 1; !this.isStopping; turn += 1) {
       await step(turn).catch((cause: unknown) => {
         throw new Error(`${name} has failed in its turn ${turn}`, { cause });
       });
       coverage.count(name);
-      await pause(THINK_MS);
+      await pause(thinkMs);
     }
   }
 }
