@@ -149,6 +149,8 @@ const src = sourcesBelow('src');
 const tests = sourcesBelow('test');
 const core = src.filter((source) => source.path.startsWith('src/core/'));
 
+const withoutTypes = (text: string): string => text.replace(/^(?:im|ex)port type [^;]*;/gm, '');
+
 function roomOf(path: string): string {
   return /^src\/(?:tools\/)?([^/]+)\//.exec(path)?.[1] ?? '';
 }
@@ -230,6 +232,13 @@ describe('imports', () => {
     expect(Array.from(targets.keys())).toEqual([]);
   });
 
+  test('only types come from classic-level, which would load its own binary', () => {
+    const loading = [...src, ...tests].filter(({ text }) =>
+      importsOf(withoutTypes(text)).some((name) => name.startsWith('classic-level')),
+    );
+    expect(loading.map(({ path }) => path)).toEqual([]);
+  });
+
   test('property tests get fast-check with its fixed seed', () => {
     const direct = tests.filter(({ text }) => importsOf(text).includes('fast-check'));
     expect(direct.map(({ path }) => path)).toEqual(['test/support/properties.ts']);
@@ -290,7 +299,6 @@ describe('the core is pure', () => {
 describe('the client library', () => {
   /** The library, and all sources that it loads. */
   const loaded = new Set(src.filter(({ path }) => roomOf(path) === 'client'));
-  const withoutTypes = (text: string): string => text.replace(/^(?:im|ex)port type [^;]*;/gm, '');
   for (const { path, text } of loaded) {
     const targets = targetsOf(path, withoutTypes(text));
     for (const source of src) if (targets.includes(source.path)) loaded.add(source);

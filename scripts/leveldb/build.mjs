@@ -1,120 +1,122 @@
-// Puts the patched binary of classic-level into dist/leveldb (docs/decisions/0015). It is compiled
-// once for each patch, version and platform, and kept in ~/.cache/kvs for all checkouts. CXX names
-// another compiler.
-import { execFile } from 'node:child_process';
+// Writes the patched classic-level to dist/leveldb (docs/decisions/0015), after tsc has run:
+//
+//   sources.json              its C++ code, from which any platform can compile the binary
+//   classic-level.cjs         its JavaScript, which loads no binary by itself
+//   leveldb-PLATFORM-KEY.node the binary for this machine; KEY is a hash of the sources
+import { Buffer } from 'node:buffer';
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
-import { homedir, tmpdir } from 'node:os';
-import { dirname, join, resolve } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
-import { promisify } from 'node:util';
+
+import { build } from 'esbuild';
+
+import { checkBundled, IN_LEVELDB } from '../pack/bundled.mjs';
 
 const ROOT = resolve(import.meta.dirname, '../..');
-const PACKAGE = join(ROOT, 'node_modules/classic-level');
-const PATCH = join(import.meta.dirname, 'classic-level.patch');
-const HEADERS = resolve(process.execPath, '../../include/node');
-const LEVELDB = 'deps/leveldb/leveldb-1.20';
-const PLATFORM = `${process.platform}-${process.arch}`;
-const IS_MAC = process.platform === 'darwin';
-const COMPILER = process.env.CXX || 'c++';
+const TARGET = join(ROOT, 'dist/leveldb');
+const PACKAGE = 'node_modules/classic-level';
 
-const FLAGS = [
-  ...'-std=c++17 -O2 -w -fPIC -pthread -fvisibility=hidden -DNDEBUG -DSNAPPY'.split(' '),
-  ...'-DHAVE_CONFIG_H -DLEVELDB_PLATFORM_POSIX -DNODE_GYP_MODULE_NAME=classic_level'.split(' '),
-  ...(IS_MAC ? ['-DOS_MACOSX', '-Ideps/snappy/mac'] : ['-DOS_LINUX', '-Ideps/snappy/linux']),
-  ...[LEVELDB, `${LEVELDB}/include`, 'deps/snappy/snappy', HEADERS].map((path) => `-I${path}`),
-  `-I${join(ROOT, 'node_modules/napi-macros')}`,
-];
-/** Only for the file of the CRC, which asks the CPU first. So the binary runs without SSE 4.2. */
-const CRC_FLAGS = process.arch === 'x64' ? ['-msse4.2', '-DLEVELDB_PLATFORM_POSIX_SSE'] : [];
-/** With `now`, a C library that lacks a symbol fails the load, and not a later call. */
-const LINK_FLAGS = IS_MAC ? ['-undefined', 'dynamic_lookup'] : ['-s', '-Wl,-z,now'];
+const read = (path) => fs.readFileSync(join(ROOT, path), 'utf8');
 
-const read = (path) => fs.readFileSync(path, 'utf8');
-const run = promisify(execFile);
-
-function cachePath() {
-  const { glibcVersionRuntime = '' } = process.report.getReport().header;
-  const inputs = [PATCH, import.meta.filename, join(PACKAGE, 'package.json')].map(read);
-  const key = createHash('sha256').update(inputs.join() + glibcVersionRuntime);
-  const cache = process.env.XDG_CACHE_HOME || join(homedir(), '.cache');
-  return join(cache, 'kvs', `leveldb-${PLATFORM}-${key.digest('hex').slice(0, 16)}.node`);
+/** Returns pairs of a path below `folder` and its text. They are sorted, for the key. */
+function filesIn(folder, pattern, prefix = '') {
+  const names = fs.readdirSync(join(ROOT, folder), { recursive: true });
+  const chosen = names.filter((name) => pattern.test(name)).toSorted();
+  return chosen.map((name) => [prefix + name, read(`${folder}/${name}`)]);
 }
 
 /** Needs no `patch` program. The old text of each hunk must occur exactly once in its file. */
-function applyPatch(directory) {
-  const [, ...files] = read(PATCH).split(/^--- .*\n\+\+\+ b\//m);
-  for (const file of files) {
-    const [name, ...hunks] = file.split(/^@@.*\n/m);
-    const path = join(directory, name.trim());
+function applyPatch(files) {
+  const [, ...changes] = read('scripts/leveldb/classic-level.patch').split(/^--- .*\n\+\+\+ b\//m);
+  for (const change of changes) {
+    const [head, ...hunks] = change.split(/^@@.*\n/m);
+    const name = head.trim();
     for (const hunk of hunks) {
-      const parts = read(path).split(hunk.replace(/^\+.*\n|^[- ]/gm, ''));
-      if (parts.length !== 2) throw new Error(`the patch does not fit ${name.trim()}`);
-      fs.writeFileSync(path, parts.join(hunk.replace(/^-.*\n|^[+ ]/gm, '')));
+      const parts = files[name]?.split(hunk.replace(/^\+.*\n|^[- ]/gm, ''));
+      if (parts?.length !== 2) throw new Error(`the patch does not fit ${name}`);
+      files[name] = parts.join(hunk.replace(/^-.*\n|^[+ ]/gm, ''));
     }
   }
 }
 
-/** Returns the path of the binary. Sources are joined, so that headers are compiled less often. */
-async function compile(cwd) {
-  for (const name of ['binding.cc', 'deps']) {
-    fs.cpSync(join(PACKAGE, name), join(cwd, name), { recursive: true });
-  }
-  applyPatch(cwd);
-  const listed = read(join(cwd, 'deps/leveldb/leveldb.gyp')).match(/(?<=ldbversion\)\/)\S+\.cc/g);
+/** Sources are joined into units, so that headers are compiled less often. The slowest is first. */
+function sourcesOf(files) {
+  const listed = read(`${PACKAGE}/deps/leveldb/leveldb.gyp`).match(/(?<=ldbversion\)\/)\S+\.cc/g);
   const units = {
-    db: listed.filter((name) => name.startsWith('db/')),
-    tables: listed.filter((name) => /^(table|util)\/(?!env_posix)/.test(name)),
-    posix: ['util/env_posix.cc', 'port/port_posix.cc'],
-    crc: ['port/port_posix_sse.cc'],
-    compression: ['snappy.cc', 'snappy-sinksource.cc', 'snappy-stubs-internal.cc'],
-    addon: ['binding.cc'],
+    'db.cc': listed.filter((name) => name.startsWith('db/')),
+    'addon.cc': ['binding.cc'],
+    'tables.cc': listed.filter((name) => /^(table|util)\/(?!env_posix)/.test(name)),
+    'posix.cc': ['util/env_posix.cc', 'port/port_posix.cc'],
+    'compression.cc': ['snappy.cc', 'snappy-sinksource.cc', 'snappy-stubs-internal.cc'],
+    'crc.cc': ['port/port_posix_sse.cc'],
   };
-  const results = await Promise.allSettled(
-    Object.entries(units).map(([unit, names]) => {
-      fs.writeFileSync(join(cwd, `${unit}.cc`), names.map((one) => `#include "${one}"\n`).join(''));
-      const flags = unit === 'crc' ? [...FLAGS, ...CRC_FLAGS] : FLAGS;
-      return run(COMPILER, [...flags, '-c', `${unit}.cc`], { cwd });
-    }),
-  );
-  for (const result of results) if (result.status === 'rejected') throw result.reason;
-  const objects = Object.keys(units).map((unit) => `${unit}.o`);
-  await run(COMPILER, ['-shared', '-pthread', ...LINK_FLAGS, ...objects, '-o', 'a.node'], { cwd });
-  await run(process.execPath, ['-e', 'require("./a.node")'], { cwd });
-  return join(cwd, 'a.node');
+  const included = Object.values(units).flat();
+  const isNeeded = (path) =>
+    path.endsWith('.h') || included.some((name) => `/${path}`.endsWith(`/${name}`));
+  const all = [
+    ...Object.entries(files).filter(([path]) => isNeeded(path)),
+    ...filesIn('node_modules/node-api-headers/include', /\.h$/, 'include/'),
+    ...filesIn('node_modules/napi-macros', /^napi-macros\.h$/, 'include/'),
+    ...Object.entries(units).map(([unit, names]) => [
+      unit,
+      names.map((name) => `#include "${name}"\n`).join(''),
+    ]),
+  ];
+  return JSON.stringify({ files: Object.fromEntries(all), units: Object.keys(units) });
+}
+
+/** The package's `binding.js` would load its own binary, so an empty object takes its place. */
+async function scriptOf(files, key) {
+  const setup = (bundler) =>
+    bundler.onLoad({ filter: /\/classic-level\/[\w-]+\.js$/ }, ({ path }) => ({
+      contents: basename(path) === 'binding.js' ? 'module.exports = {};' : files[basename(path)],
+    }));
+  const contents = `exports.ClassicLevel = require('classic-level').ClassicLevel;
+    exports.binding = require('classic-level/binding.js');
+    exports.key = '${key}';`;
+  const { outputFiles, metafile } = await build({
+    stdin: { contents, resolveDir: ROOT },
+    absWorkingDir: ROOT,
+    bundle: true,
+    platform: 'node',
+    target: 'node20',
+    banner: { js: "'use strict';" },
+    plugins: [{ name: 'patched', setup }],
+    logLevel: 'warning',
+    metafile: true,
+    write: false,
+  });
+  checkBundled(metafile, IN_LEVELDB);
+  return outputFiles[0].text;
 }
 
 /** Replaces the file in one step, because a running server may have it mapped. */
-function install(from, to) {
-  if (fs.existsSync(to) && fs.readFileSync(to).equals(fs.readFileSync(from))) return;
-  fs.mkdirSync(dirname(to), { recursive: true });
-  fs.copyFileSync(from, `${to}.${process.pid}`);
-  fs.renameSync(`${to}.${process.pid}`, to);
+function install(name, content) {
+  const path = join(TARGET, name);
+  if (fs.existsSync(path) && fs.readFileSync(path).equals(Buffer.from(content))) return name;
+  fs.writeFileSync(`${path}.${process.pid}`, content);
+  fs.renameSync(`${path}.${process.pid}`, path);
+  return name;
 }
 
-async function build(cached) {
-  await run(COMPILER, ['--version']).catch(() => {
-    throw new Error(`there is no C++ compiler (${COMPILER})`);
-  });
-  if (!fs.existsSync(HEADERS)) throw new Error(`the headers of Node.js are not in ${HEADERS}`);
-  fs.mkdirSync(dirname(cached), { recursive: true });
-  process.stdout.write('Compiling LevelDB, once for this machine\n');
-  const directory = fs.mkdtempSync(join(tmpdir(), 'kvs-leveldb-'));
-  try {
-    install(await compile(directory), cached);
-  } finally {
-    fs.rmSync(directory, { recursive: true, force: true });
-  }
-}
-
-const target = join(ROOT, 'dist/leveldb', `${PLATFORM}.node`);
+const files = Object.fromEntries(filesIn(PACKAGE, /^[\w-]+\.js$|^(?!node_modules).*\.(cc|h)$/));
+applyPatch(files);
+const sources = sourcesOf(files);
+const hash = createHash('sha256').update(sources + read('src/storage/leveldb-compiler.ts'));
+const key = hash.digest('hex').slice(0, 16);
+fs.mkdirSync(TARGET, { recursive: true });
+const made = [
+  install('sources.json', sources),
+  install('classic-level.cjs', await scriptOf(files, key)),
+];
+// The programs would do the same at their first start.
+const { loadEngine } = await import('../../dist/storage/leveldb.js');
 try {
-  const cached = cachePath();
-  if (!fs.existsSync(cached)) await build(cached);
-  install(cached, target);
+  const binary = await loadEngine((line) => process.stdout.write(`${line}\n`));
+  made.push(install(basename(binary), fs.readFileSync(binary)));
 } catch (error) {
-  // It may be of another patch.
-  fs.rmSync(target, { force: true });
-  process.stderr.write(`LevelDB was not built: ${error.message}\n`);
+  process.stderr.write(`${error.message}\n`);
   process.exitCode = 1;
 }
+for (const name of fs.readdirSync(TARGET)) if (!made.includes(name)) fs.rmSync(join(TARGET, name));

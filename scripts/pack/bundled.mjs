@@ -9,12 +9,18 @@ export const IN_LIBRARIES = ['@bufbuild/protobuf'];
 /** In the page of the console. */
 export const IN_CONSOLE = ['preact', 'uplot'];
 const SNAPPY = 'classic-level/deps/snappy/snappy';
-/** In the patched binary of LevelDB. */
+/** In dist/leveldb: the binary, its sources, and its JavaScript. */
 export const IN_LEVELDB = [
   'classic-level',
   'classic-level/deps/leveldb/leveldb-1.20',
   SNAPPY,
   'napi-macros',
+  'node-api-headers',
+  'abstract-level',
+  'level-supports',
+  'level-transcoder',
+  'maybe-combine-errors',
+  'module-error',
 ];
 
 /** Throws if a build of esbuild contains code of a package that is not in `names`. */
@@ -34,6 +40,7 @@ export function termsOf(names) {
 
 function licenseOf(name) {
   if (name === SNAPPY) return read(`node_modules/${name}/COPYING`);
+  if (name === 'maybe-combine-errors') return read(`node_modules/${name}/LICENSE.md`);
   if (name !== '@bufbuild/protobuf') return read(`node_modules/${name}/LICENSE`);
   // This package has its terms only in the comments at the top of its files.
   const headOf = (file) => /^(?:\/\/.*\n)+/.exec(read(`node_modules/${name}/dist/esm/${file}`))[0];

@@ -2,16 +2,11 @@
 // (docs/decisions/0024-two-packages.md).
 //
 //   node scripts/pack/main.mjs [DIRECTORY]    default: the current directory
+//
+// The variable ENGINES names a directory with binaries of the engine from other platforms.
 import { execFileSync } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
@@ -24,7 +19,6 @@ import { writeEntry } from './entries.mjs';
 const ROOT = resolve(import.meta.dirname, '../..');
 const read = (path) => readFileSync(join(ROOT, path), 'utf8');
 const CLIENT = join(ROOT, 'dist/client/index.js');
-/** Has the patched binary for this platform, if it could be built. */
 const LEVELDB = 'dist/leveldb';
 const ADAPTERS = readdirSync(join(ROOT, 'src/client/adapters'))
   .filter((file) => file.endsWith('.ts'))
@@ -100,22 +94,36 @@ function partsOfSdk() {
 function traceOfPrograms(root) {
   const name = 'dist/keep-kvsdb-server-external-in-your-bundler.js';
   const imports = ['store', 'backup'].map((program) => `import './programs/${program}-main.js';\n`);
-  writeFileSync(join(root, name), imports.join(''));
+  // The programs compute the paths of these files, so only these lines get them into a build.
+  const files = readdirSync(join(root, LEVELDB)).map(
+    (file) => `new URL('./leveldb/${file}', import.meta.url);\n`,
+  );
+  writeFileSync(join(root, name), [...imports, ...files].join(''));
   return `if (globalThis.kvsNeverSet) { const programs = '../../${name}'; import(programs); }`;
+}
+
+/** Copies the binaries in `directory`. Throws if one is of other sources, which nothing would load. */
+function addEngines(directory, target) {
+  const { key } = createRequire(import.meta.url)(join(target, 'classic-level.cjs'));
+  const names = readdirSync(directory).filter((name) => name.endsWith('.node'));
+  if (names.length === 0 || names.some((name) => !name.endsWith(`-${key}.node`))) {
+    const found = names.join(', ') || 'none';
+    throw new Error(`ENGINES must have only binaries with the key ${key}, and has: ${found}`);
+  }
+  for (const name of names) cpSync(join(directory, name), join(target, name));
 }
 
 async function writeServer(root, declared) {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
   // npm leaves out symbolic links. Without a filter, Node.js 24 ignores `dereference` in folders.
   const options = { recursive: true, dereference: true, filter: () => true };
-  for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
+  for (const path of ['bin', 'dist/programs', LEVELDB, 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
     cpSync(join(ROOT, path), join(root, path), options);
   }
   for (const page of Object.keys(GENERATED)) {
     writeFileSync(join(root, page), completePage(join(ROOT, page)));
   }
-  const hasLevelDb = existsSync(join(ROOT, LEVELDB));
-  if (hasLevelDb) cpSync(join(ROOT, LEVELDB), join(root, LEVELDB), options);
+  if (process.env.ENGINES) addEngines(process.env.ENGINES, join(root, LEVELDB));
   // The entries keep their place in dist, from which they find the programs.
   const entry = (path, footer) =>
     writeEntry({
@@ -130,7 +138,7 @@ async function writeServer(root, declared) {
     '.': await entry(EMBEDDED, traceOfPrograms(root)),
     './testing': await entry(TESTING),
   };
-  const bundled = [...IN_LIBRARIES, ...IN_CONSOLE, ...(hasLevelDb ? IN_LEVELDB : [])];
+  const bundled = [...IN_LIBRARIES, ...IN_CONSOLE, ...IN_LEVELDB];
   finish('server', root, entries, bundled, {
     bin,
     dependencies: { ...dependencies, ...partsOfSdk() },

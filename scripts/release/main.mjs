@@ -20,6 +20,8 @@ import { agreedVersion, billOfMaterials, CHART, licenseList, Refusal } from './c
 
 const ROOT = resolve(import.meta.dirname, '../..');
 const DESTINATION = join(ROOT, 'release');
+/** A directory with binaries of the engine from other platforms. */
+const ENGINES = process.env.ENGINES && resolve(process.env.ENGINES);
 
 const say = (text) => process.stdout.write(`release: ${text}\n`);
 const sumOf = (path) => createHash('sha256').update(readFileSync(path)).digest('hex');
@@ -70,7 +72,7 @@ function release(sources, files) {
 
   say(`building ${version} from the commit ${commit}`);
   run(sources, ['make', 'build'], { npm_config_prefer_offline: 'true' });
-  run(sources, [process.execPath, 'scripts/pack/main.mjs', files]);
+  run(sources, [process.execPath, 'scripts/pack/main.mjs', files], { ENGINES });
   packChart(sources, files);
   const checksums = checksumsOf(files);
   writeFileSync(join(files, 'SHA256SUMS'), checksums);

@@ -117,6 +117,8 @@ export async function startDev(settings: DevSettings, log: Logger): Promise<Runn
   const { makeDirectory, Ownership } = await import('../embedded/ownership.js');
   const { startStandalone } = await import('../embedded/standalone.js');
   const { sizesFor } = await import('../embedded/disk.js');
+  const { loadEngine } = await import('../storage/leveldb.js');
+  await loadEngine((line) => log.warn(line));
   const { listen } = settings;
   const dataDir = await makeDirectory(settings.dataDir ?? temporaryDirectory());
   const server = settings.etcdListen ?? (await serverAddress(listen));

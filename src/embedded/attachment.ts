@@ -46,6 +46,11 @@ const IF_SLOW =
 
 /** The owners that this thread is starting, by directory. Hot reloads can leave many users. */
 const starting = new Map<string, Promise<unknown>>();
+/**
+ * The time until which an owner of this thread compiles the storage engine, or has done so. It does
+ * not count for timeouts, because each attempt would otherwise end the compilation.
+ */
+let compilesUntilMs = -Infinity;
 
 /** One connection to an owner. It does not keep the process alive. */
 class OwnerLink {
@@ -60,6 +65,7 @@ class OwnerLink {
   child: ChildProcessWithoutNullStreams | null = null;
   hasAnswered = false;
   hasServed = false;
+  private isCompiling = false;
 
   constructor(
     input: Socket,
@@ -78,6 +84,7 @@ class OwnerLink {
   }
 
   end(): void {
+    this.noteCompiling(0);
     for (const socket of this.all) socket.destroy();
     this.serving.resolve(null);
     this.ended.resolve(this.failure);
@@ -99,8 +106,15 @@ class OwnerLink {
     return this.ended.promise;
   }
 
+  /** `ms`: the longest rest of the owner's compilation. */
+  private noteCompiling(ms: number): void {
+    if (this.isCompiling || ms > 0) compilesUntilMs = clock.now() + ms;
+    this.isCompiling = ms > 0;
+  }
+
   private onReport(report: OwnerReport | null): void {
     this.hasAnswered = true;
+    if (report !== null) this.noteCompiling(report.type === 'compiling' ? report.ms : 0);
     if (report?.type === 'released') this.end();
     else if (report?.type === 'busy') this.step = report.step;
     else if (report?.type === 'failed') {
@@ -160,13 +174,17 @@ export class Attachment {
   /** Ends the search for an owner after `ms`, and throws what it has waited for. */
   private within(ms: number, search: Promise<void>): Promise<void> {
     return new Promise((resolve, reject) => {
-      after(ms, search.then(resolve, reject), () => {
+      const done = search.then(resolve, reject);
+      const onLate = (): void => {
+        const leftMs = compilesUntilMs + ms - clock.now();
+        if (leftMs > 0) return after(Math.min(leftMs, ms), done, onLate);
         reject(this.causeOfDelay(ms));
         this.hasGivenUp = true;
         // A process that waits for its disk would keep the lock. Other users start the next one.
         this.awaited?.child?.kill('SIGKILL');
         this.awaited?.end();
-      });
+      };
+      after(ms, done, onLate);
     });
   }
 

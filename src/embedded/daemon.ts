@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { clock, sleep } from '../runtime/clock.js';
 import { Child } from './child.js';
 import { BIN } from './programs.js';
-import { storeVariables } from './surroundings.js';
 
 /** Polling interval. It grows with the waiting time, so that long waits cost little. */
 const POLL_MS = { least: 50, most: 500 } as const;
@@ -30,8 +29,8 @@ export class Daemon extends Child {
   lastPorts: Ports | null = null;
   /** Called when a process has started or ended. */
   onChange: () => void = () => undefined;
-  /** True if the process gets neither the variables nor the working directory of this one. */
-  isIsolated = false;
+  /** If set, the process gets these variables instead of ours, and its own working directory. */
+  isolatedWith: NodeJS.ProcessEnv | null = null;
   private spawnError = '';
   protected readonly stopMs = 15_000;
 
@@ -71,13 +70,13 @@ export class Daemon extends Child {
       ...this.options,
       ...more,
     ];
-    const { detached, directory, isIsolated } = this;
+    const { detached, directory, isolatedWith } = this;
     this.child = spawn(command, args, {
       stdio: ['ignore', log, log],
       detached,
       // A killed `--dev` leaves its sockets there.
-      env: { ...(isIsolated ? storeVariables() : environment({})), TMPDIR: directory },
-      ...(isIsolated && { cwd: directory }),
+      env: { ...(isolatedWith ?? environment({})), TMPDIR: directory },
+      ...(isolatedWith !== null && { cwd: directory }),
     });
     this.child.on('error', ({ message }) => (this.spawnError = `: ${message}`));
     this.onChange();

@@ -85,7 +85,7 @@ const BACKUP_OPTIONS = fields<BackupOptions>({
  *
  * Fails with `IN_USE` if a process that cannot be reached serves the directory, with
  * `NOT_STANDALONE` if it has grown into a cluster, with `UNAVAILABLE` after `openTimeoutMs`, and
- * with `DISK_FULL`, `NOT_A_DATA_DIRECTORY` or `NO_ACCESS`.
+ * with `DISK_FULL`, `NOT_A_DATA_DIRECTORY`, `NO_ACCESS` or `NO_ENGINE`.
  *
  * @example
  * await using kvs = await open({ dataDir: './state' });

@@ -48,6 +48,8 @@ export interface StoreOrder {
  */
 export type OwnerReport =
   | { readonly type: 'released' }
+  /** The owner compiles the storage engine until its next report, for at most `ms`. */
+  | { readonly type: 'compiling'; readonly ms: number }
   | { readonly type: 'busy'; readonly step: string }
   | { readonly type: 'serving'; readonly owner: Owner }
   | {

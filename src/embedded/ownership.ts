@@ -41,6 +41,7 @@ const SOCKETS = [USERS_SOCKET, LEADER, SERVER];
 const OWNER_ONLY = { recursive: true, mode: 0o700 } as const;
 /** Interval at which the owner checks for `requestInnerSockets`, ms. */
 const REQUEST_MS = 1000;
+export const FIRST_STEP = 'still waits for the file system';
 
 /**
  * Makes this process the only owner of a directory, and keeps the list of the directory's users.
@@ -59,7 +60,7 @@ export class Ownership {
   private readonly servers: Server[] = [];
   private readonly users = new Set<Writable>();
   /** What a new user receives. */
-  private state: OwnerReport = { type: 'busy', step: 'still waits for the file system' };
+  private state: OwnerReport = { type: 'busy', step: FIRST_STEP };
 
   /** `name`: the directory in messages. */
   async take(directory: string, minFreeBytes: number, name = directory): Promise<OwnerFence> {

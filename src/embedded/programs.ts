@@ -11,5 +11,10 @@ export const STORE_PROGRAM = fileURLToPath(
 export const BACKUP_PROGRAM = fileURLToPath(
   new URL('../../dist/programs/backup-main.js', import.meta.url),
 );
+/** The program that provides the storage engine for a test cluster. */
+export const ENGINE_PROGRAM = /* @__PURE__ */ join(
+  /* @__PURE__ */ dirname(STORE_PROGRAM),
+  'engine-main.js',
+);
 /** Directory of `kvs-server.js` and the other programs. */
 export const BIN = /* @__PURE__ */ join(/* @__PURE__ */ dirname(STORE_PROGRAM), '../../bin');

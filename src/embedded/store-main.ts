@@ -8,10 +8,12 @@ import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import { descriptorLimit } from '../runtime/descriptors.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { SILENT } from '../runtime/logger.js';
+import { COMPILE_MS } from '../storage/leveldb-cache.js';
+import { loadEngine } from '../storage/leveldb.js';
 import { sizesFor } from './disk.js';
 import { LEADER, SERVER } from './fence.js';
 import { ORDER_VARIABLE, OWNER_FILE, type StoreOrder } from './owner.js';
-import { makeDirectory, Ownership } from './ownership.js';
+import { FIRST_STEP, makeDirectory, Ownership } from './ownership.js';
 
 /** The defaults of `kvs-server`. */
 const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000 };
@@ -66,6 +68,11 @@ if (descriptorLimit() < LEAST_DESCRIPTORS) {
   const what = `the store may open ${descriptorLimit()} files, and needs ${LEAST_DESCRIPTORS}`;
   throw KvsError.ofProcess('FAILED', what, 'raise the limit, as with `ulimit -n` or LimitNOFILE');
 }
+await loadEngine((line) => {
+  ownership.report({ type: 'compiling', ms: COMPILE_MS });
+  if (logLevel !== 'silent') process.stderr.write(`kvs: ${line}\n`);
+});
+ownership.report({ type: 'busy', step: FIRST_STEP });
 // With relative paths, the store continues if its directory is renamed.
 process.chdir(await makeDirectory(dataDir));
 const sizes = await sizesFor('.');

@@ -5,8 +5,11 @@ import process from 'node:process';
 
 import { KvsError } from '../runtime/kvs-error.js';
 
-/** The variables that a store inherits. All others are meant for the application. */
-const FOR_STORES = /^(?:TMPDIR|TMP|TEMP|(?:DY)?LD_LIBRARY_PATH)$/;
+/**
+ * The variables that a store inherits. With the last four it finds or compiles the storage engine.
+ * All others are meant for the application.
+ */
+const FOR_STORES = /^(?:TMPDIR|TMP|TEMP|(?:DY)?LD_LIBRARY_PATH|HOME|XDG_CACHE_HOME|PATH|CXX)$/;
 /** Options and hooks of the application. A backup gets all other variables, for S3. */
 const NOT_FOR_BACKUPS = /^(?:KVS_(?!BACKUP_|S3_)|WATCH_REPORT_|NODE_(?!EXTRA_CA_CERTS$))/;
 

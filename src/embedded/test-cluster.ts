@@ -1,6 +1,9 @@
+import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import process from 'node:process';
+import { promisify } from 'node:util';
 
 import { check, fields, optional, whole } from '../client/arguments.js';
 import type { Bytes, ClusterStatus, ConnectOptions, KvsClient } from '../client/index.js';
@@ -12,7 +15,8 @@ import { checkSpace, MIN_FREE_BYTES } from './disk.js';
 import { emptyAll } from './empty.js';
 import { Janitor } from './janitor.js';
 import { ProcessCluster } from './process-cluster.js';
-import { lacksNetwork } from './surroundings.js';
+import { ENGINE_PROGRAM } from './programs.js';
+import { lacksNetwork, storeVariables } from './surroundings.js';
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {
@@ -63,7 +67,7 @@ const IF_NO_START =
 /**
  * Starts a cluster for tests, and resolves when all its servers are in sync. It runs on real time,
  * also under fake timers. If this process dies, the processes and files are removed all the same.
- * Fails with `DISK_FULL`, or with `FAILED` and the cause.
+ * Fails with `DISK_FULL`, `NO_ENGINE`, or with `FAILED` and the cause.
  *
  * @example
  * await using cluster = await testCluster({ servers: 3 });
@@ -82,7 +86,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
       servers,
     };
     checkSpace(tmpdir(), space, 'free up space, or set TMPDIR to a directory on another disk');
-    cluster = new TemporaryCluster(servers);
+    cluster = new TemporaryCluster(servers, await variablesWithEngine());
     await cluster.start();
     return cluster;
   } catch (error) {
@@ -91,6 +95,19 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
     const what = `the test cluster cannot start: ${(error as Error).message}`;
     throw KvsError.ofProcess('FAILED', what, IF_NO_START, error);
   }
+}
+
+/**
+ * Resolves to the variables for the daemons, once they can load the storage engine. They would not
+ * find a temporary cache, because each has its own TMPDIR.
+ */
+async function variablesWithEngine(): Promise<NodeJS.ProcessEnv> {
+  const env = storeVariables();
+  const options = { env, cwd: '/' };
+  const { stdout } = await promisify(execFile)(process.execPath, [ENGINE_PROGRAM], options);
+  const { cacheHome, code, message } = JSON.parse(stdout);
+  if (code === undefined) return { ...env, XDG_CACHE_HOME: cacheHome };
+  throw KvsError.ofProcess(code, message, 'remove the cause, then start the cluster again');
 }
 
 class TemporaryCluster implements TestCluster {
@@ -103,7 +120,10 @@ class TemporaryCluster implements TestCluster {
   private readonly clients = new Set<KvsClient>();
   private closing: Promise<void> | null = null;
 
-  constructor(private readonly count: number) {
+  constructor(
+    private readonly count: number,
+    private readonly variables: NodeJS.ProcessEnv,
+  ) {
     this.processes = new ProcessCluster(count === 1 ? 0 : 1, (...args) => this.create(...args));
     this.servers = this.processes.servers;
   }
@@ -192,7 +212,7 @@ class TemporaryCluster implements TestCluster {
       ? [...options, ...SERVER_OPTIONS]
       : [...FREE_PORTS, ...(this.count === 2 ? TWO_COPIES : [])];
     const daemon = new Daemon(name, program, join(this.directory, name), all, false, [], []);
-    daemon.isIsolated = true;
+    daemon.isolatedWith = this.variables;
     daemon.onChange = () => {
       this.janitor.watch(this.processes.daemons.filter(({ alive }) => alive).map(({ pid }) => pid));
     };

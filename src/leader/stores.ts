@@ -63,7 +63,7 @@ async function open(place: string, options: ViewStoreOptions): Promise<ViewStore
   await makeDirectory(place);
   if (needsAuthentication(options)) await refuseWritable(place, place);
   const { LocalViewStore } = await import('../viewstore/local.js');
-  return LocalViewStore.open(join(place, VIEW), resolve(place));
+  return LocalViewStore.open(join(place, VIEW), resolve(place), options.warn);
 }
 
 /** An open store ends the start. If it answers only later, it is refused call by call. */

@@ -35,6 +35,8 @@ export type ProcessErrorCode =
   | 'NOT_STANDALONE'
   /** A directory or a file cannot be read or written. */
   | 'NO_ACCESS'
+  /** The package has no storage engine for this machine, and it cannot be compiled. */
+  | 'NO_ENGINE'
   /** The data was written by a version of kvs with another format. */
   | 'UNKNOWN_FORMAT'
   /** A server cannot run on this platform, which is Windows. */

@@ -2,6 +2,7 @@ import { resolve } from 'node:path';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import { setAside } from '../storage/data-directory.js';
+import { loadEngine } from '../storage/leveldb.js';
 import { StorageError, toError, typedEngineError } from '../storage/storage-error.js';
 import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
@@ -13,6 +14,7 @@ const LEADER_PORT = 7400;
 
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
+  await loadEngine((line) => options.log.warn(line));
   try {
     return await start(options);
   } catch (thrown) {

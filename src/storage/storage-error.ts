@@ -6,6 +6,7 @@ import { types } from 'node:util';
  * - NO_ACCESS: the file system refuses to read or write there
  * - DAMAGED: what is on the disk is not what was written (D7)
  * - EXHAUSTED: the directory was opened more often than a ballot can count
+ * - NO_ENGINE: no binary of LevelDB loads, and none can be compiled
  * - UNSUPPORTED: this platform cannot make files durable
  * - FAILED: a write, flush or read failed; the process must not continue (design: Replication, 6)
  */
@@ -15,6 +16,7 @@ export type StorageErrorCode =
   | 'NO_ACCESS'
   | 'DAMAGED'
   | 'EXHAUSTED'
+  | 'NO_ENGINE'
   | 'UNSUPPORTED'
   | 'FAILED';
 

@@ -5,7 +5,7 @@ import { crc32 } from 'node:zlib';
 
 import { UnknownFormat } from '../core/common/formats.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import { ClassicLevel } from '../storage/leveldb.js';
+import { ClassicLevel, loadEngine } from '../storage/leveldb.js';
 import { checkReadable, TableCheck } from '../storage/engine/table-check.js';
 import { systemCode } from '../storage/storage-error.js';
 import { EpochMark } from './epoch-mark.js';
@@ -52,8 +52,13 @@ export class LocalViewStore implements ViewStore {
     private readonly mark: EpochMark,
   ) {}
 
-  /** Throws ViewStoreError or UnknownFormat. */
-  static async open(path: string, name = path): Promise<LocalViewStore> {
+  /** `warn` gets lines for the log. Throws ViewStoreError, StorageError or UnknownFormat. */
+  static async open(
+    path: string,
+    name = path,
+    warn: (line: string) => void = () => undefined,
+  ): Promise<LocalViewStore> {
+    await loadEngine(warn);
     await checkFiles(path).catch((error: unknown) => {
       throw openError(path, { cause: error });
     });

@@ -18,7 +18,7 @@ export interface ViewStoreOptions {
   readonly certsDir?: string;
   /** Lets a cluster with certificates use a store that strangers can write. */
   readonly insecureViewStore?: boolean;
-  /** Called if it cannot be tried completely whether the store admits strangers. */
+  /** Gets warnings, such as that it cannot be tried whether the store admits strangers. */
   readonly warn?: (text: string) => void;
   /** Source of `ETCDCTL_…`, `KUBECONFIG` and the like. Default: that of this process. */
   readonly env?: NodeJS.ProcessEnv;

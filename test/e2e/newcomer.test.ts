@@ -190,9 +190,9 @@ test.each(['proto', 'deploy', 'docs'])('the server package has all files of %s',
 
 test('the server package has the patched LevelDB', () => {
   const root = join(cwd, 'node_modules/@kvsdb/server');
-  expect(readdirSync(join(root, 'dist/leveldb'))).toContain(
-    `${process.platform}-${process.arch}.node`,
-  );
+  const binary = expect.stringMatching(`^leveldb-${process.platform}-${process.arch}-.*node$`);
+  expect(readdirSync(join(root, 'dist/leveldb'))).toContainEqual(binary);
+  expect(readdirSync(join(cwd, 'node_modules'))).not.toContain('classic-level');
   expect(read(root, 'NOTICE')).toContain('The LevelDB Authors. All rights reserved');
 });
 

@@ -42,5 +42,6 @@ await build({
   plugins: [later],
 });
 cpSync(join(ROOT, 'bin'), join(directory, 'bin'), { recursive: true });
+symlinkSync(join(ROOT, 'dist/leveldb'), join(directory, 'dist/leveldb'));
 symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
 writeFileSync(join(directory, 'package.json'), JSON.stringify({ version: name, type: 'module' }));
