@@ -13,7 +13,9 @@ import { temporaryDirectory } from '../support.js';
 /** Writes a table in each round. Long keys make the manifest span pages, and indexes compress. */
 async function written(rounds: number, keyBytes: number, rows: number) {
   const path = await temporaryDirectory();
-  const database = new ClassicLevel<string, Buffer>(path, { valueEncoding: 'buffer' });
+  // A manifest is replaced when its edits exceed 1/32 of `maxFileSize`.
+  const options = { valueEncoding: 'buffer', maxFileSize: 2 ** 26 };
+  const database = new ClassicLevel<string, Buffer>(path, options);
   for (let round = 0; round < rounds; round += 1) {
     for (let row = 0; row < rows; row += 1) {
       await database.put(`${round % 5}/${row}`.padStart(keyBytes, 'key'), randomBytes(300));
