@@ -66,7 +66,8 @@ class Machine {
 
   /** Starts an application that prints the value of `expression`, or the code of its error. */
   evaluate(expression: string) {
-    const script = `const { open, testCluster } = require('${this.package}');
+    const script = `const { open } = require('${this.package}');
+      const { testCluster } = require('${this.package}/dist/embedded/testing.cjs');
       const use = async (kvs, owner = kvs) => {
         const { value } = await kvs.add('n');
         await owner.close();
@@ -74,7 +75,9 @@ class Machine {
       };
       const dataDir = '${this.path('state')}';
       (${expression}).then(console.log, (error) => console.log(error.code, error.message));`;
-    return start([process.execPath, '-e', script], this.env).ended.then(({ stdout }) => stdout);
+    return start([process.execPath, '-e', script], this.env).ended.then(
+      ({ stdout, stderr }) => stdout + stderr,
+    );
   }
 
   untilCompilations(count: number): Promise<void> {
@@ -86,6 +89,7 @@ test('without a compiler, whatever needs the engine names the package to install
   const machine = new Machine();
   machine.env.CXX = 'no-compiler';
   const message = /NO_ENGINE.*no C\+\+ compiler \(no-compiler\).*Install g\+\+/;
+  fs.mkdirSync(machine.path('state'));
   const dataDir = ['--data-dir', machine.path('state')];
   for (const [program = '', ...args] of [
     ['kvs-server', '--leader', '127.0.0.1:1', ...dataDir],
@@ -98,7 +102,7 @@ test('without a compiler, whatever needs the engine names the package to install
   }
   expect(await machine.evaluate('open({ dataDir })')).toMatch(message);
   expect(await machine.evaluate('testCluster()')).toMatch(message);
-  expect(fs.existsSync(machine.path('state'))).toBe(false);
+  expect(fs.readdirSync(machine.path('state'))).toEqual([]);
 
   for (const args of [['--help'], ['--version'], ['--dev', '--check-config']]) {
     expect(await machine.start('kvs-server', ...args).ended).toMatchObject({ code: 0 });
