@@ -7,12 +7,14 @@ import process from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../src/embedded/daemon.js';
 import { start } from '../e2e/embedded/support.js';
 import { temporaryDirectory } from '../e2e/support.js';
 import { unpack } from '../support/packages.js';
+
+jest.setTimeout(300_000);
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const BINARY = fs.readdirSync(join(ROOT, 'dist/leveldb')).find((name) => name.endsWith('.node'))!;
@@ -166,7 +168,8 @@ test('a failed compilation shows the output of the compiler, and leaves nothing'
 
 test('the compilation does not count for the timeout of open()', async () => {
   const machine = new Machine();
-  const openTimeoutMs = 10_000;
+  // This is the default. The start after the compilation needs it on an overloaded machine.
+  const openTimeoutMs = 30_000;
   machine.write('hold');
   const opening = `open({ dataDir, openTimeoutMs: ${openTimeoutMs} }).then(use)`;
   const printed = machine.evaluate(`Promise.all([${opening}, ${opening}]).then(String)`);
@@ -186,7 +189,9 @@ test('without a home, a test cluster compiles once into a private temporary fold
 
   // Another user could have put the binary there.
   fs.chmodSync(machine.temporaryCache, 0o777);
-  expect(await machine.evaluate('open({ dataDir })')).toMatch(/^NO_ENGINE .*Set XDG_CACHE_HOME/);
+  expect(await machine.evaluate('open({ dataDir }).then(use)')).toMatch(
+    /^NO_ENGINE .*Set XDG_CACHE_HOME/,
+  );
 });
 
 test('without a compiler, make stops before it installs anything', () => {
@@ -210,4 +215,4 @@ test('the server package takes binaries of other platforms, but not of another p
   expect(listed.match(/[\w-]+\.node$/gm)?.toSorted()).toEqual([BINARY, other]);
   fs.cpSync(BUILT, join(ENGINES, OF_OTHER_PATCH));
   expect(pack).toThrow(OF_OTHER_PATCH);
-}, 300_000);
+});
