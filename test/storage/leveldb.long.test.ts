@@ -156,6 +156,25 @@ describe('the patched LevelDB', () => {
     await rows.close();
   });
 
+  test('a manual compaction does not follow the writes into level 0', async () => {
+    const options = { valueEncoding: 'buffer', writeBufferSize: 2 ** 16 };
+    const rows: Rows = new ClassicLevel(await temporaryDirectory(), options);
+    const many = Array.from({ length: 50_000 }, (_, at) => `m${at}`);
+    for (const keys of [['a', 'y'], many, ['a', 'y']]) await writeTable(rows, keys, 1);
+    const state = { isCompacted: false };
+    void rows.compactRange('m', 'n').then(() => (state.isCompacted = true));
+    for (let round = 0; round < 100 && !state.isCompacted; round += 1) {
+      await rows
+        .batch()
+        .put('a', Buffer.alloc(2 ** 16))
+        .put('y', NEWER)
+        .write();
+    }
+    await rows.close();
+    const log = readFileSync(join(rows.location, 'LOG'), 'latin1');
+    expect(log.match(/Manual compaction at level-0 .* \.\. 'n'/g)).toHaveLength(1);
+  });
+
   test('D7: a flipped bit anywhere in an open table changes no answer', () =>
     withTables(async (rows, flip, table) => {
       const before = correctedBlocks();

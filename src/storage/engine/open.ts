@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { readdir } from 'node:fs/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import type { BucketId } from '../../core/common/ids.js';
 import {
@@ -24,6 +25,8 @@ const COMPACTED_NEW_TABLES = 4;
 const MERGED_BYTES = 100 * 2 ** 20;
 /** Tables whose keys one step of a compaction covers. */
 const TABLES_AT_ONCE = 8;
+/** Interval at which a step checks whether LevelDB's own compactions have finished. */
+const IDLE_MS = 20;
 
 export type Database = ChainedLevel;
 export type DatabaseBatch = ReturnType<Database['batch']>;
@@ -168,6 +171,9 @@ export async function compactRows(
   const ends = starts.filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
   let start: Buffer = FIRST_KEY;
   for (const end of [...ends, LAST_KEY]) {
+    // A step takes precedence over LevelDB's own compactions, and adds level 0 to level 1. Beside
+    // writes, steps without a pause would let level 1 grow until all writes wait for it.
+    while (!isDone() && database.getProperty('leveldb.is-compacting') === '1') await sleep(IDLE_MS);
     if (isDone()) return true;
     if (!(await hasSpace())) return false;
     await database.compactRange(start, end);
