@@ -4,7 +4,7 @@ import { KeptRun, type RunPart } from '../common/kept-run.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyRange } from '../common/ordered.js';
 
-/** A part is divided when it has more keys, or more bytes. */
+/** A part is split when it has more keys, or more bytes. Two with half as much are merged. */
 const MOST_KEYS = 512;
 const PART_BYTES = 4 * 1024 * 1024;
 /** Approximate memory of a part or a version beside keys and values. */
@@ -120,6 +120,7 @@ export class NewestKeys<T extends Keyed> implements Cache {
     const part = { ...partOf(start, to, own.slice()), used: this.uses };
     this.parts.splice(at, 0, part);
     this.budget.charge(this, part.bytes);
+    this.mergeAround(at);
   }
 
   /** Notes the committed version of a key; null: the key does not exist any more. */
@@ -143,6 +144,7 @@ export class NewestKeys<T extends Keyed> implements Cache {
     this.budget.charge(this, part.bytes - charged);
     const isLarge = versions.length > 1 && part.bytes > PART_BYTES;
     if (versions.length > MOST_KEYS || isLarge) this.divide(at);
+    else if (grown < 0) this.mergeAround(at);
   }
 
   /** Removes the least recently used parts. */
@@ -178,6 +180,23 @@ export class NewestKeys<T extends Keyed> implements Cache {
     const second = { ...partOf(middle, end, versions.slice(half)), used };
     this.parts.splice(at, 1, first, second);
     this.budget.charge(this, first.bytes + second.bytes - bytes);
+  }
+
+  /** Keeps the number of parts in proportion to the keys that exist, not to those that did. */
+  private mergeAround(at: number): void {
+    this.merge(at);
+    if (at > 0) this.merge(at - 1);
+  }
+
+  /** Merges a part and the next one, if they are adjacent and small. */
+  private merge(at: number): void {
+    const [first, second] = [this.parts[at]!, this.parts[at + 1]];
+    if (second?.start !== first.end || first.bytes + second.bytes > PART_BYTES / 2) return;
+    if (first.versions.length + second.versions.length > MOST_KEYS / 2) return;
+    const both = partOf(first.start, second.end, [...first.versions, ...second.versions]);
+    both.used = Math.max(first.used, second.used);
+    this.parts.splice(at, 2, both);
+    this.budget.charge(this, both.bytes - chargeOf(first) - chargeOf(second));
   }
 }
 

@@ -60,6 +60,8 @@ const TABLES = 64;
 const MOST_SPARED = 32;
 /** Below the limit, the hand begins a round when this part of the memory was filled in the last. */
 const ROUND_PART = 1 / 4;
+/** Below the limit, the memory grows by this part at a time, and by at least these bytes. */
+const STEP = { part: 1 / 16, bytes: 4 * 1024 * 1024 } as const;
 /** Below the limit, a search leaves a segment after its share of these rows, to stay short. */
 const MOST_VISITED = 2 ** 18;
 
@@ -85,13 +87,16 @@ class Segment {
   readonly versions: Float64Array;
   readonly bytes: Buffer;
 
-  constructor(readonly cells: number) {
-    const memory = new ArrayBuffer(cells * CELL_BYTES);
+  /** `cells`: those in use. The others are never touched, so they take no physical memory. */
+  constructor(
+    readonly capacity: number,
+    public cells = capacity,
+  ) {
+    const memory = new ArrayBuffer(capacity * CELL_BYTES);
     this.memory = memory;
     this.words = new Int32Array(memory);
     this.versions = new Float64Array(memory);
     this.bytes = Buffer.from(memory);
-    this.words[CELLS] = cells;
   }
 }
 
@@ -102,7 +107,8 @@ class Segment {
  *
  * For new rows, a hand goes round and removes old ones, except for those that were used since its
  * last round (the clock algorithm: Corbató, 1969) and those that the engine lacks. Below the limit
- * it removes only rows without a record, whose space is then used before new memory.
+ * it removes only rows without a record. The memory grows only if that frees too little, so its
+ * size follows the most rows that existed at one time.
  */
 export class RowMemory {
   private readonly segments: Segment[] = [];
@@ -112,7 +118,8 @@ export class RowMemory {
   /** The segment and the cell where the hand is. */
   private segment = 0;
   private hand = 0;
-  private bytes = 0;
+  /** Size of the cells in use. */
+  bytes = 0;
   /** Bytes of the rows that were placed since the hand began its round. */
   private roundBytes = 0;
   /** Counts layers and clearings. */
@@ -146,7 +153,7 @@ export class RowMemory {
     private readonly segmentCells = SEGMENT_CELLS,
   ) {
     this.evicted = new Uint8Array(1 + Math.floor(limitBytes * FILTER_PART));
-    this.addSegment(1);
+    this.grow(1);
   }
 
   /** Returns the place of the key's row, or `NOWHERE`. */
@@ -270,6 +277,8 @@ export class RowMemory {
     this.moment += 1;
     this.cleared[bucket] = this.moment;
     this.missing[bucket] = Missing.None;
+    // The hand looks for these rows before the memory grows again.
+    this.roundBytes = this.bytes;
   }
 
   /** False if the key has no record unless its row is here. */
@@ -538,15 +547,27 @@ export class RowMemory {
     if (isFull ? passed <= this.segments.length : this.roundBytes >= this.bytes * ROUND_PART) {
       this.segment = 0;
       this.roundBytes = 0;
-    } else this.addSegment(cells);
+    } else this.grow(cells);
   }
 
-  /** Adds memory up to the limit; beyond it, as much as there is already. */
-  private addSegment(least: number): void {
-    const cells = Math.floor(Math.max(this.limitBytes - this.bytes, this.bytes) / CELL_BYTES);
-    const segment = new Segment(Math.max(Math.min(this.segmentCells, cells), least, LEAST_CELLS));
-    this.segments.push(segment);
-    this.bytes += segment.cells * CELL_BYTES;
+  /** Adds at least `least` free cells, and moves the hand there. Beyond the limit it doubles. */
+  private grow(least: number): void {
+    const { segments, bytes, limitBytes } = this;
+    const cellsOf = (size: number): number =>
+      Math.max(Math.min(this.segmentCells, Math.ceil(size / CELL_BYTES)), least, LEAST_CELLS);
+    const leftBytes = bytes < limitBytes ? limitBytes - bytes : bytes;
+    let last = segments.at(-1);
+    if (last === undefined || last.capacity - last.cells < least) {
+      last = new Segment(cellsOf(leftBytes), 0);
+      segments.push(last);
+    }
+    const stepBytes = bytes < limitBytes ? Math.max(STEP.part * bytes, STEP.bytes) : bytes;
+    const cells = Math.min(cellsOf(Math.min(stepBytes, leftBytes)), last.capacity - last.cells);
+    this.segment = segments.length - 1;
+    this.hand = last.cells;
+    last.words[this.hand * 2] = cells;
+    last.cells += cells;
+    this.bytes += cells * CELL_BYTES;
   }
 }
 

@@ -136,3 +136,29 @@ test('a short value does not keep the message in memory in which it arrived', ()
   keys.read({ start: '', end: '' }, ({ value }) => found.push(value!.buffer.byteLength) > 0);
   expect(found).toEqual([100]);
 });
+
+test('the memory of a queue follows the keys that exist, not those that have passed', () => {
+  const keys = new NewestKeys(new CacheBudget(MIB));
+  keys.add({ start: '', end: '' }, []);
+  const keyOf = (number: number): string => `jobs/${String(number).padStart(9, '0')}`;
+  const [value, backlog] = [new Uint8Array(1), 2000];
+  const bytes: number[] = [];
+  for (let number = 1; number <= 40 * 512; number += 1) {
+    keys.change(keyOf(number), { key: keyOf(number), value });
+    if (number > backlog) keys.change(keyOf(number - backlog), null);
+    if (number % (20 * 512) === 0) bytes.push(keys.bytes);
+  }
+  expect(bytes[1]).toBe(bytes[0]);
+  const found: string[] = [];
+  expect(keys.read({ start: '', end: '' }, ({ key }) => found.push(key) > 0)).toBeNull();
+  expect([found.length, found[0]]).toEqual([backlog, keyOf(40 * 512 - backlog + 1)]);
+});
+
+test('reads of many adjacent ranges without keys leave one part', () => {
+  const keys = new NewestKeys(new CacheBudget(MIB));
+  const keyOf = (number: number): string => String(number).padStart(4, '0');
+  keys.add({ start: keyOf(1000), end: '' }, []);
+  const { bytes } = keys;
+  for (let number = 999; number > 0; number -= 1) keys.add({ start: keyOf(number), end: '' }, []);
+  expect(keys.bytes).toBe(bytes);
+});

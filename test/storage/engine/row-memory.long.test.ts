@@ -219,6 +219,53 @@ describe('rows far below the limit', () => {
     expect(names.filter((name) => [0, 1, 2].some((id) => memory.mayLack(id, name)))).toEqual([]);
   });
 
+  const RECORDS = 5000;
+  /** Each replaces all records by as many others, and calls `store` as often as layers end. */
+  const TURNS: Record<string, (memory: RowMemory, turn: number, store: () => void) => void> = {
+    'keys that come and go': (memory, turn, store) => {
+      for (let at = 0; at < RECORDS; at += 1) {
+        write(memory, 1, `${turn}/${at}`, value.subarray(0, 1000 + ((at * 37) % 6000)), 1);
+        write(memory, 1, `${turn - 1}/${at}`, null, 2);
+        if (at % 200 === 0) store();
+      }
+    },
+    'buckets that leave and return': (memory, turn, store) => {
+      for (let id = 0; id < 4; id += 1) {
+        memory.clear(id);
+        store();
+        for (let at = id; at < RECORDS; at += 4) {
+          write(memory, id, `${turn}/${at}`, value.subarray(0, 1000 + ((at * 37) % 6000)), 1);
+        }
+      }
+    },
+    'values that outgrow their rows': (memory, turn, store) => {
+      for (let at = 0; at < RECORDS; at += 1) {
+        for (const bytes of [10, 1000 + ((at * 37) % 6000)]) {
+          write(memory, 1, `${turn}/${at}`, value.subarray(0, bytes), 1);
+        }
+        write(memory, 1, `${turn - 1}/${at}`, null, 2);
+        if (at % 200 === 0) store();
+      }
+    },
+  };
+
+  test.each(Object.keys(TURNS))('take less than twice their size, with %s', (kind) => {
+    const memory = new RowMemory(1024 * MiB);
+    const store = (): void => {
+      memory.beginLayer();
+      memory.release();
+    };
+    for (let turn = 0; turn < 12; turn += 1) TURNS[kind]!(memory, turn, store);
+    // A row has 4 kB on average.
+    expect(memory.bytes).toBeLessThan(2 * RECORDS * 4000);
+  });
+
+  test('grow up to their limit, and no further', () => {
+    const memory = new RowMemory(100 * MiB);
+    for (let at = 0; at < 2000; at += 1) memory.add(0, `key${at}`, value, 1, value.length);
+    expect(Math.round(memory.bytes / MiB)).toBe(100);
+  });
+
   test('may lack each evicted record, but few keys that were never written', () => {
     const memory = new RowMemory(MiB);
     const names = Array.from({ length: 5000 }, (_, at) => `key${at}`);
