@@ -47,6 +47,15 @@ export class Links {
     return newestMs;
   }
 
+  /** Releases the unused streams to all other addresses. */
+  keep(addresses: ReadonlySet<string>): void {
+    for (const [address, { isIdle }] of this.own) {
+      if (!isIdle || addresses.has(address)) continue;
+      this.own.delete(address);
+      giveBack(keyOf(address, this.credentials, this.clusterId));
+    }
+  }
+
   /** Releases the streams. The last client that uses a stream closes it. */
   close(): void {
     for (const address of this.own.keys())

@@ -25,14 +25,14 @@ import {
   stamped,
 } from '../core/common/operation.js';
 import { isOfBucket, OperationKind } from '../core/common/operation-kinds.js';
-import { Mode, namespaceOf, namespaceText } from '../core/view/namespace.js';
+import { Mode, namespaceOf, namespaceText, namespaceNumbered } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { getOrAdd } from '../core/common/get-or-add.js';
 import { WindowMap } from '../core/common/window-map.js';
 import { Code, CODES } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import { slownessOf } from '../core/view/slow-members.js';
-import { isUp, type LogRow, type Member, type View } from '../core/view/view.js';
+import { isUp, type LogRow, type Member, type View, remainingMembers } from '../core/view/view.js';
 import { WriteClock } from './write-clock.js';
 import { perProcess } from '../runtime/this-process.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
@@ -353,7 +353,7 @@ export class Router implements CallSender<Call> {
   onView(view: View): void {
     const now = clock.now();
     for (const [, call] of this.calls.entries()) {
-      const space = view.namespaces.get(namespaceOf(call.operation.key));
+      const space = namespaceNumbered(view, namespaceOf(call.operation.key));
       if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
         this.finish(call, refused(Code.WrongNamespace, `${namespaceText(space.name)} was deleted`));
       }
@@ -362,6 +362,20 @@ export class Router implements CallSender<Call> {
       if (!this.isMisdirected(call, view)) continue;
       this.attempt(call, now, true);
       this.wakeAt(dueOf(call), now);
+    }
+    this.forgetPast(view, now);
+  }
+
+  /** Drops what is known of the servers that have left, and of the logs that have ended. */
+  private forgetPast(view: View, now: number): void {
+    const remaining = remainingMembers(view).map(({ address }) => address);
+    const kept = new Set([...remaining, ...this.gateways, ...(this.views.entries ?? [])]);
+    this.links.keep(kept);
+    for (const table of [this.broken, this.silentReads, this.silentWrites]) {
+      for (const address of table.keys()) if (!kept.has(address)) table.delete(address);
+    }
+    for (const table of [this.movedMs, this.servedLateMs]) {
+      for (const [log, atMs] of table) if (now - atMs > LIMITS.timeoutMs) table.delete(log);
     }
   }
 

@@ -22,7 +22,7 @@ import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-comma
 import type { Finalized, LeaderBuild } from '../core/view-leader/upgrade.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import { withAddresses } from '../core/view/server-addresses.js';
-import type { View, ViewDelta } from '../core/view/view.js';
+import { type View, type ViewDelta, hasLeft } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';
@@ -304,6 +304,8 @@ export class LeaderDriver {
   publish(delta: ViewDelta, view: View): void {
     this.durable = view;
     this.epochs.add(delta, view);
+    const { certificateEnds } = this.connector;
+    for (const one of delta.members) if (hasLeft(one)) certificateEnds.delete(one.ordinal);
     const update: ViewUpdate = { type: 'viewUpdate', view: null, delta };
     for (const reply of this.streams.keys()) reply(update);
     for (const watcher of this.watchers) watcher(update);

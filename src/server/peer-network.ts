@@ -1,7 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../core/protocol/messages.js';
 import { isLongPoll, type Operation, type Result } from '../core/common/operation.js';
-import { isUp, type View } from '../core/view/view.js';
+import { isUp, type View, hasLeft, isGivenUp } from '../core/view/view.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
@@ -68,9 +68,17 @@ export class PeerNetwork implements Network {
     if (view.epoch !== this.epoch) this.onView(view);
   }
 
-  /** Gives up operations that wait at a server that is down, so that they are routed again. */
+  /**
+   * Closes the links to servers that have left. Gives up operations that wait at a server that is
+   * down, so that they are routed again.
+   */
   private onView(view: View): void {
     this.epoch = view.epoch;
+    for (const [to, link] of this.links) {
+      if (!hasLeft(view.members.get(to)) && !isGivenUp(view, to)) continue;
+      this.links.delete(to);
+      link.close();
+    }
     for (const own of this.forwarders.values()) {
       for (const [to, { frames }] of own) {
         if (isUp(view, to)) continue;

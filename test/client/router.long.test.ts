@@ -515,3 +515,14 @@ test('a load balancer that chooses a dead server again and again gets further co
   undo.push(() => router.close());
   expect((await ask(router, within(write, 20_000))).code).toBe(Code.Ok);
 });
+
+test('a router releases its link to a server that has left', () => {
+  const addresses = ['127.0.0.1:1', '127.0.0.1:2'];
+  const { router, views } = routerOf(...addresses);
+  const view = views.view!;
+  const linksOf = () => addresses.map((address) => router['links'].to(address, view.clusterId));
+  const before = linksOf();
+  const removed = { ...view.members.get(2)!, givenUp: 2 };
+  router.onView({ ...view, epoch: 2, members: new Map(view.members).set(2, removed) });
+  expect(linksOf().map((link, at) => link === before[at])).toEqual([true, false]);
+});

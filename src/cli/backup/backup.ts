@@ -13,6 +13,7 @@ import {
   type Namespace,
   namespaceOf,
   plainKey,
+  isDeleted,
 } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { BlockWriter } from '../../wire/backup-blocks.js';
@@ -124,7 +125,7 @@ export class Backup {
     const histories = Array.from(this.broken, (number) => keyIn(number, Row.state));
     for (const stored of [...histories, ...damaged]) {
       // The damage may be in the number, so only a namespace that was deleted does not count.
-      if (view.namespaces.get(namespaceOf(stored))?.deleted === true) continue;
+      if (isDeleted(view, namespaceOf(stored))) continue;
       const what = describeRecord(stored, view, (key) => printable(fromBinary(key)));
       places.add(
         plainKey(stored) === Row.rangeTombstone ? `${what}; the backup may have its keys` : what,
@@ -143,7 +144,7 @@ export class Backup {
       const records: BackupRecord[] = [];
       for (const record of stored) {
         const namespace = namespaceOf(record.key);
-        if (view.namespaces.get(namespace)?.deleted === true) continue;
+        if (isDeleted(view, namespace)) continue;
         const expiresMs = expiryOf(record);
         if (expiresMs > 0 && expiresMs <= part.clockMs) continue;
         const ttlMs = expiresMs > 0 ? expiresMs - part.clockMs : 0;

@@ -1,5 +1,6 @@
 import { Code } from '../../core/common/codes.js';
 import type { Epoch } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
 import type { View } from '../../core/view/view.js';
 import { retryUntil } from '../../runtime/backoff.js';
 import { clock, keepingAlive } from '../../runtime/clock.js';
@@ -131,6 +132,10 @@ export class ViewRequests {
     if (view.rows.length === 0) {
       this.contacts.problems.set(address, unfounded(view.members.size));
       return false;
+    }
+    // Servers come and go, and so do their addresses.
+    for (const table of [this.clusters, this.contacts.problems]) {
+      if (table.size > 2 * LIMITS.servers) table.clear();
     }
     this.clusters.set(address, view.clusterId);
     this.cache.take(view);

@@ -12,7 +12,14 @@ import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { KeyRange } from '../../core/common/ordered.js';
 import { commonStart } from '../../core/view/access.js';
 import { bucketOf } from '../../core/view/key-location.js';
-import { isNamed, keyIn, Mode, type Namespace } from '../../core/view/namespace.js';
+import {
+  isNamed,
+  keyIn,
+  Mode,
+  type Namespace,
+  namespaceNumbered,
+  namespaceText,
+} from '../../core/view/namespace.js';
 import { clock } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions, NamespaceKind } from '../api/calls.js';
@@ -253,9 +260,10 @@ export class HashedStore implements Store {
    */
   private partOf({ scope, key, token }: Fence): ConditionalWrite {
     scope.assertCluster(this.scope.clusterId, 'the lock', 'take a lock in the cluster of the keys');
-    const space = this.connection.views.view?.namespaces.get(scope.namespace);
+    const { view } = this.connection.views;
+    const space = view && namespaceNumbered(view, scope.namespace);
     if (space?.deleted === true) {
-      throw KvsError.ofCode(Code.WrongNamespace, `namespace ${space.name} was deleted`);
+      throw KvsError.ofCode(Code.WrongNamespace, `${namespaceText(space.name)} was deleted`);
     }
     const { IfHeld: condition } = ConditionKind;
     return { key: keyIn(scope.namespace, key), value: null, condition, ifVersion: token };

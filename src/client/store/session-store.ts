@@ -3,7 +3,7 @@ import type { Key } from '../../core/common/ids.js';
 import type { Result } from '../../core/common/operation.js';
 import { isOfBucket, type OperationKind } from '../../core/common/operation-kinds.js';
 import { bothOf, type Context, NO_CONTEXT } from '../../core/common/session-context.js';
-import { namespaceText } from '../../core/view/namespace.js';
+import { namespaceText, namespaceNumbered } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { decoded, WireError } from '../../wire/binary.js';
@@ -63,7 +63,7 @@ function contextOf(token: string, { clusterId, namespaces }: View): Context {
   const parts = TokenScope.split(token);
   if (parts === null || !/^[\w+/]*=*$/.test(parts.position)) throw unusable('cannot be read');
   parts.origin.assertCluster(clusterId, 'the token of the session', HINT);
-  const space = namespaces.get(parts.origin.namespace);
+  const space = namespaceNumbered({ namespaces }, parts.origin.namespace);
   if (space?.deleted === true) {
     const why = `the token of the session is of ${namespaceText(space.name)}, which was deleted`;
     throw KvsError.ofCode(Code.WrongNamespace, why, HINT);

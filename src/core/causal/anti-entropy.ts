@@ -8,7 +8,7 @@ import type { Probes } from './probes.js';
 import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
-import { isGivenUp, isUp } from '../view/view.js';
+import { isGivenUp, isUp, dropForgotten } from '../view/view.js';
 
 /** Number of written buckets that are checked in a tick. Gossip nearly always suffices for them. */
 const WRITTEN_PER_TICK = 128;
@@ -59,6 +59,10 @@ export class AntiEntropy {
     this.uneven.delete(bucket);
     this.lacking.delete(bucket);
     for (const queue of [...this.answers.values(), ...this.unsent.values()]) queue.delete(bucket);
+  }
+
+  forgetServers(): void {
+    dropForgotten(this.host.view, this.answers, this.sentMs);
   }
 
   /** Call about once a second. */

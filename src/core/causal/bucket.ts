@@ -11,6 +11,7 @@ import {
   type Stamp,
   toStored,
 } from '../protocol/causal-record.js';
+import { dropForgotten, type View } from '../view/view.js';
 import { intactOf, lostRecord, mergedWithLoss } from './lost-record.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
@@ -254,6 +255,10 @@ export class CausalBucket {
     this.own = [];
     this.rememberedBytes = 0;
     this.ownFrom = this.ownLast;
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.releasedIn);
   }
 
   /**

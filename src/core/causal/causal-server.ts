@@ -61,6 +61,7 @@ import {
   type LogRow,
   type Member,
   type View,
+  dropForgotten,
 } from '../view/view.js';
 import { getOrAdd } from '../common/get-or-add.js';
 
@@ -487,7 +488,11 @@ export class CausalServer {
     for (const bucket of this.buckets.values()) {
       this.antiEntropy.suspect(bucket.id);
       this.tombstones.reconsider(bucket.id);
+      bucket.forgetServers(view);
     }
+    dropForgotten(view, this.marked, this.upMs);
+    const { antiEntropy, probes, proofs, gossip, reads, starts } = this;
+    for (const part of [antiEntropy, probes, proofs, gossip, reads, starts]) part.forgetServers();
   }
 
   /** Ends the wait for servers that were given up or emptied. */

@@ -4,7 +4,7 @@ import type { Context, Proof } from '../common/session-context.js';
 import { raise, serverOf, type Vector } from '../common/version-vector.js';
 import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import type { Environment } from '../protocol/server-context.js';
-import { isGivenUp } from '../view/view.js';
+import { isGivenUp, dropForgotten } from '../view/view.js';
 import type { CausalClock } from './clock.js';
 
 /** Marks a context that this server has verified. The answer replaces it with a real proof. */
@@ -40,6 +40,10 @@ export class ContextProofs {
 
   onKey(server: Ordinal, key: HashKey): void {
     this.keys.set(server, key);
+  }
+
+  forgetServers(): void {
+    dropForgotten(this.host.view, this.keys);
   }
 
   onNumber(server: Ordinal, number: number): void {

@@ -5,7 +5,7 @@ import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
-import { isGivenUp, isUp, type LogRow, remainingMembers } from '../view/view.js';
+import { isGivenUp, isUp, type LogRow, remainingMembers, dropForgotten } from '../view/view.js';
 import { getOrAdd } from '../common/get-or-add.js';
 
 /** Maximum number of records in one message, and of their bytes. */
@@ -152,6 +152,10 @@ export class CausalGossip {
     this.neighbours = new WeakMap();
     this.links.clear();
     for (const id of this.buckets.keys()) this.touch(id);
+  }
+
+  forgetServers(): void {
+    dropForgotten(this.host.view, this.marked);
   }
 
   /** Call when new writes are durable, the holders have changed, or the process began. */

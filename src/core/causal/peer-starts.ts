@@ -2,6 +2,7 @@ import type { Ordinal } from '../common/ids.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import type { Starts } from '../protocol/causal-messages.js';
 import type { Environment } from '../protocol/server-context.js';
+import { dropForgotten } from '../view/view.js';
 
 /** A start that was replaced counts again if its successor has been silent for this time. */
 const SILENT_MS = 1500;
@@ -24,7 +25,7 @@ export class PeerStarts {
   private readonly peers = new Map<Ordinal, Peer>();
 
   constructor(
-    private readonly host: Pick<Environment, 'now'>,
+    private readonly host: Pick<Environment, 'now' | 'view'>,
     secret: HashKey,
     /** Called with the first message of each process of another server. */
     private readonly onStarted: (server: Ordinal) => void,
@@ -35,6 +36,10 @@ export class PeerStarts {
   /** Returns the starts that a message to the server carries. */
   to(server: Ordinal): Starts {
     return { sender: this.own, receiver: this.peers.get(server)?.start ?? 0 };
+  }
+
+  forgetServers(): void {
+    dropForgotten(this.host.view, this.peers);
   }
 
   /** False for a late message of a process that has ended. */

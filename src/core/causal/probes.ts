@@ -1,7 +1,7 @@
 import type { Ordinal } from '../common/ids.js';
 import type { CausalProbe } from '../protocol/causal-messages.js';
 import type { Environment } from '../protocol/server-context.js';
-import { hasLeft, isGivenUp } from '../view/view.js';
+import { hasLeft, isGivenUp, dropForgotten } from '../view/view.js';
 import type { PeerStarts } from './peer-starts.js';
 
 /** A probe that is not answered yet. */
@@ -38,6 +38,10 @@ export class Probes {
     if (this.open.has(server)) return;
     this.lastNumber += 1;
     this.open.set(server, { number: this.lastNumber, sinceMs: this.host.now, sentMs: -Infinity });
+  }
+
+  forgetServers(): void {
+    dropForgotten(this.host.view, this.answeredMs);
   }
 
   onProbe(from: Ordinal, { number, isAnswer, starts }: CausalProbe): void {

@@ -22,7 +22,7 @@ import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/
 import { isOfLog, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { lastOf, type Vector } from '../common/version-vector.js';
-import { type LogRow, isGivenUp } from '../view/view.js';
+import { type LogRow, isGivenUp, dropForgotten, removedBy } from '../view/view.js';
 import {
   countStep,
   firstStep,
@@ -264,7 +264,7 @@ export class CausalReads {
       }
       // A server that never held the bucket has written nothing there, if our view is not old.
       const holds = holdersOf(row).has(server) && !hasHandedOver(server, row, this.host);
-      const givenUp = view.members.get(server)?.givenUp ?? 0;
+      const givenUp = removedBy(view, server);
       const held = holds || bucket.former.has(server) || givenUp > 0;
       const counts = held || epoch > view.epoch;
       if (server !== self && !counts) continue;
@@ -353,6 +353,11 @@ export class CausalReads {
     this.isAdopting = false;
     this.takeMarks();
     this.retryAll();
+  }
+
+  forgetServers(): void {
+    dropForgotten(this.host.view, this.announced);
+    this.marks.forgetServers(this.host.view);
   }
 
   /** Accepts announced marks once all writes that were under way have arrived. */

@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { namespaceTextFor } from '../view/access.js';
-import { isNamed, Mode, namespaceOf } from '../view/namespace.js';
+import { isNamed, Mode, namespaceOf, namespaceNumbered } from '../view/namespace.js';
 import { ConditionKind, keysOf, NO_TTL, type Operation } from '../common/operation.js';
 import { OperationKind, TRAITS } from '../common/operation-kinds.js';
 import type { View } from '../view/view.js';
@@ -33,7 +33,7 @@ export function namesObjection(operation: Operation, { namespaces, users }: View
   for (const key of keysOf(operation)) {
     if (!isNamed(key)) continue;
     const number = namespaceOf(key);
-    const namespace = namespaces.get(number);
+    const namespace = namespaceNumbered({ namespaces }, number);
     if (namespace === undefined) return `there is no namespace with number ${number}`;
     if (namespace.deleted)
       return `${namespaceTextFor(users, operation.identity, namespace)} was deleted`;

@@ -10,8 +10,8 @@ import {
 } from '../protocol/causal-record.js';
 import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
-import { namespaceOf, RESERVED } from '../view/namespace.js';
-import { stageOf } from '../view/view.js';
+import { namespaceOf, RESERVED, isDeleted } from '../view/namespace.js';
+import { stageOf, removedBy } from '../view/view.js';
 import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
 import { SharedWalks } from './shared-walks.js';
@@ -161,7 +161,7 @@ export class Tombstones {
   }
 
   private isDeleted(key: Key): boolean {
-    return this.host.view.namespaces.get(namespaceOf(key))?.deleted === true;
+    return isDeleted(this.host.view, namespaceOf(key));
   }
 
   /** True when the record has expired by the clock of every server. */
@@ -222,7 +222,7 @@ export class Tombstones {
 
   /** True if the writer is given up, and the vectors of all holders are from after that. */
   private isSettled(bucket: BucketId, writer: Ordinal): boolean {
-    const epoch = this.host.view.members.get(writer)?.givenUp ?? 0;
+    const epoch = removedBy(this.host.view, writer);
     return epoch > 0 && this.callbacks.allToldIn(bucket, epoch);
   }
 

@@ -87,6 +87,13 @@ export class ChangeFeed {
     }
   }
 
+  /** Call when the namespace was deleted. Its watchers are routed again, which refuses them. */
+  forget(prefix: Key): void {
+    const { slices } = this.host.requests;
+    for (const { request, operation } of this.watchers.forget(prefix))
+      slices.route(request, operation);
+  }
+
   end(): void {
     this.replaced.clear();
     const all = [...this.watchers.end(), ...this.lagging.end()];

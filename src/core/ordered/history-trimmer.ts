@@ -181,6 +181,15 @@ export class HistoryTrimmer {
     if (whenFull !== undefined) whenFull.partBytes += bytes;
   }
 
+  /** Call when the namespace was deleted. */
+  forget(prefix: Key): void {
+    this.nextMs.delete(prefix);
+    this.whenFull.delete(prefix);
+    this.holds.delete(prefix);
+    this.stripped.delete(prefix);
+    this.fetches.delete(prefix);
+  }
+
   /** True while the sweep of the namespace must wait for the removal of its parts. */
   delaysSweep(space: Space): boolean {
     const state = this.spaces.rows.stateOf(space, false);

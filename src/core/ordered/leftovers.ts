@@ -40,6 +40,11 @@ export class Leftovers {
     this.searches.clear();
   }
 
+  /** Call when the namespace was deleted. */
+  forget(prefix: Key): void {
+    this.searches.delete(prefix);
+  }
+
   tick(space: Space): void {
     const { spaces, log, searches } = this;
     const search = searches.get(space.prefix) ?? this.begin(space);

@@ -1,6 +1,8 @@
 import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
+import { getOrAdd } from '../common/get-or-add.js';
 import type { Key, Sequence } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
 import { type ConditionalWrite, type Operation, Result } from '../common/operation.js';
 import { isOfBucket, isRead, OperationKind, Gate } from '../common/operation-kinds.js';
 import {
@@ -21,7 +23,8 @@ import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { countedBytes } from '../protocol/slices.js';
 import type { LogHostWith } from '../replication/replication-context.js';
-import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
+import { isOrdered, namespaceOf, placedPart, SPACE_BYTES, isDeleted } from '../view/namespace.js';
+import type { View } from '../view/view.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
@@ -89,6 +92,10 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly restores: Restores;
   private readonly sweeps: Sweeps;
   private readonly leftovers: Leftovers;
+  /** The namespaces at the last tick. */
+  private namespaces: View['namespaces'] | null = null;
+  /** When each namespace was first found deleted, monotonic ms. */
+  private readonly deletedMs = new Map<Key, number>();
 
   constructor(
     private readonly log: OrderedLog,
@@ -305,6 +312,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.rows.tick();
     this.former.tick();
     this.leases.dropDeleted();
+    this.forgetDeleted();
     if (!this.log.mayAct) return;
     // Damage stops only one kind of work in one namespace.
     for (const space of this.log.spaces) {
@@ -317,6 +325,24 @@ export class OrderedSpaces implements SpaceWriter {
       });
     }
     this.sweeps.tick();
+  }
+
+  /** Frees the caches of deleted namespaces, and the rest once no request can still need it. */
+  private forgetDeleted(): void {
+    const { host, rows } = this;
+    const { view, now } = host;
+    if (view.namespaces === this.namespaces) return;
+    this.namespaces = view.namespaces;
+    for (const prefix of rows.prefixes) {
+      if (!isDeleted(view, namespaceOf(prefix))) continue;
+      this.newest.forget(prefix);
+      this.feed.forget(prefix);
+      const sinceMs = getOrAdd(this.deletedMs, prefix, () => now);
+      if (now - sinceMs < LIMITS.timeoutMs || rows.pendingIn({ bucket: 0, prefix }) > 0) continue;
+      const { history, restores, sweeps, leftovers } = this;
+      for (const part of [rows, history, restores, sweeps, leftovers]) part.forget(prefix);
+      this.deletedMs.delete(prefix);
+    }
   }
 
   end(): void {

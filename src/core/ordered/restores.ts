@@ -129,6 +129,11 @@ export class Restores {
     this.underWay.clear();
   }
 
+  /** Call when the namespace was deleted. */
+  forget(prefix: Key): void {
+    this.underWay.delete(prefix);
+  }
+
   /** Lets a namespace continue from the floor of versions. */
   private raise(request: number, operation: Operation, space: Space): void {
     const { host, log, spaces } = this;

@@ -2,7 +2,7 @@ import type { LogId } from '../common/ids.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
-import { keyIn } from '../view/namespace.js';
+import { keyIn, isDeleted, namespaceOf } from '../view/namespace.js';
 import { KeySegments } from './key-segments.js';
 
 /** Interval at which the namespaces are searched for gaps, ms. */
@@ -22,6 +22,12 @@ export class SegmentLoader {
     const { host } = this;
     if (this.isLoading || host.now < this.nextMs) return;
     this.nextMs = host.now + LOOK_MS;
+    for (const log of host.running.logs.keys()) {
+      const state = this.heldLog(log);
+      for (const prefix of state?.derived.keys() ?? []) {
+        if (isDeleted(host.view, namespaceOf(prefix))) state!.dropDerived(prefix);
+      }
+    }
     this.loadAfter(0);
   }
 
@@ -31,12 +37,11 @@ export class SegmentLoader {
     const { view } = host;
     this.isLoading = false;
     for (const { number, history, deleted } of view.namespaces.values()) {
-      if (history === undefined || number <= last) continue;
+      if (history === undefined || deleted || number <= last) continue;
       const prefix = keyIn(number, '');
       const bucket = bucketOf(prefix, view);
       const state = this.inSync(bucket);
-      if (deleted) state?.dropDerived(prefix);
-      if (deleted || state === undefined) continue;
+      if (state === undefined) continue;
       const segments = KeySegments.of(state, { bucket, prefix }, host);
       if (!segments.hasNewGaps) continue;
       if (host.integrity.guarded(() => segments.isRestored()) !== false) continue;

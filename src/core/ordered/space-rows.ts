@@ -177,10 +177,21 @@ export class SpaceRows {
     this.uncommitted.sweep(this.commitPoint());
   }
 
+  /** The namespaces whose state is in memory. */
+  get prefixes(): Iterable<Key> {
+    return this.committedStates.keys();
+  }
+
   clear(): void {
     this.uncommitted.clear();
     this.logged.clear();
     this.committedStates.clear();
+  }
+
+  /** Call when the namespace was deleted. */
+  forget(prefix: Key): void {
+    this.logged.delete(prefix);
+    this.committedStates.delete(prefix);
   }
 
   /** See `StorageServer.verify`. */

@@ -103,6 +103,11 @@ export class Sweeps {
     this.running.clear();
   }
 
+  /** Call when the namespace was deleted. */
+  forget(prefix: Key): void {
+    this.running.delete(prefix);
+  }
+
   private advance(space: Space): void {
     const { spaces, log, host, running } = this;
     const state = spaces.rows.stateOf(space, false);

@@ -14,7 +14,9 @@ export class UncommittedAnswers {
   add(prefix: Key, bytes: number): void {
     if (bytes === 0) return;
     this.all += bytes;
-    this.byPrefix.set(prefix, (this.byPrefix.get(prefix) ?? 0) + bytes);
+    const own = (this.byPrefix.get(prefix) ?? 0) + bytes;
+    if (own === 0) this.byPrefix.delete(prefix);
+    else this.byPrefix.set(prefix, own);
   }
 
   /** True if further transactions of the namespace must wait for a commit. */

@@ -1,4 +1,5 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
+import { dropForgotten, type View, isForgotten } from '../view/view.js';
 
 /**
  * Number of sent beacons that are remembered. Answers to older ones do not count. Waiting reads
@@ -68,6 +69,15 @@ export class PrimaryLease {
     }
   }
 
+  forgetServers(view: View, now: number): void {
+    // A server that was heard lately may still hold a lease.
+    const isRecent = ([server, atMs]: [Ordinal, number]): boolean =>
+      now - atMs < view.parameters.graceMs && isForgotten(view, server);
+    if (Array.from(this.received).some(isRecent)) return;
+    const { answered, ahead, received, contacts, probes, shown } = this;
+    dropForgotten(view, answered, ahead, received, contacts, probes, shown);
+  }
+
   /** True if the replica `other` grants this primary a lease at `now`. */
   holds(other: Ordinal, now: number, leaseMs: number): boolean {
     const sentMs = this.answered.get(other);
@@ -120,7 +130,7 @@ export class PrimaryLease {
    */
   waits(others: Iterable<Ordinal>, epoch: Epoch, now: number, graceMs: number): TakeoverWait {
     const until = new Map<Ordinal, number>();
-    for (const other of others) {
+    for (const other of new Set([...others, ...this.received.keys()])) {
       if ((this.shown.get(other) ?? 0) >= epoch) continue;
       const end = (this.received.get(other) ?? this.startedMs) + graceMs;
       if (end > now) until.set(other, end);

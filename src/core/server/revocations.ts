@@ -15,7 +15,7 @@ import {
   namespaceTextFor,
   type Users,
 } from '../view/access.js';
-import { namespaceOf } from '../view/namespace.js';
+import { namespaceOf, namespaceNumbered } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 import type { OpenOperations } from './open-operations.js';
 
@@ -154,7 +154,9 @@ export function denialOf(
   { namespaces, users }: View,
   why: string,
 ): { readonly code: Code; readonly detail: string } {
-  const spaces = keysOf(operation).map((key) => namespaces.get(namespaceOf(key)));
+  const spaces = keysOf(operation).map((key) =>
+    namespaceNumbered({ namespaces }, namespaceOf(key)),
+  );
   const gone = spaces.find((space) => space?.deleted === true);
   if (gone === undefined) return { code: Code.NotAllowed, detail: why };
   return {

@@ -47,7 +47,7 @@ import { TickSchedule } from './tick-schedule.js';
 import { logOf, type LogTable } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
-import { hasLeft, isAwaited, NO_VIEW, type View } from '../view/view.js';
+import { hasLeft, isAwaited, NO_VIEW, type View, isForgotten } from '../view/view.js';
 
 /** Commit points wait up to this time for entries to travel with. Then all are sent together. */
 const SEND_COMMIT_MS = 200;
@@ -520,9 +520,13 @@ export class StorageServer implements Environment {
     if (view.epoch <= this.view.epoch) return;
     const { view: before, isKnown: wasKnown } = this;
     this.view = view;
-    for (const [server, member] of view.members) {
-      if (server !== this.self && hasLeft(member)) this.diskSpace.note(server, false);
+    for (const server of new Set([...before.members.keys(), ...view.members.keys()])) {
+      const isGone = hasLeft(view.members.get(server)) || isForgotten(view, server);
+      if (server !== this.self && isGone) this.diskSpace.note(server, false);
     }
+    this.lease.forgetServers(view, this.now);
+    this.peers.forgetServers();
+    this.integrity.repair.forgetServers();
     this.integrity.scrub.onUse();
     this.requests.revocations.onView(before.users);
     this.lease.adopted(view.epoch);

@@ -25,7 +25,7 @@ import type {
   VoteRequest,
 } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
-import { isNamed, namespaceOf } from '../view/namespace.js';
+import { isNamed, namespaceOf, namespaceNumbered } from '../view/namespace.js';
 import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
@@ -388,8 +388,8 @@ export class Participant {
     const detail = primary.noSpaceFor(writes);
     if (detail !== '') return { code: Code.DiskFull, detail };
     // A view with the namespace is on its way. It defines how long values live.
-    const { namespaces } = host.view;
-    if (writes.some(({ key }) => isNamed(key) && !namespaces.has(namespaceOf(key)))) return 'wait';
+    const isAhead = (key: Key): boolean => !namespaceNumbered(host.view, namespaceOf(key));
+    if (writes.some(({ key }) => isNamed(key) && isAhead(key))) return 'wait';
     const crowded = serving.newClients.objection(client, host.now);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (crowded !== '') return conflict(crowded);

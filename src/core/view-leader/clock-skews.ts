@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import type { Member } from '../view/view.js';
+import { type Member, dropForgotten, type View } from '../view/view.js';
 
 /** Two servers then differ by less than the `TIME_ERROR` that causal namespaces tolerate. */
 const TOLERATED_MS = 2000;
@@ -15,6 +15,10 @@ export class ClockSkews {
     const { firstMs = now } = this.skews.get(server) ?? {};
     if (Math.abs(aheadMs) <= TOLERATED_MS) this.skews.delete(server);
     else this.skews.set(server, { aheadMs, firstMs, lastMs: now });
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.skews);
   }
 
   /** Returns a lasting skew beyond the tolerance, ms, or 0. It is negative for a clock behind. */

@@ -2,7 +2,7 @@ import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { ConnectFailure } from './outbox.js';
 import type { Heartbeat } from '../protocol/messages.js';
-import type { LogRow, Member } from '../view/view.js';
+import { type LogRow, type Member, dropForgotten, type View } from '../view/view.js';
 
 /** Processes that die within this time of each other are taken out together, ms. */
 export const TOGETHER_MS = 30;
@@ -49,6 +49,10 @@ export class Deaths {
   heard(server: Ordinal, now: number): void {
     this.aliveMs.set(server, now);
     this.suspects.delete(server);
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.aliveMs);
   }
 
   /** Servers to connect to now. */

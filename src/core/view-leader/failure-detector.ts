@@ -1,5 +1,6 @@
 import type { Ordinal } from '../common/ids.js';
 import { SleepDetector } from '../common/sleep-detector.js';
+import { dropForgotten, type View } from '../view/view.js';
 import { Strain } from './strain.js';
 
 export interface DetectorSettings {
@@ -145,6 +146,11 @@ export class FailureDetector {
 
   markDown(server: Ordinal, now: number): void {
     this.downMs.set(server, now);
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.heardMs, this.downMs, this.givenMs, this.awaited);
+    this.strain.forgetServers(view);
   }
 
   silentMs(server: Ordinal, now: number): number {

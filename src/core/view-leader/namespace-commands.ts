@@ -9,6 +9,7 @@ import {
   MOST_NAMESPACES,
   type Namespace,
   namespaceNamed,
+  withDeleted,
 } from '../view/namespace.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
 import { withoutNamespace } from './user-commands.js';
@@ -84,7 +85,8 @@ export class NamespaceCommands {
     const unused = Math.max(first - 1, ...numbers) + 1;
     const number = history === null ? unused : this.withOwnBucket(unused);
     if (number > last) {
-      return unchanged('TOO_MANY', `a cluster has at most ${last - first + 1} such namespaces`);
+      const what = `a cluster can create ${last - first + 1} such namespaces in its lifetime`;
+      return unchanged('TOO_MANY', `${what}; clear an existing one and use it again`);
     }
     const pool = this.poolFor(replicas);
     const kept = { ...(history !== null && { history }), ...(previous && { previous }) };
@@ -137,8 +139,7 @@ export class NamespaceCommands {
       );
     }
     const namespace = { ...present, deleted: true };
-    const next = new Map(draft.namespaces).set(namespace.number, namespace);
-    draft.setNamespaces(next, `namespace ${name} deleted`);
+    draft.setNamespaces(withDeleted(draft.namespaces, present), `namespace ${name} deleted`);
     const users = withoutNamespace(draft.users, namespace.number);
     if (users !== null) draft.setUsers(users, '');
     // Its buckets now get as many replicas as those of the cluster.

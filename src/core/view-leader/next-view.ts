@@ -19,6 +19,7 @@ import {
   type ViewChange,
   type ViewDelta,
   type ViewParameters,
+  dropForgotten,
 } from '../view/view.js';
 import type { RowChange } from '../view/replica-set-changes.js';
 import type { Membership } from '../view/slow-members.js';
@@ -399,6 +400,8 @@ export class NextView {
     for (const row of delta.rows) this.noteKeepers(row);
     this.base = next;
     for (const log of this.changedLogs) this.rowEpochs.set(log, toEpoch);
+    for (const log of this.rowEpochs.keys()) if (!next.logs.has(log)) this.rowEpochs.delete(log);
+    dropForgotten(next, this.copiesChangedAt, this.stateEpochs, this.full, this.busy);
     this.changedMembers.clear();
     this.changedLogs.clear();
     this.newSets.clear();

@@ -2,7 +2,14 @@ import { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Strain } from './strain.js';
-import { bucketsIn, type Member, MemberState, stageOf } from '../view/view.js';
+import {
+  bucketsIn,
+  type Member,
+  MemberState,
+  stageOf,
+  dropForgotten,
+  type View,
+} from '../view/view.js';
 
 /** Least pause between two attempts to connect to a server, ms. */
 const PAUSE_MS = {
@@ -77,6 +84,10 @@ export class Reachability {
       for (const others of this.unheard.values()) others.delete(server);
     }
     this.contactOf(server, now).heardMs = now;
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.contacts, this.unheard, this.unreachable);
   }
 
   /** Takes a heartbeat of `from`, which receives nothing from the servers `unheard`. */

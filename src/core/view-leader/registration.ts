@@ -3,7 +3,7 @@ import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import type { Launch } from '../view/launch.js';
 import { LIMITS } from '../common/limits.js';
-import { candidates, type Member, stageOf, type View } from '../view/view.js';
+import { candidates, type Member, stageOf, type View, mayHaveForgotten } from '../view/view.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
 
 /** Weights that a server may have. The share of a server is its weight by the sum of all. */
@@ -96,7 +96,8 @@ export function refusalOf(
         'remove those that are gone, then start this one again',
     );
   }
-  if (stageOf(known) === 'removed') {
+  const isForgotten = !known && request.clusterId !== '' && mayHaveForgotten({ members });
+  if (stageOf(known) === 'removed' || isForgotten) {
     return cannot(
       GIVEN_UP,
       `server ${request.id} was removed and cannot come back; its data is kept; to join ` +

@@ -1,3 +1,4 @@
+import { LIMITS } from '../common/limits.js';
 import type { NextView } from './next-view.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { type Heartbeat, type HeldCopy, isUnfinished } from '../protocol/messages.js';
@@ -14,6 +15,7 @@ import {
   type Member,
   MemberState,
   type View,
+  stageOf,
 } from '../view/view.js';
 
 /** Buckets that continue from an older copy, on the server that has it. */
@@ -80,6 +82,19 @@ export function endDrains(draft: NextView, reports: ReadonlyMap<Ordinal, Heartbe
     const emptied = { lastWrite: report?.lastCausalWrite ?? 0 };
     draft.setMember({ ...member, emptied }, `server ${ordinal} is empty and can be stopped`);
   }
+}
+
+/** Removes the oldest retired server while more have retired than a cluster could take back. */
+export function limitRetired(draft: NextView): void {
+  if (draft.view.members.size <= LIMITS.servers) return;
+  const holders = draft.holders();
+  const retired = draft
+    .members()
+    .filter((one) => stageOf(one) === 'retired' && !holders.has(one.ordinal));
+  if (retired.length <= LIMITS.servers) return;
+  const oldest = retired.reduce((left, right) => (left.ordinal < right.ordinal ? left : right));
+  const why = `more than ${LIMITS.servers} servers have retired`;
+  draft.removeMember(oldest, `server ${oldest.ordinal} is removed, because ${why}`);
 }
 
 /** Returns what the drain of the server waits for, or ''. `report`: its last heartbeat. */

@@ -13,7 +13,14 @@ import {
   slowRank,
   withoutSlow,
 } from '../view/slow-members.js';
-import { learnersOf, type LogRow, type Member, type Slowness } from '../view/view.js';
+import {
+  learnersOf,
+  type LogRow,
+  type Member,
+  type Slowness,
+  dropForgotten,
+  type View,
+} from '../view/view.js';
 
 /** One strike is forgotten in each such time after the end of a probation. */
 const FORGET_STRIKE_MS = 30_000;
@@ -107,6 +114,10 @@ export class SlowServers {
     if (!this.marked.delete(server) || member === undefined || slowness === undefined) return;
     const strikes = Math.max(1, slowness.strikes - 1);
     this.draft.setMember({ ...member, slowness: { ...slowness, strikes } }, '');
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.laggedMs, this.marked, this.held);
   }
 
   /** Call at each tick. Ends probations that no peer can end, and brings the rows in line. */

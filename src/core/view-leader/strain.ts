@@ -1,5 +1,6 @@
 import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat } from '../protocol/messages.js';
+import { dropForgotten, type View } from '../view/view.js';
 
 /** A heartbeat that is late by no more than this is on time, because it waits for a tick, ms. */
 const USUAL_MS = 100;
@@ -42,6 +43,10 @@ export class Strain {
   extraMs(server: Ordinal, now: number): number {
     const ms = (this.sumOf(server, now) + this.commonMs) / 2;
     return Math.min(MOST * this.downAfterMs, Math.max(ms, this.leastMs.get(server) ?? 0));
+  }
+
+  forgetServers(view: View): void {
+    dropForgotten(view, this.sums, this.leastMs);
   }
 
   private sumOf(server: Ordinal, now: number): number {

@@ -46,6 +46,7 @@ import {
   type View,
   type ViewDelta,
   type ViewParameters,
+  dropForgotten,
 } from '../view/view.js';
 import { follows } from '../view/log-layout.js';
 import {
@@ -55,7 +56,7 @@ import {
   upgradeOf,
   type UpgradeStatus,
 } from './upgrade.js';
-import { endDrains } from './server-removal.js';
+import { endDrains, limitRetired } from './server-removal.js';
 import { UserCommands } from './user-commands.js';
 import { type FloorSettings, WriteFloors } from './write-floors.js';
 import {
@@ -366,6 +367,7 @@ export class ViewLeader {
     this.settle();
     this.change.tick(now);
     endDrains(this.draft, this.reports);
+    limitRetired(this.draft);
     if (this.brake === '') this.floors.settle(now);
     else this.floors.restart();
   }
@@ -399,6 +401,15 @@ export class ViewLeader {
     if (delta === null) return;
     this.lastDelta = delta;
     outbox.publish(delta, this.draft.view);
+    this.forgetPast(this.draft.view);
+  }
+
+  /** Drops what is known of servers and namespaces that are gone. */
+  private forgetPast(view: View): void {
+    dropForgotten(view, this.reports, this.starts, this.hungUp, this.leaving, this.remaining);
+    const { detector, deaths, skews, reachability, slow } = this;
+    for (const part of [detector, deaths, skews, reachability, slow]) part.forgetServers(view);
+    this.sizes.forgetDeleted(view);
   }
 
   /** Returns the update of a server with that epoch to the present view. */

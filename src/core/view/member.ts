@@ -70,6 +70,7 @@ export interface Slowness {
  *
  * A server that is `down` keeps its share. One that is `replaced` may only be cut off, so causal
  * namespaces wait for its last writes. Nothing waits for one that is `retired` or `removed`.
+ * The view forgets all but the last `KEPT_REMOVED` removed ones.
  */
 export type LifeStage =
   'joining' | 'up' | 'draining' | 'drained' | 'down' | 'replaced' | 'retired' | 'removed';
@@ -87,10 +88,7 @@ export function stageOf(member: Staged): LifeStage {
   return emptied ? 'retired' : 'replaced';
 }
 
-/**
- * True if the server is gone. It stays in the view, so waits and periodic work must skip it: that
- * work would otherwise grow with the age of the cluster.
- */
+/** True if the server is gone. The view still lists it, so waits and periodic work must skip it. */
 export function hasLeft(member: Staged): boolean {
   const stage = stageOf(member);
   return stage === 'retired' || stage === 'removed';

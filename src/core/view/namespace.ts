@@ -56,9 +56,11 @@ export const DEFAULT_NAMESPACE: Namespace = {
 /** Name of the namespace of unbound users of etcd's API. Servers create it when it is needed. */
 export const ETCD_NAMESPACE = 'etcd';
 
+type Namespaces = ReadonlyMap<number, Namespace>;
+
 /** A view, as far as it has namespaces. */
 interface WithNamespaces {
-  readonly namespaces: ReadonlyMap<number, Namespace>;
+  readonly namespaces: Namespaces;
   readonly parameters: { readonly defaultMaxBytes?: number };
 }
 
@@ -74,6 +76,60 @@ export function liveNamespaces({ namespaces, parameters }: WithNamespaces): Name
 
 export function namespaceNamed(view: WithNamespaces, name: string): Namespace | undefined {
   return liveNamespaces(view).find((one) => one.name === name);
+}
+
+/** Number of deleted namespaces that a view still lists, for their names. */
+export const KEPT_DELETED = 32;
+
+/**
+ * Returns the namespaces after the deletion of one. Of those that were deleted earlier, the last
+ * `KEPT_DELETED` stay. So does the last one with each number that must not be used again: the
+ * highest of its kind, and that of its pool. etcd's API needs the last one with its name.
+ */
+export function withDeleted(before: Namespaces, gone: Namespace): Namespaces {
+  const all = new Map(before);
+  // Deleted namespaces are in the order of their deletion.
+  all.delete(gone.number);
+  all.set(gone.number, { ...gone, deleted: true });
+  const deleted = Array.from(all.values()).filter((one) => one.deleted);
+  const needed = new Set([
+    ...highestIn(all),
+    ...new Map(deleted.map(({ pool, number }) => [pool, number])).values(),
+    deleted.findLast(({ name }) => name === ETCD_NAMESPACE)?.number,
+  ]);
+  for (const { number } of deleted.slice(0, -KEPT_DELETED))
+    if (!needed.has(number)) all.delete(number);
+  return all;
+}
+
+const highest = new WeakMap<Namespaces, readonly [unordered: number, ordered: number]>();
+
+function highestIn(namespaces: Namespaces): readonly [unordered: number, ordered: number] {
+  const found: [number, number] = [0, 0];
+  for (const number of namespaces.keys()) {
+    const kind = number < FIRST_ORDERED ? 0 : 1;
+    found[kind] = Math.max(found[kind], number);
+  }
+  return found;
+}
+
+/**
+ * Returns the namespace with this number. Numbers rise, so one below a listed one is deleted; its
+ * name and settings are then unknown. Undefined for `default`, and if the view is too old for it.
+ */
+export function namespaceNumbered(
+  { namespaces }: Pick<WithNamespaces, 'namespaces'>,
+  number: number,
+): Namespace | undefined {
+  const listed = namespaces.get(number);
+  if (listed !== undefined || number === 0) return listed;
+  if (!highest.has(namespaces)) highest.set(namespaces, highestIn(namespaces));
+  if (number > highest.get(namespaces)![number < FIRST_ORDERED ? 0 : 1]) return undefined;
+  return { ...DEFAULT_NAMESPACE, number, name: '', deleted: true };
+}
+
+export function isDeleted(view: Pick<WithNamespaces, 'namespaces'>, number: number): boolean {
+  return namespaceNumbered(view, number)?.deleted === true;
 }
 
 /** Returns the words for a namespace in a message. '' is the name of a hidden one. */

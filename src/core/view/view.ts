@@ -1,7 +1,7 @@
 import { FIRST_PROTOCOL } from '../common/build.js';
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { Users } from './access.js';
-import { hasLeft, type Member, MemberState, stageOf } from './member.js';
+import { hasLeft, type Member, MemberState } from './member.js';
 import type { Namespace } from './namespace.js';
 
 export * from './member.js';
@@ -183,6 +183,9 @@ export interface ViewDelta {
   readonly atMs: number;
 }
 
+/** Number of removed servers that a view still lists. */
+export const KEPT_REMOVED = 32;
+
 /** The view after `delta`, or null when the delta does not follow this view. */
 export function applyDelta(view: View, delta: ViewDelta): View | null {
   if (delta.clusterId !== view.clusterId || delta.fromEpoch !== view.epoch) return null;
@@ -190,6 +193,7 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
   for (const member of delta.members) members.set(member.ordinal, member);
   const table = tableOf(delta.rows, view.rows);
   if (table === null) return null;
+  forgetRemoved(members, table.logs);
   return {
     clusterId: view.clusterId,
     epoch: delta.toEpoch,
@@ -202,6 +206,76 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
     reason: delta.reason,
     atMs: delta.atMs,
   };
+}
+
+/**
+ * Drops the removed servers that were not among the last `KEPT_REMOVED`. Those that a row names
+ * stay, and so does the highest ordinal, from which the next ones continue.
+ */
+function forgetRemoved(members: Map<Ordinal, Member>, logs: View['logs']): void {
+  const { highest, before: epoch } = limitsOf(members);
+  if (epoch === 0) return;
+  const named = new Set(
+    Array.from(logs.values()).flatMap(({ replicas, target, before, ending }) => {
+      return [...replicas, ...target, ...before, ...(ending ?? []).flatMap((one) => one.target)];
+    }),
+  );
+  for (const { ordinal, givenUp } of members.values()) {
+    const isOld = givenUp > 0 && givenUp < epoch;
+    if (isOld && ordinal < highest && !named.has(ordinal)) members.delete(ordinal);
+  }
+}
+
+/** What a view knows about the servers that it has forgotten. */
+interface Forgotten {
+  /** Their ordinals are lower. */
+  readonly highest: Ordinal;
+  /** They were removed before this epoch; 0 if there are none. */
+  readonly before: Epoch;
+}
+
+function limitsOf(members: View['members']): Forgotten {
+  let highest = 0;
+  const epochs: Epoch[] = [];
+  for (const { ordinal, givenUp } of members.values()) {
+    highest = Math.max(highest, ordinal);
+    if (givenUp > 0) epochs.push(givenUp);
+  }
+  return { highest, before: epochs.toSorted((a, b) => b - a)[KEPT_REMOVED - 1] ?? 0 };
+}
+
+const forgotten = new WeakMap<View['members'], Forgotten>();
+
+function forgottenIn({ members }: Pick<View, 'members'>): Forgotten {
+  if (!forgotten.has(members)) forgotten.set(members, limitsOf(members));
+  return forgotten.get(members)!;
+}
+
+/** True if the view may lack servers that were removed. */
+export function mayHaveForgotten(view: Pick<View, 'members'>): boolean {
+  return forgottenIn(view).before > 0;
+}
+
+/** True if the server was removed so long ago that the view does not list it any more. */
+export function isForgotten(view: Pick<View, 'members'>, server: Ordinal): boolean {
+  if (server <= 0 || view.members.has(server)) return false;
+  return mayHaveForgotten(view) && server < forgottenIn(view).highest;
+}
+
+/** Returns an epoch by which the server was removed; 0 if it was not. */
+export function removedBy(view: Pick<View, 'members'>, server: Ordinal): Epoch {
+  const member = view.members.get(server);
+  return member?.givenUp ?? (isForgotten(view, server) ? forgottenIn(view).before : 0);
+}
+
+/** Deletes the entries of forgotten servers. Each table by server needs that with new views. */
+export function dropForgotten(
+  view: Pick<View, 'members'>,
+  ...tables: (Map<Ordinal, unknown> | Set<Ordinal>)[]
+): void {
+  for (const table of mayHaveForgotten(view) ? tables : []) {
+    for (const server of table.keys()) if (isForgotten(view, server)) table.delete(server);
+  }
 }
 
 /** Enters the rows of logs into a table by bucket. Null when a bucket has no log then. */
@@ -246,7 +320,7 @@ export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
 
 /** True when the cluster neither waits for the server any more nor accepts its messages. */
 export function isGivenUp(view: View, server: Ordinal): boolean {
-  return stageOf(view.members.get(server)) === 'removed';
+  return removedBy(view, server) > 0;
 }
 
 /** Returns the members that have not left. One that is down may be cut off, and still serve. */

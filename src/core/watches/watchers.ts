@@ -265,6 +265,20 @@ export class Watchers implements Cache {
     return all;
   }
 
+  /** Like `end`, for one namespace. */
+  forget(prefix: Key): Watcher[] {
+    const watched = this.spaces.get(prefix);
+    const all = Array.from(watched?.byName.values() ?? []).flatMap((one) => {
+      const taken = this.take(one, () => true);
+      this.remove(watched!, one);
+      return taken;
+    });
+    this.recent.get(prefix)?.shrinkTo(0);
+    this.recent.delete(prefix);
+    this.spaces.delete(prefix);
+    return all;
+  }
+
   /** Removes ranges without a waiting request. */
   shrinkTo(bytes: number): void {
     for (const watched of this.spaces.values()) {

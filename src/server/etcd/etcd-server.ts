@@ -186,6 +186,7 @@ export class EtcdServer {
     // Operators take an answer of each member as proof that one of them may fail.
     const isJoining = this.host.isNew && clock.now() - this.startedMs < JOIN_MS;
     if (isJoining && !store.hasAllCopies) return undefined;
+    for (const [other, { isDeleted }] of this.stores) if (isDeleted) this.stores.delete(other);
     this.stores.set(name, store);
     return store;
   }

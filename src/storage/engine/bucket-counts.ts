@@ -12,10 +12,15 @@ export class Counts implements RecordCounts {
   ) {}
 }
 
+export function isEmpty({ records, bytes }: RecordCounts): boolean {
+  return records === 0 && bytes === 0;
+}
+
 /** Counts of a bucket: of all its records, and of each namespace (`StateStore.countsIn`). */
 export class BucketCounts {
   readonly total = new Counts();
   private readonly ofDefault = new Counts();
+  /** A namespace loses its entry with its last record, so deleted ones leave nothing. */
   readonly spaces = new Map([[0, this.ofDefault]]);
 
   /** `edition`: rows of the bucket with any other one are void, and do not count. */
@@ -34,6 +39,7 @@ export class BucketCounts {
     const space = namespace === 0 ? this.ofDefault : this.of(namespace);
     if (isUserKey(key)) space.records += records;
     space.bytes += bytes;
+    if (after === null && namespace > 0 && isEmpty(space)) this.spaces.delete(namespace);
     return namespace;
   }
 

@@ -211,7 +211,6 @@ async function loadCounts(database: Database): Promise<StoredCounts> {
     const { bucket, namespace, edition, records, bytes } = decodeCounts(key, row);
     if (namespace === null) counts.set(bucket, new BucketCounts(edition));
     const sum = counts.get(bucket);
-    // The rows of namespaces stay when their bucket is cleared.
     if (sum?.edition !== edition) continue;
     Object.assign(namespace === null ? sum.total : sum.of(namespace), { records, bytes });
   }

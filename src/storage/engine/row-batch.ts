@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer';
 
 import type { BucketId, Version } from '../../core/common/ids.js';
-import type { BucketCounts } from './bucket-counts.js';
+import { type BucketCounts, isEmpty, NO_COUNTS } from './bucket-counts.js';
 import type { DatabaseBatch, Database } from './open.js';
 import { countsKey, countsRow, encodeRecord, linkIn, witnessKey } from './rows.js';
 import { LARGE_BYTES, NewEntries } from './value-entries.js';
@@ -56,7 +56,7 @@ export class RowBatch implements ValueChanges {
     this.put(rowKey, null, 0, linkIn(rowKey, row)?.valueBytes ?? 0);
   }
 
-  /** Adds the counts of a bucket, and those of these namespaces in it. */
+  /** Adds the counts of a bucket, and those of these namespaces in it. Empty ones have no row. */
   putCounts(
     bucket: BucketId,
     counts: BucketCounts,
@@ -64,6 +64,10 @@ export class RowBatch implements ValueChanges {
     isFirst: boolean,
   ): void {
     for (const namespace of [undefined, ...namespaces]) {
+      if (namespace !== undefined && isEmpty(counts.spaces.get(namespace) ?? NO_COUNTS)) {
+        this.batch.del(countsKey(bucket, namespace));
+        continue;
+      }
       const { key, value } = countsRow(bucket, counts, namespace);
       this.batch.put(key, value);
     }

@@ -4,7 +4,15 @@ import { SPACE_BYTES } from '../../core/view/namespace.js';
 import type { Database, StoredCounts } from './open.js';
 import { BucketCounts, Counts } from './bucket-counts.js';
 import { ByteWriter } from '../codec/bytes.js';
-import { countsRow, encodeBytes, EDITIONS, LOG_END_KEY, recordKeyOf, voidKey } from './rows.js';
+import {
+  countsRow,
+  encodeBytes,
+  EDITIONS,
+  LOG_END_KEY,
+  recordKeyOf,
+  voidKey,
+  countsKey,
+} from './rows.js';
 import { LARGE_BYTES } from './value-entries.js';
 import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
@@ -138,8 +146,8 @@ export class StoredRows {
 
   private putCounts(batch: RowBatch, bucket: BucketId, namespaces: Iterable<number>): void {
     const counts = this.countsOf(bucket);
-    const changed = this.corrected.delete(bucket) ? counts.spaces.keys() : namespaces;
-    batch.putCounts(bucket, counts, changed, !this.witnessed.has(bucket));
+    const corrected = this.corrected.delete(bucket) ? counts.spaces.keys() : [];
+    batch.putCounts(bucket, counts, [...namespaces, ...corrected], !this.witnessed.has(bucket));
     this.witnessed.add(bucket);
   }
 
@@ -171,6 +179,9 @@ export class StoredRows {
     end.number(this.logEnd());
     const batch = this.database.batch().put(LOG_END_KEY, encodeBytes(LOG_END_KEY, end.written()));
     for (const { key, value } of marks) batch.put(key, value);
+    for (const [bucket] of cleared) {
+      for (const space of this.countsOf(bucket).spaces.keys()) batch.del(countsKey(bucket, space));
+    }
     await this.database.commit(batch);
     for (const [bucket, counts] of cleared) this.counts.set(bucket, counts);
     this.voided.wake();

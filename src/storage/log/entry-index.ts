@@ -134,6 +134,16 @@ export class EntryIndex {
     }
   }
 
+  /** Removes the logs that have ended and have no entries. `adopt` must not follow. */
+  forgetEnded(): void {
+    for (const [log, { first, replaced }] of this.buckets) {
+      if (first === null && replaced === null) this.buckets.delete(log);
+    }
+    for (const [log, parts] of this.former) {
+      if (parts.every(({ starts }) => starts.length === 0)) this.former.delete(log);
+    }
+  }
+
   /** Adds the index of the preceding part of the log. Call it once. */
   adopt(older: EntryIndex): void {
     for (const [id, before] of older.buckets) {

@@ -256,6 +256,7 @@ export class Log {
       if (oldest === undefined || next === undefined || next.base > limit) return;
       this.segments.shift();
       this.index.forgetBefore(next.base);
+      if (next.base >= this.indexedFrom) this.index.forgetEnded();
       await this.files.remove(oldest.path);
       await oldest.file.close();
     }

@@ -125,6 +125,7 @@ export class LibraryChannel extends Channel {
       this.waiting.delete(call);
       this.begun.add(call);
       send();
+      if (this.connection.isExhausted) this.refuseCalls('the connection has no streams left');
     }
   }
 

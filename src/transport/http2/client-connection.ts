@@ -77,6 +77,11 @@ export class ClientConnection extends Http2Connection {
     socket.write(isDirect ? HELLO.direct : HELLO.shared);
   }
 
+  /** True when all numbers of streams are used, so that a new connection is needed. */
+  get isExhausted(): boolean {
+    return this.lastId >= 2 ** 31 - 1;
+  }
+
   /** Sends a request; `block`: its encoded fields. */
   begin(block: Buffer, owner: ClientOwner): Stream {
     // Streams of clients have odd numbers.

@@ -255,3 +255,12 @@ test('a channel that has failed opens no socket when the backoff of grpc-js ends
   await jest.advanceTimersByTimeAsync(10_000);
   expect(connect).toHaveBeenCalledTimes(1);
 });
+
+test('a connection takes no further call after its last stream', async () => {
+  const channel = new LibraryChannel(await serve(ECHO));
+  undo.push(() => channel.close());
+  expect(await ask(channel, 'first')).toBe('first');
+  channel['connection']['lastId'] = 2 ** 31 - 3;
+  expect(await ask(channel, 'last')).toBe('last');
+  expect(channel.isUsable).toBe(false);
+});
