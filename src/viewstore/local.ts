@@ -8,6 +8,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { ClassicLevel, loadEngine } from '../storage/leveldb.js';
 import { checkReadable, TableCheck } from '../storage/engine/table-check.js';
 import { systemCode } from '../storage/storage-error.js';
+import { sized } from '../storage/test-sizes.js';
 import { EpochMark } from './epoch-mark.js';
 import type { StoredValue, ViewStore } from './port.js';
 
@@ -62,8 +63,9 @@ export class LocalViewStore implements ViewStore {
     await checkFiles(path).catch((error: unknown) => {
       throw openError(path, { cause: error });
     });
+    const writeBufferSize = sized('writeBuffer', 4 * 1024 * 1024);
     const options = { keyEncoding: 'utf8', valueEncoding: 'buffer' } as const;
-    const database = new ClassicLevel<string, Buffer>(path, options);
+    const database = new ClassicLevel<string, Buffer>(path, { ...options, writeBufferSize });
     try {
       await database.open();
     } catch (error) {

@@ -30,6 +30,7 @@ export const FAULTS = {
   etcd: ['kill', 'pause', 'join'],
   mixed: ['kill', 'pause', 'backup', 'drain', 'join', 'pause of the view leader'],
   storage: ['kill', 'close'],
+  ageing: ['join', 'drain'],
   // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
   fuzz: [],
   cut: ['cut link'],

@@ -7,6 +7,7 @@ import { Command, Option } from 'commander';
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { makeCertificates } from '../harness/certificates.js';
 import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
+import { age, type AgeingOptions } from './ageing/run.js';
 import { ATTACKS } from './attacks.js';
 import { backUpBanks, type BankOptions } from './bank.js';
 import { failPoints, killCoordinators } from './coordinators.js';
@@ -232,6 +233,21 @@ program
   .action((options: StorageOptions) =>
     withClusters((_, directory) => storageAgainstModel(directory, options, say), sayKept),
   );
+
+program
+  .command('ageing')
+  .description('constant data is turned over 108 times, with joins and drains; nothing may grow')
+  .option('--rounds <n>', 'joins and drains; each round turns the data over six times', Number, 18)
+  .option(
+    '--seed <n>',
+    'of the sizes of caches and files; the default draws cheap ones',
+    Number,
+    1_297_639,
+  )
+  .action((options: AgeingOptions) =>
+    withClusters((create, directory) => age(create, directory, options, say), sayKept),
+  );
+
 program
   .command('fuzz')
   .description('every port gets what no client should send, beside a normal client')
