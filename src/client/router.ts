@@ -25,14 +25,14 @@ import {
   stamped,
 } from '../core/common/operation.js';
 import { isOfBucket, OperationKind } from '../core/common/operation-kinds.js';
-import { Mode, namespaceOf, namespaceText, namespaceNumbered } from '../core/view/namespace.js';
+import { Mode, namespaceNumbered, namespaceOf, namespaceText } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { getOrAdd } from '../core/common/get-or-add.js';
 import { WindowMap } from '../core/common/window-map.js';
 import { Code, CODES } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import { slownessOf } from '../core/view/slow-members.js';
-import { isUp, type LogRow, type Member, type View, remainingMembers } from '../core/view/view.js';
+import { isUp, type LogRow, type Member, remainingMembers, type View } from '../core/view/view.js';
 import { WriteClock } from './write-clock.js';
 import { perProcess } from '../runtime/this-process.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';

@@ -22,7 +22,7 @@ import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-comma
 import type { Finalized, LeaderBuild } from '../core/view-leader/upgrade.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import { withAddresses } from '../core/view/server-addresses.js';
-import { type View, type ViewDelta, hasLeft } from '../core/view/view.js';
+import { hasLeft, type View, type ViewDelta } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';

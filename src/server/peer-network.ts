@@ -1,7 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../core/protocol/messages.js';
 import { isLongPoll, type Operation, type Result } from '../core/common/operation.js';
-import { isUp, type View, hasLeft, isGivenUp } from '../core/view/view.js';
+import { hasLeft, isGivenUp, isUp, type View } from '../core/view/view.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';

@@ -56,12 +56,14 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
 }
 
 function parametersFromWire(parameters: wire.ViewParameters): View['parameters'] {
-  const { defaultMaxBytes, versionFloor, backupMs, protocol, partial, ...more } = parameters;
+  const { defaultMaxBytes, versionFloor, backupMs, absorbedEpoch, protocol, partial, ...more } =
+    parameters;
   const kept = { ...(defaultMaxBytes && { defaultMaxBytes }), ...(backupMs && { backupMs }) };
   return {
     ...more,
     ...kept,
     ...(versionFloor && { versionFloor }),
+    ...(absorbedEpoch && { absorbedEpoch }),
     ...(protocol && { protocol }),
     ...(partial && { partial }),
   };

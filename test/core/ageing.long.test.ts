@@ -168,7 +168,13 @@ describe('a server', () => {
       const { view } = cluster.node(1).machine;
       const { clusterId, epoch, reason, atMs } = view;
       const epochs = { fromEpoch: epoch, toEpoch: epoch + 1, members, rows: [rowIn(epoch + 1)] };
-      const same = { parameters: null, change: null, namespaces: null, users: null };
+      // As the view leader does, once the holders have reported it.
+      const beats = [1, 2].map((one) =>
+        cluster.node(one).toLeaderMessages.findLast((sent) => sent.type === 'heartbeat'),
+      );
+      const absorbedEpoch = Math.min(...beats.map((beat) => beat!.absorbedEpoch));
+      const parameters = absorbedEpoch === 0 ? null : { ...view.parameters, absorbedEpoch };
+      const same = { parameters, change: null, namespaces: null, users: null };
       cluster.adopt(applyDelta(view, { clusterId, reason, atMs, ...epochs, ...same })!);
       cluster.pass(2500);
     };
@@ -187,13 +193,8 @@ describe('a server', () => {
         rowOf(epoch, [1, 2]),
       );
     };
-    // Version vectors keep an entry for each server that has written: see docs/internals/bounds.md.
-    expect(growing(() => entriesAt(cluster), turn, TURNS)).toEqual([
-      '.causal.proofs.used',
-      '.causal.buckets[].known',
-      '.causal.buckets[].marked',
-      '.causal.gossip.peers[][].known',
-    ]);
+    expect(growing(() => entriesAt(cluster), turn, TURNS)).toEqual([]);
+    expect(anna.context.seen.size).toBe(2);
     expect([anna.get(1, 'key 0'), anna.get(2, 'key 1')]).toEqual(['value', 'value']);
     expect(anna.delete(2, 'key 0')?.code).toBe(Code.Ok);
     cluster.pass(5000);

@@ -58,6 +58,8 @@ export class LeaderHarness implements LeaderOutbox {
   /** Delay that each server reports in its heartbeats, ms. */
   readonly lateMs = new Map<number, number>();
   readonly highestVersions = new Map<number, number>();
+  /** `Heartbeat.absorbedEpoch` of each server. */
+  readonly absorbed = new Map<number, number>();
   /** Logs that each server has not compared with others since it started. */
   readonly unverified = new Map<number, number[]>();
   /** What each server says that it has to send. */
@@ -170,6 +172,7 @@ export class LeaderHarness implements LeaderOutbox {
       stall: this.stalls.get(server) ?? null,
       lateMs: this.lateMs.get(server) ?? 0,
       highestVersion: this.highestVersions.get(server) ?? 0,
+      absorbedEpoch: this.absorbed.get(server) ?? 0,
     });
     this.leader.step(server, beat, this.now, this);
     this.leader.flush(this.now, this.now, this);

@@ -78,6 +78,7 @@ describe('to the view leader', () => {
           unreleased: some(small),
           handsOverTo: some(small),
           lastCausalWrite: small,
+          absorbedEpoch: small,
           keptForDamage: some(small),
           isRepairing: fc.boolean(),
           loadPercent: fc.nat(100),

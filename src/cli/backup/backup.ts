@@ -7,13 +7,13 @@ import { describeRecord, Row } from '../../core/ordered/rows.js';
 import { bare, expiryOf } from '../../core/records/stored-value.js';
 import {
   FIRST_ORDERED,
+  isDeleted,
   keyIn,
   liveNamespaces,
   Mode,
   type Namespace,
   namespaceOf,
   plainKey,
-  isDeleted,
 } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { BlockWriter } from '../../wire/backup-blocks.js';

@@ -3,7 +3,8 @@ import type { Key } from '../../core/common/ids.js';
 import type { Result } from '../../core/common/operation.js';
 import { isOfBucket, type OperationKind } from '../../core/common/operation-kinds.js';
 import { bothOf, type Context, NO_CONTEXT } from '../../core/common/session-context.js';
-import { namespaceText, namespaceNumbered } from '../../core/view/namespace.js';
+import { absorbedIn, shortened } from '../../core/view/absorption.js';
+import { namespaceNumbered, namespaceText } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { decoded, WireError } from '../../wire/binary.js';
@@ -46,9 +47,16 @@ export class SessionStore extends HashedStore {
       throw KvsError.ofCode(Code.Invalid, 'a session reads and writes single keys', hint);
     }
     return super.ask(kind, key, value, { ...parts, context: this.context }, (result) => {
-      if (result.context !== null) this.context = bothOf(this.context, result.context);
+      if (result.context !== null) this.take(result.context);
       return read(result);
     });
+  }
+
+  /** Drops the entries that the server has dropped, or the merged context would keep them. */
+  private take(answered: Context): void {
+    const { proof: _, ...own } = this.context;
+    const seen = shortened(this.connection.views.view!, own.seen, absorbedIn(answered.seen));
+    this.context = bothOf(seen === own.seen ? this.context : { ...own, seen }, answered);
   }
 }
 

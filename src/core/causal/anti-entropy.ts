@@ -1,3 +1,4 @@
+import { hasAll } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import { type CausalGossip, holdersOf } from './gossip.js';
 import type { Intake } from './intake.js';
@@ -7,8 +8,8 @@ import type { PeerStarts } from './peer-starts.js';
 import type { Probes } from './probes.js';
 import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
-import { covers, type Vector } from '../common/version-vector.js';
-import { isGivenUp, isUp, dropForgotten } from '../view/view.js';
+import type { Vector } from '../common/version-vector.js';
+import { dropForgotten, isGivenUp, isUp } from '../view/view.js';
 
 /** Number of written buckets that are checked in a tick. Gossip nearly always suffices for them. */
 const WRITTEN_PER_TICK = 128;
@@ -155,11 +156,14 @@ export class AntiEntropy {
     for (const server of holdersOf(row)) {
       if (server === self || isGivenUp(view, server)) continue;
       const known = this.gossip.knownBy(id, server);
-      if (!covers(known, bucket.known) || this.gossip.toldIn(id, server) < this.givenUp()) {
+      if (
+        !hasAll(this.host.view, known, bucket.known) ||
+        this.gossip.toldIn(id, server) < this.givenUp()
+      ) {
         even = false;
         this.tell(bucket, server, true);
       }
-      if (!covers(bucket.known, known)) {
+      if (!hasAll(this.host.view, bucket.known, known)) {
         even = false;
         lacks.push(server);
       }
@@ -177,7 +181,8 @@ export class AntiEntropy {
     const before = this.lacking.get(bucket.id);
     if (from.length === 0) this.lacking.delete(bucket.id);
     else this.lacking.set(bucket.id, new Map(bucket.known));
-    if (from.length === 0 || before === undefined || !covers(before, bucket.known)) return;
+    if (from.length === 0 || before === undefined || !hasAll(this.host.view, before, bucket.known))
+      return;
     const up = from.filter((server) => isUp(this.host.view, server));
     const next = this.intake.nextOf(bucket.id, up);
     if (next !== undefined) this.sync.start(bucket, next);

@@ -11,7 +11,8 @@ import {
   type Stamp,
   toStored,
 } from '../protocol/causal-record.js';
-import { dropForgotten, type View } from '../view/view.js';
+import { absorbedIn, hasWrites, removedIn } from '../view/absorption.js';
+import { dropForgotten, NO_VIEW, type View } from '../view/view.js';
 import { intactOf, lostRecord, mergedWithLoss } from './lost-record.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
@@ -27,6 +28,11 @@ import {
 
 /** Own writes remembered for gossip. A server that lacks older ones compares digests. */
 const REMEMBERED = 16_384;
+
+interface Holder {
+  readonly store: StateStore;
+  readonly view: View;
+}
 
 /** A write that this server accepted. */
 interface Own {
@@ -166,10 +172,10 @@ export class CausalBucket {
   }
 
   /** True if the record of the key is lost here, or the row of this write has vanished (D7). */
-  isRepairedBy(stamp: Stamp & { readonly key: Key }, store: StateStore): boolean {
+  isRepairedBy(stamp: Stamp & { readonly key: Key }, { store, view }: Holder): boolean {
     const held = this.held(stamp.key, store);
     if (held !== null) return isLost(held);
-    return !isLost(stamp) && this.knows(stamp) && !this.hasRemoved(stamp);
+    return !isLost(stamp) && this.knows(stamp, view) && !this.hasRemoved(stamp, view);
   }
 
   /** True when the key still holds that write. */
@@ -192,20 +198,33 @@ export class CausalBucket {
     return this.unsafe.values();
   }
 
-  knows({ writer, number }: Pick<Stamp, 'writer' | 'number'>): boolean {
-    return number <= (this.known.get(writer) ?? 0);
+  knows({ writer, number }: Pick<Stamp, 'writer' | 'number'>, view: View): boolean {
+    return hasWrites(view, this.known, writer, number);
   }
 
   /**
    * True for a write that was removed here, if its key is absent. No removed record had a clock
    * above the horizon, so a known write above it was lost by the disk.
    */
-  hasRemoved(stamp: Stamp): boolean {
-    return this.knows(stamp) && stamp.clock <= this.horizon;
+  hasRemoved(stamp: Stamp, view: View): boolean {
+    return stamp.clock <= this.horizon && this.knows(stamp, view);
   }
 
-  /** `fresh` marks a new own write or a drop, which reaches the store when it is durable. */
-  apply(change: CausalChange, store: StateStore, fresh: boolean): void {
+  /** Drops the entries of the servers that this bucket and all holders have absorbed. */
+  shorten(view: View): void {
+    const epoch = Math.min(absorbedIn(this.known), view.parameters.absorbedEpoch ?? 0);
+    for (const entry of removedIn(view, this.known, epoch)) this.known.delete(entry);
+    const removed = removedIn(view, this.marked, epoch);
+    if (removed.length === 0) return;
+    this.marked = new Map(Array.from(this.marked).filter(([entry]) => !removed.includes(entry)));
+  }
+
+  /**
+   * `fresh` marks a new own write or a drop, which reaches the store when it is durable. Returns
+   * the change to log, without the records that had no effect. A replay finds the store as it was
+   * later, perhaps without the tombstone that superseded them, and has no `view`.
+   */
+  apply(change: CausalChange, store: StateStore, fresh: boolean, view = NO_VIEW): CausalChange {
     const { records, gone, known, former, dropped, whole } = change;
     this.dirty = true;
     if (dropped) {
@@ -216,11 +235,11 @@ export class CausalBucket {
       this.begin();
       this.horizon = 0;
       this.whole = false;
-      return;
+      return change;
     }
     this.horizon = Math.max(this.horizon, change.horizon);
     this.whole = whole ?? this.whole;
-    for (const record of records) this.merge(record, store, fresh);
+    const merged = records.filter((record) => this.merge(record, { store, view }, fresh));
     for (const stamp of gone) {
       if (isLost(stamp)) this.endLoss(stamp.key, store);
       else if (this.holds(stamp, store)) store.remove(causalStore(this.id), stamp.key);
@@ -233,9 +252,9 @@ export class CausalBucket {
       if (serverOf(entry) === this.self && !fresh && number > this.ownLast) this.ownFrom = number;
       raise(this.known, entry, number);
     }
-    if (former === null) return;
-    this.former.clear();
-    for (const server of former) this.former.add(server);
+    if (former !== null) this.former.clear();
+    for (const server of former ?? []) this.former.add(server);
+    return merged.length === records.length ? change : { ...change, records: merged };
   }
 
   /** Restores the state of a checkpoint. Earlier own writes are not in `own`. */
@@ -306,32 +325,34 @@ export class CausalBucket {
     return low;
   }
 
-  private merge(record: CausalRecord, store: StateStore, fresh: boolean): void {
+  /** Returns false if the record is superseded. */
+  private merge(record: CausalRecord, { store, view }: Holder, fresh: boolean): boolean {
     // A known write whose key is absent was removed. Skipping it keeps deleted values deleted.
     // A lost record is taken, because its key would otherwise be absent here (D7).
-    const isRemoved = !isLost(record) && this.hasRemoved(record);
-    if (isRemoved && this.held(record.key, store) === null) return;
-    if (!fresh) {
-      this.write(isLost(record) ? { ...record, value: null } : record, store);
-      return;
-    }
+    const isRemoved = !isLost(record) && this.hasRemoved(record, view);
+    if (isRemoved && this.held(record.key, store) === null) return false;
+    if (!fresh) return this.write(isLost(record) ? { ...record, value: null } : record, store);
     assert(record.writer === this.self, 'only own writes wait for the disk');
     assert(record.number >= (this.own.at(-1)?.number ?? 0), 'the numbers of own writes never fall');
     this.remember(record);
     this.unsafe.set(record.number, record);
     this.unsafeByKey.set(record.key, record);
+    return true;
   }
 
-  private write(record: CausalRecord, store: StateStore): void {
+  /** Returns false if the record is superseded. */
+  private write(record: CausalRecord, store: StateStore): boolean {
     const storeId = causalStore(this.id);
     const held = this.held(record.key, store);
+    this.clock = Math.max(this.clock, latestOf(record));
     if (held !== null && (isLost(held) || isLost(record))) {
       const fingerprintOf = (one: CausalRecord): number =>
         store.fingerprintOf(storeId, toStored(one));
       const whole = this.held(record.key, store, false)!;
       store.put(storeId, toStored(mergedWithLoss(whole, record, fingerprintOf)));
     } else if (held === null || replaces(record, held)) store.put(storeId, toStored(record));
-    this.clock = Math.max(this.clock, latestOf(record));
+    else return false;
+    return true;
   }
 
   /** Replaces a lost record by the write that it hides, or removes it. */

@@ -12,6 +12,7 @@
 //    what it knows, and have released its copy, `leave` drops the bucket there.
 
 import { assert } from '../common/assert.js';
+import { absorbedIn, hasAll } from '../view/absorption.js';
 import { AntiEntropy } from './anti-entropy.js';
 import { CausalBucket, latest, metaOf } from './bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
@@ -46,7 +47,7 @@ import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
 import {
-  covers,
+  ABSORBED,
   joined,
   lastOf,
   NOTHING_SEEN,
@@ -54,6 +55,7 @@ import {
   type Vector,
 } from '../common/version-vector.js';
 import {
+  dropForgotten,
   hasLeft,
   isDraining,
   isGivenUp,
@@ -61,7 +63,6 @@ import {
   type LogRow,
   type Member,
   type View,
-  dropForgotten,
 } from '../view/view.js';
 import { getOrAdd } from '../common/get-or-add.js';
 
@@ -371,6 +372,28 @@ export class CausalServer {
     }
   }
 
+  /** Notes that the bucket has all writes that are left of the removed servers, once it has. */
+  private absorb(bucket: CausalBucket): void {
+    const { givenUp, host } = this;
+    const row = host.view.rows[bucket.id];
+    if (absorbedIn(bucket.known) >= givenUp || !row || !holdersOf(row).has(host.self)) return;
+    if (this.dropping.has(bucket.id) || bucket.former.size > 0 || bucket.isDamaged) return;
+    if (!this.confirmation.isConfirmed(bucket) || !this.gossip.mayAbsorb(bucket, givenUp)) return;
+    this.change(bucket, { known: new Map([[ABSORBED, givenUp]]) });
+  }
+
+  /** See `Heartbeat.absorbedEpoch`. */
+  get absorbedEpoch(): Epoch {
+    const { view, self } = this.host;
+    if (this.givenUp <= (view.parameters.absorbedEpoch ?? 0) || !hasCausal(view)) return 0;
+    let epoch = this.givenUp;
+    for (const row of view.logs.values()) {
+      if (!holdersOf(row).has(self)) continue;
+      for (const id of row.buckets) epoch = Math.min(epoch, absorbedIn(this.known(id)));
+    }
+    return epoch;
+  }
+
   get shares(): Shares {
     return this.writes.unsafe;
   }
@@ -420,6 +443,7 @@ export class CausalServer {
       this.takeDamage(bucket);
       this.confirmation.consider(bucket, false);
       this.promoteOrphans(bucket);
+      this.absorb(bucket);
     }
     this.shareMarks();
     this.repair.tick();
@@ -450,6 +474,9 @@ export class CausalServer {
       if (isUp(before, server) && !isUp(view, server)) this.sync.stopWith(server);
     }
     this.takeGivenUp();
+    if (view.parameters.absorbedEpoch !== before.parameters.absorbedEpoch) {
+      for (const bucket of this.buckets.values()) bucket.shorten(view);
+    }
     if (view.members !== before.members) this.pruneFormer();
     for (const [id, row] of isCausal ? view.rows.entries() : []) {
       if (row === before.rows[id] && wasCausal) continue;
@@ -509,9 +536,12 @@ export class CausalServer {
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
   hasRest(bucket: CausalBucket, server: Ordinal, epoch: Epoch): boolean {
     const { gossip } = this;
-    const here = lastOf(bucket.known, server);
-    const there = lastOf(gossip.knownByOthers(bucket.id), server);
-    const isAll = bucket.former.size === 0 && here >= there;
+    if (absorbedIn(bucket.known) >= epoch) return true;
+    const others = gossip.knownByOthers(bucket.id);
+    // A holder that has absorbed the server may have dropped its entry.
+    const hasMore =
+      absorbedIn(others) >= epoch || lastOf(others, server) > lastOf(bucket.known, server);
+    const isAll = bucket.former.size === 0 && !hasMore;
     if (isAll && gossip.allToldIn(bucket.id, epoch)) return true;
     this.antiEntropy.suspect(bucket.id);
     return false;
@@ -556,8 +586,8 @@ export class CausalServer {
   verify(): void {
     const { view, self } = this.host;
     for (const row of hasCausal(view) ? view.logs.values() : []) {
-      const hasAll = !holdersOf(row).has(self) || row.buckets.every((id) => this.buckets.has(id));
-      assert(hasAll, 'a holder has the state of each of its causal buckets');
+      const isAll = !holdersOf(row).has(self) || row.buckets.every((id) => this.buckets.has(id));
+      assert(isAll, 'a holder has the state of each of its causal buckets');
     }
     for (const id of this.dropping) {
       assert(this.buckets.has(id), 'a causal bucket is forgotten only after its records');
@@ -602,9 +632,10 @@ export class CausalServer {
       if (isLost(record)) host.integrity.readAgain(causalStore(bucket.id));
     }
     this.intake.onChange(bucket, whole);
-    bucket.apply(whole, host.store, fresh);
+    const logged = bucket.apply(whole, host.store, fresh, host.view);
+    if (whole.known.size > 1 || whole.known.has(ABSORBED)) bucket.shorten(host.view);
     this.takeDamage(bucket);
-    host.outbox.persist({ type: 'causal', bucket: bucket.id, change: whole });
+    host.outbox.persist({ type: 'causal', bucket: bucket.id, change: logged });
     if (whole.dropped) return;
     if (whole.records.length > 0) this.antiEntropy.onWritten(bucket.id);
     else this.antiEntropy.suspect(bucket.id);
@@ -662,7 +693,7 @@ export class CausalServer {
     }
     if (asks) this.antiEntropy.answer(bucket ?? this.bucket(id), from);
     if (bucket === undefined) return;
-    if (!covers(bucket.known, known)) this.antiEntropy.suspect(id);
+    if (!hasAll(this.host.view, bucket.known, known)) this.antiEntropy.suspect(id);
     if (this.givenUp > 0) this.reads.retry(id);
     if (bucketEpoch !== row.epoch) return;
     // A server that skipped views may not have seen which servers left.

@@ -1,13 +1,8 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
-import {
-  covers,
-  isProvisional,
-  lastOf,
-  provisional,
-  type Vector,
-} from '../common/version-vector.js';
+import { isProvisional, lastOf, provisional, type Vector } from '../common/version-vector.js';
 import type { CausalAck } from '../protocol/causal-messages.js';
 import type { HostWith } from '../protocol/server-context.js';
+import { hasAll } from '../view/absorption.js';
 import { isUp } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
 import { holdersOf, otherHolders } from './gossip.js';
@@ -137,7 +132,9 @@ export class Confirmation {
     const isDone = (holder: Ordinal): boolean => {
       const answer = answers.get(holder);
       return (
-        answer !== undefined && covers(known, answer) && (!mustCompare || compared.has(holder))
+        answer !== undefined &&
+        hasAll(this.host.view, known, answer) &&
+        (!mustCompare || compared.has(holder))
       );
     };
     const left = others.filter((holder) => !isDone(holder));

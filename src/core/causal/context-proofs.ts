@@ -1,10 +1,11 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { type HashKey, keyedHash } from '../common/keyed-hash.js';
 import type { Context, Proof } from '../common/session-context.js';
-import { raise, serverOf, type Vector } from '../common/version-vector.js';
+import { ABSORBED, raise, serverOf, type Vector } from '../common/version-vector.js';
 import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import type { Environment } from '../protocol/server-context.js';
-import { isGivenUp, dropForgotten } from '../view/view.js';
+import { shortened } from '../view/absorption.js';
+import { dropForgotten, isGivenUp } from '../view/view.js';
 import type { CausalClock } from './clock.js';
 
 /** Marks a context that this server has verified. The answer replaces it with a real proof. */
@@ -33,6 +34,8 @@ export class ContextProofs {
   }
 
   usedBy(server: Ordinal): number {
+    // A session that named a later epoch would make others wait for the absorption (S2).
+    if (server === ABSORBED) return this.host.view.parameters.absorbedEpoch ?? 0;
     // A drained server may be gone, and then sends no mark to a process that starts later.
     const last = this.host.view.members.get(server)?.emptied?.lastWrite ?? 0;
     return Math.max(last, this.used.get(server) ?? 0);
@@ -43,7 +46,7 @@ export class ContextProofs {
   }
 
   forgetServers(): void {
-    dropForgotten(this.host.view, this.keys);
+    dropForgotten(this.host.view, this.used, this.keys);
   }
 
   onNumber(server: Ordinal, number: number): void {
@@ -71,11 +74,12 @@ export class ContextProofs {
       epoch = Math.max(epoch, proof.epoch);
       this.clock.see(clock);
     } else if (!this.hasEvidence(context) || ended > this.clock.time) return null;
-    return { clock, epoch, seen, ended, proof: VERIFIED };
+    return { clock, epoch, seen: shortened(this.host.view, seen), ended, proof: VERIFIED };
   }
 
   /** Returns the context of an answer. It is signed if that of the request was verified. */
-  signed({ clock, epoch: seenEpoch, seen, ended, proof }: Context): Context {
+  signed({ clock, epoch: seenEpoch, seen: all, ended, proof }: Context): Context {
+    const seen = shortened(this.host.view, all);
     const epoch = Math.max(seenEpoch, this.host.view.epoch);
     const context = { clock, epoch, seen, ended };
     if (proof !== VERIFIED) return context;

@@ -1,11 +1,12 @@
+import { hasAll, mayAbsorb } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.js';
 import { hasCausal } from '../view/namespace.js';
 import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Probes } from './probes.js';
-import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
-import { isGivenUp, isUp, type LogRow, remainingMembers, dropForgotten } from '../view/view.js';
+import { joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
+import { dropForgotten, isGivenUp, isUp, type LogRow, remainingMembers } from '../view/view.js';
 import { getOrAdd } from '../common/get-or-add.js';
 
 /** Maximum number of records in one message, and of their bytes. */
@@ -192,7 +193,9 @@ export class CausalGossip {
 
   /** True when the vector of every holder covers `vector`. */
   allKnow(bucket: BucketId, vector: Vector): boolean {
-    return this.others(bucket).every((other) => covers(this.peer(bucket, other).known, vector));
+    return this.others(bucket).every((other) =>
+      hasAll(this.host.view, this.peer(bucket, other).known, vector),
+    );
   }
 
   knownBy(bucket: BucketId, server: Ordinal): Vector {
@@ -202,6 +205,16 @@ export class CausalGossip {
   /** True when every holder has sent its vector in that view, or a later one. */
   allToldIn(bucket: BucketId, epoch: Epoch): boolean {
     return this.others(bucket).every((other) => this.toldIn(bucket, other) >= epoch);
+  }
+
+  /** True if the bucket has all that the holders have of the servers removed up to `epoch`. */
+  mayAbsorb({ id, known }: CausalBucket, epoch: Epoch): boolean {
+    const { view } = this.host;
+    return this.others(id).every((other) => {
+      const told = this.toldIn(id, other);
+      const isCurrent = told >= epoch && told <= view.epoch;
+      return isCurrent && mayAbsorb(view, known, this.knownBy(id, other), epoch);
+    });
   }
 
   /** Newest view in which the server sent its vector. */
@@ -237,7 +250,7 @@ export class CausalGossip {
       peer.unackedMs = this.host.now;
     }
     const isLate = bucketEpoch < row.epoch || former.includes(self);
-    const isAll = acked >= bucket.ownLast && covers(known, bucket.known);
+    const isAll = acked >= bucket.ownLast && hasAll(this.host.view, known, bucket.known);
     // A newer view may have a learner that came before the holder had our writes.
     peer.released = this.isLeaving(id) && isAll && !isLate && epoch <= this.host.view.epoch;
     const first = peer.acked < 0;
@@ -414,7 +427,8 @@ export class CausalGossip {
     }
     link.records += own.records.length;
     link.bytes += own.bytes;
-    const ends = leaving && own.upTo >= bucket.ownLast && covers(peer.known, bucket.known);
+    const ends =
+      leaving && own.upTo >= bucket.ownLast && hasAll(this.host.view, peer.known, bucket.known);
     const [isConfirmed, starts] = [this.callbacks.isConfirmed(bucket), this.callbacks.startsTo(to)];
     const { upTo, records } = own;
     host.peers.send(to, {
@@ -435,7 +449,7 @@ export class CausalGossip {
    * servers, which may be gone for ever. Usually they have them already.
    */
   private showRest(bucket: CausalBucket, to: Ordinal, { known }: Peer): void {
-    if (!this.isLeaving(bucket.id) || covers(known, bucket.known)) return;
+    if (!this.isLeaving(bucket.id) || hasAll(this.host.view, known, bucket.known)) return;
     this.host.peers.send(to, { type: 'causalBehind', bucket: bucket.id });
   }
 

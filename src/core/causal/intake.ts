@@ -26,7 +26,10 @@ export class Intake {
   private readonly lagging = new Map<BucketId, Map<Ordinal, number>>();
 
   constructor(
-    private readonly host: Pick<Environment, 'self' | 'now' | 'diskSpace' | 'settings' | 'store'>,
+    private readonly host: Pick<
+      Environment,
+      'self' | 'now' | 'diskSpace' | 'settings' | 'store' | 'view'
+    >,
   ) {}
 
   /** True while no values are stored. */
@@ -49,7 +52,7 @@ export class Intake {
     if (!diskSpace.isFull(self)) return;
     let bytes = this.tombstoneBytes;
     for (const record of records.filter(isTombstone)) {
-      const isAdded = !bucket.has(record.key, store) && !bucket.hasRemoved(record);
+      const isAdded = !bucket.has(record.key, store) && !bucket.hasRemoved(record, this.host.view);
       if (isAdded) bytes += TOMBSTONE_BYTES + record.key.length;
     }
     for (const { key } of gone) bytes -= TOMBSTONE_BYTES + key.length;
@@ -71,7 +74,7 @@ export class Intake {
       return records;
     }
     const passes = (record: CausalRecord): boolean =>
-      bucket.isRepairedBy(record, this.host.store) ||
+      bucket.isRepairedBy(record, this.host) ||
       (isTombstone(record) && this.hasSpaceForTombstone(bucket, record.key));
     // A lost record and the tombstone that it hides are taken together, or not at all.
     const keys = new Set(records.filter((record) => !passes(record)).map(({ key }) => key));

@@ -1,9 +1,10 @@
+import { hasAll } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import type { CausalGossip } from './gossip.js';
 import type { Probes } from './probes.js';
 import type { HostWith } from '../protocol/server-context.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
-import { covers, type Vector } from '../common/version-vector.js';
+import type { Vector } from '../common/version-vector.js';
 import { isUp, type LogRow } from '../view/view.js';
 
 /** Pause before `CausalBehind` is repeated, and before the first one if gossip may suffice. */
@@ -36,7 +37,7 @@ export class LearnerAdmission {
     const need = needs.get(learner) ?? { known: new Map(bucket.known), toldMs: now, isTold: false };
     needs.set(learner, need);
     const known = this.gossip.knownBy(id, learner);
-    if (covers(known, need.known)) return true;
+    if (hasAll(this.host.view, known, need.known)) return true;
     const isHeard = this.gossip.toldIn(id, learner) > 0;
     const isCopied = isHeard && !need.isTold && !this.isGossiped(id, known, need.known);
     if (now - need.toldMs < (isCopied ? this.host.settings.resendMs : GOSSIP_MS)) return false;

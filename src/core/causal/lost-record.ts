@@ -8,6 +8,8 @@ import {
   replaces,
   toStored,
 } from '../protocol/causal-record.js';
+import { hasWrites } from '../view/absorption.js';
+import type { View } from '../view/view.js';
 
 /**
  * Returns the record that stands for a damaged one (D5, D7). `past` is the version vector of its
@@ -35,10 +37,12 @@ export function partsOf(record: CausalRecord): CausalRecord[] {
 }
 
 /** True if a holder with this vector has applied all writes that the lost record may stand for. */
-export function hasSeenLoss(known: Vector, { past }: CausalRecord): boolean {
+export function hasSeenLoss(view: View, known: Vector, { past }: CausalRecord): boolean {
   return Array.from(past).every(([entry, number]) => {
     const server = serverOf(entry);
-    return number <= (entry === server ? (known.get(server) ?? 0) : lastOf(known, server));
+    return (
+      hasWrites(view, known, entry, number) || (entry !== server && number <= lastOf(known, server))
+    );
   });
 }
 

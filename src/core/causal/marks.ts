@@ -1,7 +1,7 @@
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { covers, joined, type Vector } from '../common/version-vector.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
-import { type LogRow, type View, dropForgotten } from '../view/view.js';
+import { dropForgotten, type LogRow, type View } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
 
 /** A mark whose writes have all arrived. */

@@ -16,8 +16,8 @@ import { isOfBucket, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { hasCausal } from '../view/namespace.js';
-import type { Vector } from '../common/version-vector.js';
-import { type LogRow, isUp, isForgotten } from '../view/view.js';
+import { ABSORBED, type Vector } from '../common/version-vector.js';
+import { isForgotten, isUp, type LogRow } from '../view/view.js';
 
 /** The causal buckets of this server, as operations use them. */
 interface CausalBuckets {
@@ -126,7 +126,8 @@ export class CausalOperations {
       return;
     }
     const { members, epoch } = host.view;
-    const isUnknown = (one: Ordinal): boolean => !members.has(one) && !isForgotten(host.view, one);
+    const isUnknown = (one: Ordinal): boolean =>
+      !members.has(one) && one !== ABSORBED && !isForgotten(host.view, one);
     if (Array.from(context.seen.keys()).some(isUnknown)) {
       const why = 'the context of the session names a server that this one does not know';
       if (context.epoch <= epoch) host.requests.refuse(request, bucket, Code.Invalid, why);

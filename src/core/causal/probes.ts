@@ -1,7 +1,7 @@
 import type { Ordinal } from '../common/ids.js';
 import type { CausalProbe } from '../protocol/causal-messages.js';
 import type { Environment } from '../protocol/server-context.js';
-import { hasLeft, isGivenUp, dropForgotten } from '../view/view.js';
+import { dropForgotten, hasLeft, isGivenUp } from '../view/view.js';
 import type { PeerStarts } from './peer-starts.js';
 
 /** A probe that is not answered yet. */

@@ -1,4 +1,5 @@
 import { Damage } from '../protocol/integrity.js';
+import { absorbedIn, hasWrites } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import { lacks } from './confirmation.js';
 import { hasHandedOver, holdersOf } from './gossip.js';
@@ -21,8 +22,8 @@ import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Operation, AnsweredRecord, Result, StoredRecord } from '../common/operation.js';
 import { isOfLog, OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
-import { lastOf, type Vector } from '../common/version-vector.js';
-import { type LogRow, isGivenUp, dropForgotten, removedBy } from '../view/view.js';
+import { ABSORBED, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
+import { dropForgotten, isGivenUp, type LogRow, removedBy } from '../view/view.js';
 import {
   countStep,
   firstStep,
@@ -37,6 +38,13 @@ interface Waiting {
   readonly request: number;
   readonly operation: Operation;
   readonly untilMs: number;
+}
+
+/** Writes of a server that a context names, and that are not here. */
+interface Missing {
+  readonly server: Ordinal;
+  readonly have: number;
+  readonly want: number;
 }
 
 /** The causal store of the server, as reads use it. */
@@ -249,15 +257,16 @@ export class CausalReads {
   }
 
   /** First server from which writes that the context names may be missing here, or null. */
-  missing(
-    bucket: CausalBucket,
-    row: LogRow,
-    { seen, epoch }: Context,
-  ): { readonly server: Ordinal; readonly have: number; readonly want: number } | null {
+  missing(bucket: CausalBucket, row: LogRow, { seen, epoch }: Context): Missing | null {
     if (seen.size === 0) return null;
     const { self, view } = this.host;
     const others = this.callbacks.unconfirmed(bucket);
+    // Holders that are further with the absorption may have dropped entries of the context.
+    const absorbed = absorbedIn(bucket.known);
+    const needed = Math.max(absorbedIn(seen), absorbedIn(others ?? NOTHING_SEEN));
+    if (absorbed < needed) return { server: ABSORBED, have: absorbed, want: needed };
     for (const [server, want] of seen) {
+      if (server === ABSORBED || hasWrites(view, bucket.known, server, Infinity)) continue;
       // An old disk may lack writes of any server, also of one that it never saw as a holder.
       if (others !== undefined && lacks(bucket.known, others, server, want)) {
         return { server, have: bucket.known.get(server) ?? 0, want };
@@ -318,19 +327,18 @@ export class CausalReads {
         row === undefined
           ? null
           : this.missing(this.callbacks.bucket(id), row, operation.context ?? NO_CONTEXT);
-      const why =
-        missing === null
-          ? 'this server was too slow'
-          : `server ${host.self} lacks what the session has seen: writes ${missing.have + 1} to ` +
-            `${missing.want} of server ${missing.server}${this.hope(missing.server)}`;
+      const why = missing === null ? 'this server was too slow' : this.describe(missing);
       host.requests.refuse(request, id, Code.Unavailable, why);
     }
   }
 
-  /** Explains the wait if the server that accepted the write was given up. */
-  private hope(server: Ordinal): string {
-    if (!isGivenUp(this.host.view, server)) return '';
-    return ', which was given up: not all who may have them have answered yet';
+  private describe({ server, have, want }: Missing): string {
+    const { self, view } = this.host;
+    const head = `server ${self} lacks what the session has seen`;
+    if (server === ABSORBED) return `${head}: the writes of servers that were removed`;
+    const what = `${head}: writes ${have + 1} to ${want} of server ${server}`;
+    if (!isGivenUp(view, server)) return what;
+    return `${what}, which was given up: not all who may have them have answered yet`;
   }
 
   onMark(from: Ordinal, mark: CausalMark): void {

@@ -1,3 +1,4 @@
+import { hasAll, hasWrites, isAhead } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange, Gone } from '../protocol/causal-change.js';
 import { mayBeFormer } from './gossip.js';
@@ -30,7 +31,7 @@ import type { Probes } from './probes.js';
 import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
-import { covers, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
+import { NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 
 /** Bytes of records in one message. The last record may exceed them. */
 const PART_BYTES = 512 * 1024;
@@ -297,6 +298,8 @@ export class RecordComparison {
     const round = this.roundOf(from, message);
     const range = round?.range ?? null;
     if (round === null || range === null || message.after !== round.after) return;
+    // The request is repeated, and the view is on its way.
+    if (isAhead(message.known, this.host.view)) return;
     round.range = null;
     round.theirs ??= message;
     round.horizon = Math.max(round.horizon, message.horizon);
@@ -314,7 +317,7 @@ export class RecordComparison {
       if (held === null) continue;
       if (isLost(held)) {
         // Only a server that had the damaged write proves that the key was deleted.
-        if (!hasSeenLoss(message.known, held)) {
+        if (!hasSeenLoss(this.host.view, message.known, held)) {
           work.given.push(key);
           continue;
         }
@@ -324,7 +327,7 @@ export class RecordComparison {
       if (intact === null) continue;
       if (intact !== held) records.push(intact);
       // They saw this write or a later one, and then removed a tombstone that all had seen.
-      const isKnown = intact.number <= (message.known.get(intact.writer) ?? 0);
+      const isKnown = hasWrites(this.host.view, message.known, intact.writer, intact.number);
       if (isKnown && intact.clock <= message.horizon) gone.push(intact);
       else work.given.push(key);
     }
@@ -338,11 +341,13 @@ export class RecordComparison {
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
     const { horizon, wanted, round, part, gone, wantsNoValues } = message;
+    if (isAhead(message.known ?? NOTHING_SEEN, this.host.view)) return;
     const admitted = this.intake.admit(bucket, message.records);
     const isRefused = admitted.length < message.records.length;
     const records = admitted.filter((record) => this.isNews(record, bucket));
     // A server with a full disk repeats its comparisons, which must not fill the log here.
-    const isRepeated = wantsNoValues && covers(bucket.known, message.known ?? NOTHING_SEEN);
+    const isRepeated =
+      wantsNoValues && hasAll(this.host.view, bucket.known, message.known ?? NOTHING_SEEN);
     const known = isRefused || isRepeated ? null : message.known;
     const { host } = this;
     if (records.length > 0 || gone.length > 0 || known !== null) {
@@ -367,7 +372,7 @@ export class RecordComparison {
     const theirs = round?.theirs ?? null;
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
     if (this.waiting.has(round)) return;
-    const isWhole = covers(theirs.known, round.known);
+    const isWhole = hasAll(this.host.view, theirs.known, round.known);
     const change = this.changeBy(this.admit(round, message, bucket), theirs.known, work, bucket);
     round.isRefused ||= message.isRefused;
     work.wantedTo += message.keys;
@@ -423,7 +428,7 @@ export class RecordComparison {
 
   /** False for a lost record of another server, if this one has applied all that it stands for. */
   private isNews(record: CausalRecord, bucket: CausalBucket): boolean {
-    if (!isLost(record) || !hasSeenLoss(bucket.known, record)) return true;
+    if (!isLost(record) || !hasSeenLoss(this.host.view, bucket.known, record)) return true;
     return bucket.isDamaged && bucket.get(record.key, this.host.store) === null;
   }
 
@@ -443,7 +448,7 @@ export class RecordComparison {
     const lostThere = new Set(sent.filter(isLost).map(({ key }) => key));
     for (const { key } of sent) {
       const held = lost.has(key) && !lostThere.has(key) ? bucket.get(key, this.host.store) : null;
-      if (held === null || !isLost(held) || !hasSeenLoss(known, held)) continue;
+      if (held === null || !isLost(held) || !hasSeenLoss(this.host.view, known, held)) continue;
       gone.push(held);
       // A replay may find a row that does not hide this write.
       const hidden = intactOf(held);
@@ -470,8 +475,8 @@ export class RecordComparison {
       const { key, writer, number } = stamp;
       const held = bucket.get(key, this.host.store);
       if (held === null) {
-        if (!isLost(stamp) && bucket.hasRemoved(stamp)) work.gone.push(stamp);
-        else (bucket.isRepairedBy(stamp, this.host.store) ? repairs : work.wanted).push(key);
+        if (!isLost(stamp) && bucket.hasRemoved(stamp, this.host.view)) work.gone.push(stamp);
+        else (bucket.isRepairedBy(stamp, this.host) ? repairs : work.wanted).push(key);
       } else if (isLost(stamp) || isLost(held)) {
         // The order is unknown, so both ends merge both.
         (isLost(held) ? repairs : work.wanted).push(key);

@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { namespaceTextFor } from '../view/access.js';
-import { isNamed, Mode, namespaceOf, namespaceNumbered } from '../view/namespace.js';
+import { isNamed, Mode, namespaceNumbered, namespaceOf } from '../view/namespace.js';
 import { ConditionKind, keysOf, NO_TTL, type Operation } from '../common/operation.js';
 import { OperationKind, TRAITS } from '../common/operation-kinds.js';
 import type { View } from '../view/view.js';

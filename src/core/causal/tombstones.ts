@@ -1,3 +1,4 @@
+import { hasAll } from '../view/absorption.js';
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange, Gone } from '../protocol/causal-change.js';
 import { type CausalClock, TIME_ERROR } from './clock.js';
@@ -10,10 +11,10 @@ import {
 } from '../protocol/causal-record.js';
 import type { Environment } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
-import { namespaceOf, RESERVED, isDeleted } from '../view/namespace.js';
-import { stageOf, removedBy } from '../view/view.js';
+import { isDeleted, namespaceOf, RESERVED } from '../view/namespace.js';
+import { removedBy, stageOf } from '../view/view.js';
 import type { StoredRecord } from '../common/operation.js';
-import { covers, type Vector } from '../common/version-vector.js';
+import type { Vector } from '../common/version-vector.js';
 import { SharedWalks } from './shared-walks.js';
 
 /** A sweep of any bucket passes all causal records here, so a pause in proportion follows. */
@@ -242,13 +243,13 @@ export class Tombstones {
       // A tombstone may arrive before the vector that stands for it, as on a full disk.
       const { writer, number } = record;
       if ((need.get(writer) ?? 0) < number && !this.isSettled(bucket.id, writer)) {
-        if (bucket.knows(record)) early.push(record);
+        if (bucket.knows(record, this.host.view)) early.push(record);
         continue;
       }
       // Later tombstones need at least the same vector.
-      if (!covers(stored, need) || !this.callbacks.allKnow(bucket.id, need)) break;
+      if (!hasAll(this.host.view, stored, need) || !this.callbacks.allKnow(bucket.id, need)) break;
       tombstone.rest ??= rest ??= this.callbacks.knownByOthers(bucket.id);
-      if (!covers(stored, tombstone.rest)) break;
+      if (!hasAll(this.host.view, stored, tombstone.rest)) break;
       pending.delete(key);
       // The clock may have been corrected since the record was found.
       if (record.expires > 0 && !this.hasExpired(record)) this.note(bucket.id, record);

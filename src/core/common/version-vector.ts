@@ -9,6 +9,9 @@ export type Vector = ReadonlyMap<Ordinal, number>;
 
 const PROVISIONAL = MAX_ORDINAL + 1;
 
+/** The entry for removed servers. Its number is an epoch: see `view/absorption.ts`. */
+export const ABSORBED: Ordinal = MAX_ORDINAL;
+
 export const NOTHING_SEEN: Vector = new Map();
 
 /** True when `vector` has all that `other` has. */

@@ -2,7 +2,7 @@ import type { ReplicaState } from '../replication/replica-state.js';
 import type { HostWith } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import type { KeyRange } from '../common/ordered.js';
-import { isNamed, namespaceOf, RESERVED, isDeleted } from '../view/namespace.js';
+import { isDeleted, isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
 import { KEPT_TTL, NO_TTL, type StoredRecord } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { walk } from '../records/scan-pages.js';

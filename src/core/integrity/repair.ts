@@ -13,7 +13,7 @@ import {
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { LogHostWith } from '../replication/replication-context.js';
-import { isUp, type LogRow, dropForgotten } from '../view/view.js';
+import { dropForgotten, isUp, type LogRow } from '../view/view.js';
 
 /*
  * Example. Servers 1, 2 and 3 hold a bucket. The keys a, b and c are damaged on 1, and c on all.

@@ -23,7 +23,7 @@ import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { countedBytes } from '../protocol/slices.js';
 import type { LogHostWith } from '../replication/replication-context.js';
-import { isOrdered, namespaceOf, placedPart, SPACE_BYTES, isDeleted } from '../view/namespace.js';
+import { isDeleted, isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';

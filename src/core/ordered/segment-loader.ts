@@ -2,7 +2,7 @@ import type { LogId } from '../common/ids.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
-import { keyIn, isDeleted, namespaceOf } from '../view/namespace.js';
+import { isDeleted, keyIn, namespaceOf } from '../view/namespace.js';
 import { KeySegments } from './key-segments.js';
 
 /** Interval at which the namespaces are searched for gaps, ms. */

@@ -563,6 +563,8 @@ export class Heartbeat {
   readonly handsOverTo: readonly Ordinal[] = [];
   /** See `CausalServer.lastWrite`. */
   readonly lastCausalWrite: number = 0;
+  /** All its causal buckets have absorbed the servers removed up to this epoch. */
+  readonly absorbedEpoch: Epoch = 0;
   /** See `CopyRelease.keptForDamage`. */
   readonly keptForDamage: readonly LogId[] = [];
   /** Differences in buckets whose primary the server is. */

@@ -1,7 +1,7 @@
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { bucketOf, firstOf } from '../view/key-location.js';
 import { logsInPool } from '../view/log-layout.js';
-import { keyIn, liveNamespaces, Mode, type Namespace, isDeleted } from '../view/namespace.js';
+import { isDeleted, keyIn, liveNamespaces, Mode, type Namespace } from '../view/namespace.js';
 import type { LogRow, View } from '../view/view.js';
 import { causalStore } from './causal-record.js';
 import type { LogSize } from './messages.js';

@@ -1,5 +1,5 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
-import { dropForgotten, type View, isForgotten } from '../view/view.js';
+import { dropForgotten, isForgotten, type View } from '../view/view.js';
 
 /**
  * Number of sent beacons that are remembered. Answers to older ones do not count. Waiting reads

@@ -64,7 +64,11 @@ export class HeartbeatSender {
     private readonly incarnation: number,
     private readonly checks: {
       readonly integrity: ServerIntegrity;
-      readonly causal: { readonly handsOverTo: readonly Ordinal[]; readonly lastWrite: number };
+      readonly causal: {
+        readonly handsOverTo: readonly Ordinal[];
+        readonly lastWrite: number;
+        readonly absorbedEpoch: number;
+      };
       readonly ticks: TickSchedule;
     },
     /** Returns the nearly full shares that belong to no log. */
@@ -146,6 +150,7 @@ export class HeartbeatSender {
         unreleased: this.checks.integrity.release.unreleased,
         handsOverTo: this.checks.causal.handsOverTo,
         lastCausalWrite: this.checks.causal.lastWrite,
+        absorbedEpoch: this.checks.causal.absorbedEpoch,
         keptForDamage: this.checks.integrity.release.keptForDamage,
         differences: this.checks.integrity.scrub.differences,
         census,

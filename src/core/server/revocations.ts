@@ -15,7 +15,7 @@ import {
   namespaceTextFor,
   type Users,
 } from '../view/access.js';
-import { namespaceOf, namespaceNumbered } from '../view/namespace.js';
+import { namespaceNumbered, namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 import type { OpenOperations } from './open-operations.js';
 

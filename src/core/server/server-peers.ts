@@ -4,7 +4,7 @@ import type { Beacon, BeaconAnswer, PeerMessage, ViewUpdate } from '../protocol/
 import type { Peers } from '../protocol/server-context.js';
 import type { LogHostWith } from '../replication/replication-context.js';
 import { canFollow } from '../view/later-view.js';
-import { applyDelta, type View, dropForgotten } from '../view/view.js';
+import { applyDelta, dropForgotten, type View } from '../view/view.js';
 import type { CopyCheck } from '../integrity/copy-release.js';
 import { BeaconSender } from '../replication/beacon-sender.js';
 import type { Replicas } from './replicas.js';

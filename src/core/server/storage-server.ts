@@ -47,7 +47,7 @@ import { TickSchedule } from './tick-schedule.js';
 import { logOf, type LogTable } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
-import { hasLeft, isAwaited, NO_VIEW, type View, isForgotten } from '../view/view.js';
+import { hasLeft, isAwaited, isForgotten, NO_VIEW, type View } from '../view/view.js';
 
 /** Commit points wait up to this time for entries to travel with. Then all are sent together. */
 const SEND_COMMIT_MS = 200;

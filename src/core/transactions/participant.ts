@@ -25,7 +25,7 @@ import type {
   VoteRequest,
 } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
-import { isNamed, namespaceOf, namespaceNumbered } from '../view/namespace.js';
+import { isNamed, namespaceNumbered, namespaceOf } from '../view/namespace.js';
 import { type ConditionalWrite, ConditionKind } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';

@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import { type Member, dropForgotten, type View } from '../view/view.js';
+import { dropForgotten, type Member, type View } from '../view/view.js';
 
 /** Two servers then differ by less than the `TIME_ERROR` that causal namespaces tolerate. */
 const TOLERATED_MS = 2000;

@@ -2,7 +2,7 @@ import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { ConnectFailure } from './outbox.js';
 import type { Heartbeat } from '../protocol/messages.js';
-import { type LogRow, type Member, dropForgotten, type View } from '../view/view.js';
+import { dropForgotten, type LogRow, type Member, type View } from '../view/view.js';
 
 /** Processes that die within this time of each other are taken out together, ms. */
 export const TOGETHER_MS = 30;

@@ -9,6 +9,7 @@ import {
   bucketsIn,
   candidates,
   ChangePhase,
+  dropForgotten,
   learnersOf,
   type LogRow,
   type Member,
@@ -19,7 +20,6 @@ import {
   type ViewChange,
   type ViewDelta,
   type ViewParameters,
-  dropForgotten,
 } from '../view/view.js';
 import type { RowChange } from '../view/replica-set-changes.js';
 import type { Membership } from '../view/slow-members.js';

@@ -4,10 +4,10 @@ import type { Ordinal } from '../common/ids.js';
 import type { Strain } from './strain.js';
 import {
   bucketsIn,
+  dropForgotten,
   type Member,
   MemberState,
   stageOf,
-  dropForgotten,
   type View,
 } from '../view/view.js';
 

@@ -3,7 +3,7 @@ import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import type { Launch } from '../view/launch.js';
 import { LIMITS } from '../common/limits.js';
-import { candidates, type Member, stageOf, type View, mayHaveForgotten } from '../view/view.js';
+import { candidates, mayHaveForgotten, type Member, stageOf, type View } from '../view/view.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
 
 /** Weights that a server may have. The share of a server is its weight by the sum of all. */

@@ -12,10 +12,11 @@ import {
   isDraining,
   learnersOf,
   type LogRow,
+  mayHaveForgotten,
   type Member,
   MemberState,
-  type View,
   stageOf,
+  type View,
 } from '../view/view.js';
 
 /** Buckets that continue from an older copy, on the server that has it. */
@@ -82,6 +83,25 @@ export function endDrains(draft: NextView, reports: ReadonlyMap<Ordinal, Heartbe
     const emptied = { lastWrite: report?.lastCausalWrite ?? 0 };
     draft.setMember({ ...member, emptied }, `server ${ordinal} is empty and can be stopped`);
   }
+}
+
+/** Raises `absorbedEpoch` when all holders have reported it under the present view. */
+export function noteAbsorbed(draft: NextView, reports: ReadonlyMap<Ordinal, Heartbeat>): void {
+  const { view, parameters } = draft;
+  const { absorbedEpoch: before = 0 } = parameters;
+  let epoch = 0;
+  for (const { givenUp } of view.members.values()) epoch = Math.max(epoch, givenUp);
+  if (epoch <= before || draft.changesRows) return;
+  // Without causal namespaces, it is needed only to forget servers.
+  if (hasCausal(view) || hasCausal(draft)) {
+    for (const holder of draft.holders()) {
+      const report = reports.get(holder);
+      epoch = Math.min(epoch, report?.epoch === view.epoch ? report.absorbedEpoch : 0);
+    }
+  } else if (!mayHaveForgotten(view)) return;
+  if (epoch <= before) return;
+  const reason = 'all holders have the causal writes of removed servers';
+  draft.setParameters({ ...parameters, absorbedEpoch: epoch }, reason);
 }
 
 /** Removes the oldest retired server while more have retired than a cluster could take back. */

@@ -14,11 +14,11 @@ import {
   withoutSlow,
 } from '../view/slow-members.js';
 import {
+  dropForgotten,
   learnersOf,
   type LogRow,
   type Member,
   type Slowness,
-  dropForgotten,
   type View,
 } from '../view/view.js';
 

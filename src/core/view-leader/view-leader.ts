@@ -35,6 +35,7 @@ import { ShardCommands } from './shard-commands.js';
 import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
+  dropForgotten,
   isSuccessor,
   learnersOf,
   type LogRow,
@@ -46,7 +47,6 @@ import {
   type View,
   type ViewDelta,
   type ViewParameters,
-  dropForgotten,
 } from '../view/view.js';
 import { follows } from '../view/log-layout.js';
 import {
@@ -56,7 +56,7 @@ import {
   upgradeOf,
   type UpgradeStatus,
 } from './upgrade.js';
-import { endDrains, limitRetired } from './server-removal.js';
+import { endDrains, limitRetired, noteAbsorbed } from './server-removal.js';
 import { UserCommands } from './user-commands.js';
 import { type FloorSettings, WriteFloors } from './write-floors.js';
 import {
@@ -367,6 +367,7 @@ export class ViewLeader {
     this.settle();
     this.change.tick(now);
     endDrains(this.draft, this.reports);
+    noteAbsorbed(this.draft, this.reports);
     limitRetired(this.draft);
     if (this.brake === '') this.floors.settle(now);
     else this.floors.restart();

@@ -112,6 +112,8 @@ export interface ViewParameters {
   readonly versionFloor?: number;
   /** Instant of the last good backup, in ms since 1970. */
   readonly backupMs?: number;
+  /** All holders have absorbed the servers removed up to this epoch: see `absorption.ts`. */
+  readonly absorbedEpoch?: Epoch;
   /** See `protocolOf`. */
   readonly protocol?: number;
   /** True in the view for a user that sees only its own namespaces: see `visibility.ts`. */
@@ -193,11 +195,12 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
   for (const member of delta.members) members.set(member.ordinal, member);
   const table = tableOf(delta.rows, view.rows);
   if (table === null) return null;
-  forgetRemoved(members, table.logs);
+  const parameters = delta.parameters ?? view.parameters;
+  forgetRemoved({ members, parameters, logs: table.logs });
   return {
     clusterId: view.clusterId,
     epoch: delta.toEpoch,
-    parameters: delta.parameters ?? view.parameters,
+    parameters,
     members,
     ...table,
     change: delta.change ?? view.change,
@@ -209,10 +212,14 @@ export function applyDelta(view: View, delta: ViewDelta): View | null {
 }
 
 /**
- * Drops the removed servers that were not among the last `KEPT_REMOVED`. Those that a row names
- * stay, and so does the highest ordinal, from which the next ones continue.
+ * Drops the absorbed servers that were not among the last `KEPT_REMOVED` to be removed. Those that
+ * a row names stay, and so does the highest ordinal, from which the next ones continue.
  */
-function forgetRemoved(members: Map<Ordinal, Member>, logs: View['logs']): void {
+function forgetRemoved({
+  members,
+  parameters,
+  logs,
+}: Pick<View, 'parameters' | 'logs'> & { readonly members: Map<Ordinal, Member> }): void {
   const { highest, before: epoch } = limitsOf(members);
   if (epoch === 0) return;
   const named = new Set(
@@ -221,7 +228,7 @@ function forgetRemoved(members: Map<Ordinal, Member>, logs: View['logs']): void 
     }),
   );
   for (const { ordinal, givenUp } of members.values()) {
-    const isOld = givenUp > 0 && givenUp < epoch;
+    const isOld = givenUp > 0 && givenUp < epoch && givenUp <= (parameters.absorbedEpoch ?? 0);
     if (isOld && ordinal < highest && !named.has(ordinal)) members.delete(ordinal);
   }
 }
@@ -263,9 +270,9 @@ export function isForgotten(view: Pick<View, 'members'>, server: Ordinal): boole
 }
 
 /** Returns an epoch by which the server was removed; 0 if it was not. */
-export function removedBy(view: Pick<View, 'members'>, server: Ordinal): Epoch {
-  const member = view.members.get(server);
-  return member?.givenUp ?? (isForgotten(view, server) ? forgottenIn(view).before : 0);
+export function removedBy(view: View, server: Ordinal): Epoch {
+  if (!isForgotten(view, server)) return view.members.get(server)?.givenUp ?? 0;
+  return Math.min(forgottenIn(view).before, view.parameters.absorbedEpoch ?? 0);
 }
 
 /** Deletes the entries of forgotten servers. Each table by server needs that with new views. */

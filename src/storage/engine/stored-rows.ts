@@ -5,13 +5,13 @@ import type { Database, StoredCounts } from './open.js';
 import { BucketCounts, Counts } from './bucket-counts.js';
 import { ByteWriter } from '../codec/bytes.js';
 import {
+  countsKey,
   countsRow,
-  encodeBytes,
   EDITIONS,
+  encodeBytes,
   LOG_END_KEY,
   recordKeyOf,
   voidKey,
-  countsKey,
 } from './rows.js';
 import { LARGE_BYTES } from './value-entries.js';
 import type { ValueFiles } from './value-files.js';

@@ -1,6 +1,8 @@
-import type { Key, Ordinal } from '../../core/common/ids.js';
+import type { BucketId, Key, Ordinal } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { bucketInPool } from '../../core/common/hash.js';
+import { ABSORBED, type Vector } from '../../core/common/version-vector.js';
+import { hasWrites } from '../../core/view/absorption.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { ChangePhase, isGivenUp, isUp, primaryOf } from '../../core/view/view.js';
 import { checkBackup } from '../checkers/backups.js';
@@ -178,6 +180,7 @@ class Run {
   private healing = false;
   private readonly causal = new CausalHistory();
   private readonly sessions: CausalClient[] = [];
+  private readonly absorbed = new Map<BucketId, Vector>();
   private readonly briefs: BriefClient[] = [];
   private ordered: OrderedClients | null = null;
   private readonly watched = new WatchHistory();
@@ -372,7 +375,8 @@ class Run {
     const isOver = (): boolean => world.clock.now > settings.chaosMs + CAUSAL_HEALING_MS;
     causal.isTimeRight = () => !world.clock.wasWallWrong;
     const forger = new ContextForger(world, drawn.fork('forger'), isOver);
-    world.onCausal = (server, { records }) => {
+    world.onCausal = (server, { records, known }, bucket) => {
+      if (known.size === 1 && known.has(ABSORBED)) this.noteAbsorbed(server, bucket);
       for (const record of records.filter((one) => one.writer === server && !isLost(one))) {
         if (namespaceOf(record.key) !== CAUSAL_NAMESPACE) continue;
         causal.took(record, world.wallMs);
@@ -720,12 +724,25 @@ class Run {
       });
   }
 
+  /** Remembers the version vector of a bucket, before it drops the entries of removed servers. */
+  private noteAbsorbed(server: Ordinal, bucket: BucketId): void {
+    const { machine } = this.world.running.find((one) => one.machine.self === server)!;
+    const known = machine.causal.known(bucket);
+    this.absorbed.set(bucket, new Map([...(this.absorbed.get(bucket) ?? []), ...known]));
+  }
+
   /** True for a causal write that only a server with a lost disk had. */
   private isLost(key: Key, writer: Ordinal, number: number): boolean {
     const { world } = this;
     if (!world.lost.has(writer)) return false;
     const bucket = bucketOf(keyIn(CAUSAL_NAMESPACE, key), world.view);
-    const known = world.running.map(({ machine }) => machine.causal.known(bucket).get(writer) ?? 0);
+    const known = world.running.map(({ machine }) => {
+      const vector = machine.causal.known(bucket);
+      const mayLackEntry = hasWrites(machine.view, vector, writer, Infinity);
+      return (
+        vector.get(writer) ?? (mayLackEntry ? (this.absorbed.get(bucket)?.get(writer) ?? 0) : 0)
+      );
+    });
     return number > Math.max(0, ...known);
   }
 

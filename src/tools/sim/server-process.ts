@@ -70,7 +70,7 @@ export interface ServerWorld {
   toServer(from: Node, to: Ordinal, kind: string, deliver: (process: ServerProcess) => void): void;
   toLeader(from: Node, server: Ordinal, message: LeaderMessage): void;
   operate(from: Node, to: Ordinal, operation: Operation, onAnswer: (result: Result) => void): void;
-  onCausal(server: Ordinal, change: CausalChange): void;
+  onCausal(server: Ordinal, change: CausalChange, bucket: BucketId): void;
   onOldDisk(server: Ordinal, kept: number): void;
   onAlarm(alarm: Alarm, view: View): void;
 }
@@ -259,7 +259,8 @@ export class ServerProcess implements Outbox {
       this.machine.view.logs.get(record.log)?.replicas[0] === this.machine.self
     )
       countGroups(this.world.coverage, record.run.entries);
-    if (record.type === 'causal') this.world.onCausal(this.machine.self, record.change);
+    if (record.type === 'causal')
+      this.world.onCausal(this.machine.self, record.change, record.bucket);
     this.disk.log.append(record);
   }
 

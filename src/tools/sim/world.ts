@@ -291,7 +291,7 @@ export class World implements ServerWorld, LeaderWorld {
   /** Servers that were destroyed after their drain, which must lose nothing. */
   readonly retired = new Set<Ordinal>();
   /** For checkers: called when a server has logged a change of a causal bucket. */
-  onCausal: (server: Ordinal, change: CausalChange) => void = () => undefined;
+  onCausal: (server: Ordinal, change: CausalChange, bucket: BucketId) => void = () => undefined;
   /** For checkers: called when a server starts that has lost its causal writes above `kept`. */
   onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
   /** For checkers, by client: called when a server answers any attempt of an operation. */

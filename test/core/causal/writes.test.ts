@@ -2,6 +2,9 @@ import { describe, expect, test } from '@jest/globals';
 
 import { STEPS } from '../../../src/core/common/session-context.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { causalStore } from '../../../src/core/protocol/causal-record.js';
+import type { ReplicaMeta } from '../../../src/core/protocol/messages.js';
+import { recover } from '../cluster.js';
 import { Carts, Session } from './carts.js';
 
 describe('a causal write that is sent again (D4)', () => {
@@ -117,4 +120,26 @@ test('a context that names many servers is refused', () => {
   const seen = new Map(Array.from({ length: 65_537 }, (_, at) => [at + 100, 1] as const));
   session.context = { ...session.context, seen };
   expect(session.set(1, 'k', 'x')?.code === Code.Invalid).toBe(true);
+});
+
+test('a replay revives no write that a removed tombstone had superseded (D5)', () => {
+  const carts = new Carts([1, 2]);
+  const { cluster } = carts;
+  carts.cut(2);
+  new Session(carts, 'anna').set(2, 'key', 'older');
+  cluster.pass(100);
+  new Session(carts, 'ben').delete(1, 'key');
+  const { machine, store, log } = cluster.node(1);
+  const checkpoint = {
+    self: 1,
+    metas: machine.takeDirty() as Map<number, ReplicaMeta>,
+    view: machine.view,
+  };
+  const end = log.length;
+  carts.heal();
+  cluster.pass(3000);
+  expect(store.counts(causalStore(0)).records).toBe(0);
+  // The store has received the writes after the checkpoint, too.
+  recover(log.slice(end), store, checkpoint);
+  expect(store.counts(causalStore(0)).records).toBe(0);
 });

@@ -40,6 +40,7 @@ export const VIEW_FIELDS = {
     defaultMaxBytes: 'restored',
     versionFloor: 'own',
     backupMs: 'own',
+    absorbedEpoch: 'own',
     protocol: 'own',
     partial: 'own',
   } satisfies Fates<ViewParameters>,

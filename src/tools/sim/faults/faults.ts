@@ -158,8 +158,8 @@ const UNHEARD_MS = 2_500;
 function muteNextWriter(world: World, onMuted: (host: Host) => void): void {
   const { onCausal } = world;
   let isArmed = true;
-  world.onCausal = (server, change) => {
-    onCausal?.(server, change);
+  world.onCausal = (server, change, bucket) => {
+    onCausal?.(server, change, bucket);
     const host = world.host(server);
     if (!isArmed || !host || !change.records.some(({ writer }) => writer === server)) return;
     isArmed = false;

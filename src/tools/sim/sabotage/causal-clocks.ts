@@ -54,8 +54,9 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     causal: CLIENTS,
     install: () =>
       wrap(CausalBucket.prototype, 'apply', (original, bucket, args) => {
-        original(...args);
+        const logged = original(...args);
         bucket.horizon = 0;
+        return logged;
       }),
   },
   {

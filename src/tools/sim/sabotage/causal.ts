@@ -88,7 +88,11 @@ export const CAUSAL: readonly Sabotage[] = [
     causal: CLIENTS,
     settings: stormy(),
     faults: [loseDisk],
-    install: () => wrap(CausalServer.prototype, 'hasRest', () => false),
+    install: () =>
+      together(
+        wrap(CausalServer.prototype, 'hasRest', () => false),
+        wrap(CausalServer.prototype, 'absorb', () => undefined),
+      ),
   },
   {
     name: 'tombstones-dropped-early',
