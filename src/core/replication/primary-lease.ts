@@ -69,6 +69,11 @@ export class PrimaryLease {
     }
   }
 
+  /** The servers that have asked for a lease. The view may have forgotten one of them since. */
+  get askers(): Iterable<Ordinal> {
+    return this.received.keys();
+  }
+
   forgetServers(view: View, now: number): void {
     // A server that was heard lately may still hold a lease.
     const isRecent = ([server, atMs]: [Ordinal, number]): boolean =>
@@ -130,7 +135,7 @@ export class PrimaryLease {
    */
   waits(others: Iterable<Ordinal>, epoch: Epoch, now: number, graceMs: number): TakeoverWait {
     const until = new Map<Ordinal, number>();
-    for (const other of new Set([...others, ...this.received.keys()])) {
+    for (const other of others) {
       if ((this.shown.get(other) ?? 0) >= epoch) continue;
       const end = (this.received.get(other) ?? this.startedMs) + graceMs;
       if (end > now) until.set(other, end);

@@ -781,7 +781,7 @@ export class Replicas {
 
   private takeoverWait(): TakeoverWait {
     const { self, view, lease, now } = this.host;
-    const others = Array.from(view.members.keys()).filter((other) => other !== self);
+    const others = [...view.members.keys(), ...lease.askers].filter((other) => other !== self);
     return lease.waits(others, view.epoch, now, view.parameters.graceMs);
   }
 
