@@ -6,7 +6,10 @@ import { basename, join } from 'node:path';
 import { Daemon, type LocalCluster, waitFor } from '../../harness/local-cluster.js';
 import { MEMORY_FILE } from './collector.js';
 
-/** The scrub and compactions only add CPU time, so the cheapest attempt of each read counts. */
+/**
+ * The second cheapest attempt of each read counts. The scrub and compactions only add CPU time, but
+ * the cheapest can be 0, because the kernel reports the time of a running thread late.
+ */
 const ATTEMPTS = 6;
 const WAIT_MS = 60_000;
 /** The file that a server keeps for a full disk. It has no data. */
@@ -62,18 +65,21 @@ export interface Reads {
 export async function readCost(aged: Reads, young: Reads): Promise<number> {
   const sides = [aged, young].map((reads) => ({
     ...reads,
-    leastMs: reads.parts.map(() => Infinity),
+    timesMs: reads.parts.map((): number[] => []),
   }));
   for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
     for (const at of aged.parts.keys()) {
-      for (const { servers, parts, leastMs } of sides) {
+      for (const { servers, parts, timesMs } of sides) {
         const before = cpuMsOf(servers);
         await parts[at]!();
-        leastMs[at] = Math.min(leastMs[at]!, cpuMsOf(servers) - before);
+        timesMs[at]!.push(cpuMsOf(servers) - before);
       }
     }
   }
-  return meanOf(sides[0]!.leastMs) / meanOf(sides[1]!.leastMs);
+  const [agedMs, youngMs] = sides.map(({ timesMs }) =>
+    meanOf(timesMs.map((times) => times.toSorted((a, b) => a - b)[1]!)),
+  );
+  return agedMs! / youngMs!;
 }
 
 function meanOf(values: readonly number[]): number {

@@ -29,6 +29,8 @@ const SHORT_CLIENTS = 12;
  */
 const LEADER_OPTIONS = ['--buckets', '64', '--down-after', '10s', '--lease', '2s'];
 const SETTLE_MS = 300_000;
+/** Exceeds the 400 kB of records of a namespace, with its 256 KiB of history and one more block. */
+const TRIMMED_BYTES = 1_000_000;
 /** No call may fail, however busy the machine is. */
 const TIMEOUT_MS = 60_000;
 
@@ -70,6 +72,11 @@ export async function age(
     const samples: Sample[] = [];
     const measure = async (): Promise<void> => {
       await cluster.settled(LASTING, SETTLE_MS);
+      // A new primary keeps all history for `HOLD_MS`, and a fast round has several new ones.
+      await waitFor('the history to be trimmed', SETTLE_MS, async () => {
+        const { namespaces } = await client.admin.status();
+        return namespaces.every(({ bytes }) => bytes < TRIMMED_BYTES);
+      });
       // Unlike the session, a causal scan does not wait for its writes.
       await Promise.all(data.map((one) => one.read()));
       const daemons = [cluster.leader, ...lasting];
