@@ -1,6 +1,9 @@
 import type { BucketId, Key } from './ids.js';
 import { sha1Modulo } from './sha1.js';
 
+/** In a `vm` context, such as Jest's, each read of a global is a call into Node.js. */
+const { imul } = Math;
+
 /**
  * The last text that was hashed without a seed, because one key is hashed several times in a row.
  * The hash is kept as a signed number, since V8 would allocate an object for a number above 2³¹.
@@ -28,7 +31,7 @@ function hashOf(text: string, seed: number): number {
       (text.charCodeAt(index + 2) << 16) |
       (text.charCodeAt(index + 3) << 24);
     hash ^= scramble(block);
-    hash = Math.imul((hash << 13) | (hash >>> 19), 5) + 0xe6546b64;
+    hash = imul((hash << 13) | (hash >>> 19), 5) + 0xe6546b64;
   }
   let tail = 0;
   for (let index = text.length - 1; index >= blocks; index -= 1) {
@@ -36,14 +39,14 @@ function hashOf(text: string, seed: number): number {
   }
   if (text.length > blocks) hash ^= scramble(tail);
   hash ^= text.length;
-  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
-  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
+  hash = imul(hash ^ (hash >>> 16), 0x85ebca6b);
+  hash = imul(hash ^ (hash >>> 13), 0xc2b2ae35);
   return (hash ^ (hash >>> 16)) >>> 0;
 }
 
 function scramble(block: number): number {
-  const mixed = Math.imul(block, 0xcc9e2d51);
-  return Math.imul((mixed << 15) | (mixed >>> 17), 0x1b873593);
+  const mixed = imul(block, 0xcc9e2d51);
+  return imul((mixed << 15) | (mixed >>> 17), 0x1b873593);
 }
 
 /**
