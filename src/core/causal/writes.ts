@@ -174,7 +174,9 @@ export class CausalWrites {
   private objectionOfDisks(bucket: BucketId): string {
     const { diskSpace, view, self } = this.host;
     if (!diskSpace.isAnyFull) return '';
-    return diskSpace.objectionTo([self, ...(view.rows[bucket]?.replicas ?? [])]);
+    const replicas = view.rows[bucket]?.replicas ?? [];
+    // A server outside the in-sync set may be cut off, and not learn that a disk has space again.
+    return diskSpace.objectionTo(replicas.includes(self) ? [self, ...replicas] : [self]);
   }
 
   /** Assigns the next number to the write and logs it. */

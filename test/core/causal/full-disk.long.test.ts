@@ -107,6 +107,24 @@ describe.each([
   });
 });
 
+test('a replica that is cut off accepts writes although it last knew another disk as full', () => {
+  const carts = new Carts([1, 2, 3]);
+  const anna = new Session(carts, 'anna');
+  anna.set(1, 'old', 'value');
+  fill(carts, 3);
+  carts.cluster.pass(1000);
+  const codeAt = (server: number): Code | undefined => {
+    const request = carts.cluster.submit(server, anna.write('new', 'value'));
+    carts.cluster.pass(100);
+    return carts.cluster.results.get(request)?.code;
+  };
+  expect(codeAt(1)).toBe(Code.DiskFull);
+  carts.cut(1);
+  fill(carts, 3, false);
+  carts.cluster.adopt(viewOfCarts(2, [2, 3], [1, 2, 3]));
+  expect(codeAt(1)).toBe(Code.Ok);
+});
+
 test('a full holder that has missed little catches up', () => {
   const { carts } = farBehind(false, NEW.slice(0, 10));
   expect(storedBytes(carts, 3)).toBe(storedBytes(carts, 1));

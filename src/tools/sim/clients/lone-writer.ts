@@ -62,7 +62,8 @@ export class LoneWriter {
     const isWanted = [process.machine.view, world.view].every((view) =>
       this.isHeld(key, view, 'target'),
     );
-    if (!isCalm || !isWanted || network.weather.loss > MOST_LOSS) this.isDisturbed = true;
+    const isHindered = host.disk.isFull || network.weather.loss > MOST_LOSS;
+    if (!isCalm || !isWanted || isHindered) this.isDisturbed = true;
     if (this.isAnswered || this.isDisturbed || clock.now >= this.untilMs) return;
     if (this.isHeld(key, process.machine.view, 'replicas')) {
       clock.after(EVERY_MS, () => this.next(key));
