@@ -379,7 +379,10 @@ export class CausalServer {
     if (absorbedIn(bucket.known) >= givenUp || !row || !holdersOf(row).has(host.self)) return;
     if (this.dropping.has(bucket.id) || bucket.former.size > 0 || bucket.isDamaged) return;
     if (!this.confirmation.isConfirmed(bucket) || !this.gossip.mayAbsorb(bucket, givenUp)) return;
-    this.change(bucket, { known: new Map([[ABSORBED, givenUp]]) });
+    // A former holder may have more of these writes, and a new holder may not have heard of it.
+    const waiting = this.gossip.withFormer(bucket.id);
+    for (const holder of waiting) this.antiEntropy.tell(bucket, holder, true);
+    if (waiting.length === 0) this.change(bucket, { known: new Map([[ABSORBED, givenUp]]) });
   }
 
   /** See `Heartbeat.absorbedEpoch`. */

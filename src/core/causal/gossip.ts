@@ -35,6 +35,8 @@ interface Peer {
   known: Vector;
   /** Epoch of its view when it sent `known`. */
   epoch: Epoch;
+  /** True if it waited for a former holder then. */
+  hasFormer: boolean;
   /** View in which it became a holder, or a later one. Older answers are void. */
   readonly sinceEpoch: Epoch;
   /** True when it has adopted our leaving, and has all that we had for the bucket. */
@@ -217,6 +219,11 @@ export class CausalGossip {
     });
   }
 
+  /** Returns the other holders that waited for a former one when they sent their vector. */
+  withFormer(bucket: BucketId): Ordinal[] {
+    return this.others(bucket).filter((other) => this.peer(bucket, other).hasFormer);
+  }
+
   /** Newest view in which the server sent its vector. */
   toldIn(bucket: BucketId, server: Ordinal): Epoch {
     return this.peers.get(bucket)?.get(server)?.epoch ?? 0;
@@ -242,6 +249,7 @@ export class CausalGossip {
     if (epoch < peer.sinceEpoch) return;
     peer.known = known;
     peer.epoch = epoch;
+    peer.hasFormer = former.length > 0;
     const { self } = this.host;
     const acked = this.callbacks.isConfirmed(bucket) ? (known.get(self) ?? 0) : lastOf(known, self);
     if (acked < peer.acked) return;
@@ -530,6 +538,7 @@ export class CausalGossip {
         known: NOTHING_SEEN,
         epoch: 0,
         sinceEpoch: this.host.view.epoch,
+        hasFormer: false,
         released: false,
         owed: 0,
         owedMs: 0,

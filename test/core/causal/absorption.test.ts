@@ -122,6 +122,42 @@ test('a learner gets the writes of an absorbed server', () => {
   expect([anna.get(4, 'key'), anna.get(1, 'key')]).toEqual(['value', 'value']);
 });
 
+test('a learner absorbs no server while another holder waits for a former one', () => {
+  const all = [1, 2, 3, 4, 5];
+  const carts = new Carts(all);
+  const { cluster } = carts;
+  cluster.pass(2000);
+  cluster.adopt(viewOfCarts(2, [1, 2, 3, 4], [1, 2, 3, 4], all));
+  cluster.pass(8000);
+  // Servers 3 and 4 are cut off together, so both have the write. Only server 3 is removed.
+  cluster.isCut = (from, to) => [3, 4].includes(from) !== [3, 4].includes(to);
+  const anna = new Session(carts, 'anna');
+  anna.set(3, 'key', 'value');
+  cluster.pass(500);
+  cluster.nodes.delete(3);
+  const viewIn = (epoch: number, rowEpoch: number, target: number[], givenUp = 4): View => {
+    const view = viewOfCarts(rowEpoch, [1, 2], target, all);
+    const third = { ...view.members.get(3)!, state: MemberState.Replaced, givenUp };
+    return { ...view, epoch, members: new Map(view.members).set(3, third) };
+  };
+  cluster.adopt(viewIn(3, 3, [1, 2], 0), [1, 2, 5]);
+  cluster.pass(2000);
+  cluster.adopt(viewIn(4, 3, [1, 2]), [1, 2, 5]);
+  cluster.pass(3000);
+  // The learner is one view ahead, so it does not learn from the answers that server 4 has left.
+  const [joined, later] = [viewIn(5, 3, [1, 2, 5]), viewIn(6, 6, [1, 2, 5])];
+  cluster.adopt(joined, [1, 2]);
+  cluster.deliver(joined, 5);
+  cluster.adopt(later, [5]);
+  cluster.adopt(later, [1, 2]);
+  cluster.pass(8000);
+  cluster.isCut = () => false;
+  cluster.adopt(viewIn(7, 6, [1, 2, 5]));
+  cluster.pass(15_000);
+  expect([anna.get(1, 'key'), anna.get(2, 'key')]).toEqual(['value', 'value']);
+  expect([1, 2, 5].map((server) => reportedBy(carts, server))).toEqual([4, 4, 4]);
+});
+
 test('a session cannot claim an absorption that the view does not have (S2)', () => {
   const carts = new Carts([1, 2, 3]);
   removeThird(carts);
