@@ -51,16 +51,17 @@ export function conditionIn(line: string, place: string, keyOf: KeyOf): Conditio
 
 /** `place`: as for `conditionIn`. */
 export function actionIn(line: string, place: string, keyOf: KeyOf): Action {
-  const { words, isPrefix, lease } = partsOf(line.trim(), place);
+  const { words, isPrefix, lease, previous } = partsOf(line.trim(), place);
   const [verb, name, second] = words;
   if (name !== undefined && words.length <= 3) {
     const key = keyOf(name);
     if (verb === 'put' || verb === 'set') {
-      if (second !== undefined && !isPrefix) return { set: key, value: second, lease };
+      if (second !== undefined && !isPrefix) return { set: key, value: second, lease, previous };
     } else if (lease === 0 && (second === undefined || !isPrefix)) {
       const keys = selectionOf(key, second && keyOf(second), isPrefix);
       if (verb === 'get') return keys === null ? { get: key } : { read: keys };
-      if (verb === 'del') return keys === null ? { delete: key } : { deleteAll: keys };
+      if (verb === 'del')
+        return keys === null ? { delete: key, previous } : { deleteAll: keys, previous };
     }
   }
   throw wrong(place, 'is not like put KEY VALUE, get KEY or del KEY');
@@ -70,13 +71,14 @@ export function actionIn(line: string, place: string, keyOf: KeyOf): Action {
 function partsOf(
   line: string,
   place: string,
-): { words: string[]; isPrefix: boolean; lease: Int64 } {
+): { words: string[]; isPrefix: boolean; lease: Int64; previous: boolean } {
   const found: string[] = line.match(ONE_WORD) ?? [];
   if (found.join('') !== line) throw wrong(place, 'has a quote that does not end its word');
-  const parts = { words: [] as string[], isPrefix: false, lease: 0 as Int64 };
+  const parts = { words: [] as string[], isPrefix: false, lease: 0 as Int64, previous: false };
   const rest = found.map((word) => word.trim()).values();
   for (const word of rest) {
     if (word === '--prefix') parts.isPrefix = true;
+    else if (word === '--prev-kv') parts.previous = true;
     else if (word === '--lease') parts.lease = leaseIn(rest.next().value ?? '', place);
     else if (word.startsWith('--lease=')) {
       parts.lease = leaseIn(word.slice('--lease='.length), place);

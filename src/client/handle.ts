@@ -336,7 +336,13 @@ export class Handle implements Record<Method, unknown> {
       const result = await store.transact(request, left);
       const { succeeded, revision: version } = result.ordered;
       const results = store.foundIn(result).map((all) => all.map((one) => format.result(one)));
-      return { succeeded, version, results };
+      if (!format.isDetailed) return { succeeded, version, results };
+      return {
+        succeeded,
+        version,
+        results,
+        counts: result.ordered.results.map((one) => one.count),
+      };
     });
   }
 

@@ -94,6 +94,8 @@ export interface DetailedNamespace extends Omit<OrderedNamespace, Replaced> {
     readonly succeeded: boolean;
     readonly version: number;
     readonly results: readonly (readonly DetailedEntry[])[];
+    /** Number of keys that each step has found or replaced. */
+    readonly counts: readonly number[];
   }>;
   session(token: string): DetailedNamespace & { readonly token: string };
 }

@@ -225,8 +225,8 @@ const ACTIONS = Object.entries({
     sortBy: optional(oneOf('key', 'value', 'version', 'created', 'writes')),
     reverse: IS_SET,
   },
-  set: { set: BYTES, value: ANY, lease, ttlMs: TTL_MS },
-  delete: { delete: BYTES },
+  set: { set: BYTES, value: ANY, lease, ttlMs: TTL_MS, previous: IS_SET },
+  delete: { delete: BYTES, previous: IS_SET },
   deleteAll: {
     deleteAll: defined(range, 'to delete all keys, use an empty object'),
     previous: IS_SET,

@@ -353,7 +353,12 @@ describe('elect', () => {
 
 describe('txn', () => {
   test('it reads and prints as etcdctl does', async () => {
-    const transact = resolving({ succeeded: true, version: 4, results: [[], [HOST], [PORT]] });
+    const transact = resolving({
+      succeeded: true,
+      version: 4,
+      results: [[], [], [PORT]],
+      counts: [0, 1, 1],
+    });
     const stdin = `mod("a") > "0"
 value("a", "b") != "x y"
 create("w/") = 0 --prefix
@@ -374,8 +379,8 @@ get 'a b'
         { prefix: 'w/', created: 0 },
       ],
       do: [
-        { set: 'a', value: '--prefix', lease: 7 },
-        { deleteAll: { prefix: 'w/' } },
+        { set: 'a', value: '--prefix', lease: 7, previous: false },
+        { deleteAll: { prefix: 'w/' }, previous: false },
         { read: { start: 'a', end: 'z' } },
       ],
       else: [{ get: 'a b' }],
@@ -384,9 +389,9 @@ get 'a b'
 
   test.each([
     ['get a', 4],
-    ['del a', 0],
+    ['del a --prev-kv', 0],
   ])('after --else %s the exit code is %d', async (step, code) => {
-    const transact = resolving({ succeeded: false, version: 4, results: [[PORT]] });
+    const transact = resolving({ succeeded: false, version: 4, results: [[PORT]], counts: [1] });
     const told = await inConfig(['txn', '--else', step, '-o', 'json'], { transact });
     expect(told.code).toBe(code);
     expect(linesOf(told)).toMatchObject([{ succeeded: false, results: [[{ version: '2' }]] }]);

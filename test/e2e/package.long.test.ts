@@ -43,6 +43,6 @@ test('the examples in docs/ordered.md run', async () => {
   const options = { cwd: directory, encoding: 'utf8', timeout: 60_000 } as const;
   const said = execFileSync(process.execPath, ['example.mjs'], options);
   expect(said).toBe(
-    'services/web/10.0.0.7 port 80\n10000 1\nscheduler: 10.0.0.7\nscheduler: none\nLOCK_TIMEOUT\nallowed\nchanged\n',
+    'services/web/10.0.0.7 port 80\n10000 1\nscheduler: 10.0.0.7\nscheduler: none\nLOCK_TIMEOUT\nallowed\nchanged\nresize\n',
   );
 });

@@ -35,6 +35,7 @@ FIELD("START", "END") = VALUE or FIELD("PREFIX") = VALUE --prefix. The fields:
   lease    its lease; 0: none
 
 Steps: put KEY VALUE [--lease N], get KEY [END | --prefix], del KEY [END | --prefix]
+With --prev-kv, put and del also print the records that they replace.
 
 Prints SUCCESS or FAILURE, then the results. The exit code is 4 after FAILURE, unless
 that branch has a put or a del: 4 always means that nothing changed.`;
@@ -79,11 +80,16 @@ async function transact(session: Session, lines: Lines): Promise<void> {
     else: stepsOf('failure', lines.else),
   };
   await session.withOrdered(async (space) => {
-    const { succeeded, version, results } = await space.transact(transaction);
+    const { succeeded, version, results, counts } = await space.transact(transaction);
     const steps = succeeded ? transaction.do : transaction.else;
-    const texts = steps.flatMap((step, at) => textOf(session, step, results[at] ?? []));
+    const texts = steps.flatMap((step, at) => textOf(session, step, results[at] ?? [], counts[at]));
     await session.output.result(
-      { succeeded, version: String(version), results: results.map((one) => one.map(fieldsOf)) },
+      {
+        succeeded,
+        version: String(version),
+        results: results.map((one) => one.map(fieldsOf)),
+        counts,
+      },
       [succeeded ? 'SUCCESS' : 'FAILURE', ...texts].join('\n'),
     );
     if (!succeeded && steps.every(isRead)) session.exitCode = Exit.NotMet;
@@ -95,9 +101,14 @@ function isRead(step: Action): boolean {
 }
 
 /** Returns the lines that etcdctl prints for a step. */
-function textOf(session: Session, step: Action, found: readonly DetailedEntry[]): string[] {
-  if (!isRead(step)) return ['', 'set' in step ? 'OK' : String(found.length)];
-  return ['', ...found.flatMap(({ key, value }) => [session.keyText(key), printable(value)])];
+function textOf(
+  session: Session,
+  step: Action,
+  found: readonly DetailedEntry[],
+  count = 0,
+): string[] {
+  const records = found.flatMap(({ key, value }) => [session.keyText(key), printable(value)]);
+  return isRead(step) ? ['', ...records] : ['', 'set' in step ? 'OK' : String(count), ...records];
 }
 
 function fieldsOf({ key, value, created, version, writes, lease }: DetailedEntry): object {

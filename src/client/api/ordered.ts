@@ -126,15 +126,19 @@ export interface Condition<V = Buffer> extends Range {
 export interface Selection {
   /** The most entries: 1 to 10,000. Default: all. */
   readonly limit?: number | undefined;
-  /** What the entries are sorted by. Equal ones are in key order. Default: `key`. */
+  /**
+   * What the entries are sorted by. Equal ones are in key order. Default: `key`. Any other order
+   * reads the whole range, also with a `limit`.
+   */
   readonly sortBy?: 'key' | 'value' | 'version' | 'created' | 'writes' | undefined;
   /** Sorts in descending order. */
   readonly reverse?: boolean | undefined;
 }
 
 /**
- * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. With
- * `previous: false`, the result of `deleteAll` is empty, and its range may have any size.
+ * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. A write returns
+ * the entries that it replaces. With `previous: false` its result is empty, so the size of these
+ * entries does not matter, and the range of `deleteAll` may have any size.
  */
 export type Action<V = Buffer> =
   | { readonly get: Bytes }
@@ -143,8 +147,9 @@ export type Action<V = Buffer> =
       readonly set: Bytes;
       readonly value: Input<V>;
       readonly ttlMs?: number | undefined;
+      readonly previous?: boolean | undefined;
     })
-  | { readonly delete: Bytes }
+  | { readonly delete: Bytes; readonly previous?: boolean | undefined }
   | { readonly deleteAll: Range; readonly previous?: boolean | undefined };
 
 /**

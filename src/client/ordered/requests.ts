@@ -81,14 +81,13 @@ function actionStep(action: Action<unknown>, format: HandleFormat, name: string)
     const options = { ...PLAIN_READ, limit, isReverse, ...(sortBy && { sortBy }) };
     return { type: 'read', range: format.range(action.read), options };
   }
-  if ('delete' in action) return stepOf({ key: format.key(action.delete), value: null });
+  const countOnly = action.previous === false;
   if ('deleteAll' in action) {
-    const countOnly = action.previous === false;
     return { type: 'delete', range: format.range(action.deleteAll), countOnly };
   }
-  return stepOf({
-    ...action,
-    key: format.key(action.set),
-    value: format.encode(action.value, name),
-  });
+  const write =
+    'delete' in action
+      ? { key: format.key(action.delete), value: null }
+      : { ...action, key: format.key(action.set), value: format.encode(action.value, name) };
+  return { ...stepOf(write), ...(countOnly && { countOnly }) };
 }

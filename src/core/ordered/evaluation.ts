@@ -31,7 +31,9 @@ type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
 
 const NO_VERSIONS: readonly KeyVersion[] = [];
 const WITHOUT_VALUES = { limit: 0, keysOnly: true } as const;
-const READS_TOO_MUCH = 'the transaction reads more than 3 MiB';
+const READS_TOO_MUCH =
+  'the transaction reads more than 3 MiB, with the values that its writes replace; nothing was ' +
+  'changed; read less, or write without returning these values (`previous: false`)';
 const RETURNS_TOO_MANY =
   `a delete returns at most ${LIMITS.orderedKeys} keys; nothing was changed; ` +
   'delete the range without its previous values, and read them at the revision before';

@@ -235,3 +235,24 @@ test('the keys of a lease disappear together when it is not renewed', async () =
   await kept.revoke();
   expect(await config.count()).toBe(0);
 });
+
+test('a transaction replaces values of any size unless it returns them', async () => {
+  const { cluster, config, namespace } = await orderedIn(await sharedCluster());
+  const keys = ['a', 'b', 'c'];
+  const fill = () => Promise.all(keys.map((key) => config.set(key, Buffer.alloc(1_200_000))));
+  for (const steps of [
+    keys.map((set) => ({ set, value: 'done' })),
+    keys.map((key) => ({ delete: key })),
+  ]) {
+    await fill();
+    await expect(config.transact({ do: steps })).rejects.toThrow('`previous: false`');
+    const { results } = await config.transact({
+      do: steps.map((step) => ({ ...step, previous: false })),
+    });
+    expect(results).toEqual([[], [], []]);
+  }
+  await fill();
+  const lines = '\nput a done\ndel b\ndel c --prefix\ndel a --prev-kv';
+  const { stdout } = await cluster.client(['-n', namespace, 'txn'], lines);
+  expect(String(stdout)).toBe('SUCCESS\n\nOK\n\n1\n\n1\n\n1\na\ndone\n');
+});
