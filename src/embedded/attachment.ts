@@ -1,7 +1,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { existsSync, lstatSync, statSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
-import { join } from 'node:path';
+import { isAbsolute, join } from 'node:path';
 import process from 'node:process';
 
 import { Code } from '../core/common/codes.js';
@@ -393,9 +393,9 @@ export function assertInstalled(program: string): void {
     const hint = 'set `nodeLinker: node-modules` in .yarnrc.yml';
     throw failed("the store cannot run with Yarn's Plug'n'Play", hint);
   }
-  if (existsSync(program)) return;
+  if (isAbsolute(program) && existsSync(program)) return;
   const hint = 'leave @kvsdb/server external in your bundler, and deploy the whole package';
-  throw failed(`${program} is missing`, hint);
+  throw failed(`${isAbsolute(program) ? program : 'the program of the store'} is missing`, hint);
 }
 
 function reportOf(line: string): OwnerReport | null {

@@ -10,6 +10,7 @@ import type { Bytes, ClusterStatus, ConnectOptions, KvsClient } from '../client/
 import { connect } from '../client/index.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { freeBytesAt } from '../storage/disk-space.js';
+import { assertInstalled } from './attachment.js';
 import { Daemon, waitFor } from './daemon.js';
 import { checkSpace, MIN_FREE_BYTES } from './disk.js';
 import { emptyAll } from './empty.js';
@@ -102,6 +103,7 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
  * find a temporary cache, because each has its own TMPDIR.
  */
 async function variablesWithEngine(): Promise<NodeJS.ProcessEnv> {
+  assertInstalled(ENGINE_PROGRAM);
   const env = storeVariables();
   const options = { env, cwd: '/' };
   const { stdout } = await promisify(execFile)(process.execPath, [ENGINE_PROGRAM], options);

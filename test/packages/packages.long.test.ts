@@ -1,7 +1,15 @@
 // The packed files in a new project, with the tools and runtimes that applications use. The programs
 // in project/ throw if something is wrong.
 import { execFile } from 'node:child_process';
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import {
+  cpSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -117,6 +125,20 @@ describe('the client', () => {
     );
     expect(await node(directory, bundle)).toBe('ok');
   });
+});
+
+test.each(['cjs', 'esm'])('a bundle in %s with the server names the remedy', async (format) => {
+  const source = `import { open } from '@kvsdb/server';
+    import { testCluster } from '@kvsdb/server/testing';
+    for (const start of [() => open({ dataDir: 'state' }), testCluster]) {
+      start().catch((error) => console.log(error.code, error.hint));
+    }`;
+  writeFileSync(join(project, 'bundled.mjs'), source);
+  const bundle = join(directory, `server.${format === 'cjs' ? 'cjs' : 'mjs'}`);
+  const options = ['--bundle', '--platform=node', '--log-level=error', `--format=${format}`];
+  await run(project, own('esbuild'), 'bundled.mjs', ...options, `--outfile=${bundle}`);
+  const remedy = expect.stringMatching(/^FAILED leave @kvsdb\/server external in your bundler/);
+  expect((await node(directory, bundle)).split('\n')).toEqual([remedy, remedy]);
 });
 
 describe.each([
