@@ -53,7 +53,7 @@ describe('import', () => {
     });
     expect(told.stderr.split('\n').toSorted()).toEqual([
       '',
-      `${path}: CSV in UTF-8, columns separated by commas; the key is "id"`,
+      `${path}: CSV in UTF-8, columns separated by commas; the header is id, n; the key is "id"`,
       'line 3: 1 columns instead of 2',
       'line 4: TOO_LARGE: no',
     ]);
@@ -88,6 +88,28 @@ describe('import', () => {
     expect(stored.size).toBeLessThan(4999);
   });
 
+  test.each([
+    [['--columns', 'n,city'], '1,Oslo\n', '1', '{"n":"1","city":"Oslo"}'],
+    [['--header'], '1,2\n3,4\n', '3', '{"1":"3","2":"4"}'],
+    [['--header', '--columns', 'a,b'], 'a,a\n3,4\n', '3', '{"a":"3","b":"4"}'],
+    [['--delimiter', ':'], 'name:a,b\nx:1,2\n', 'x', '{"name":"x","a,b":"1,2"}'],
+    [['--encoding', 'latin1'], 'id\nü\n', 'Ã¼', '{"id":"Ã¼"}'],
+    [['--key', 'user.id'], '{"user":{"id":7}}', '7', '{"user":{"id":7}}'],
+    [['--key', '.tags[1]'], '{"tags":["a","b"]}', 'b', '{"tags":["a","b"]}'],
+    [['--key', 'a.b.c'], '{"a.b":{"c":"x"}}', 'x', '{"a.b":{"c":"x"}}'],
+  ])('the options %j replace a guess', async (options, stdin, key, value) => {
+    const { client, stored } = fakeStore(Code.TooLarge);
+    expect((await kvsClient(['import', '-', ...options], { client, stdin })).code).toBe(0);
+    expect([...stored]).toEqual([[key, value]]);
+  });
+
+  test('a wrong path into JSON is refused with the paths that exist', async () => {
+    const stdin = '{"user":{"id":7},"tags":["a"]}\n';
+    const told = await kvsClient(['import', '-', '--key', 'user'], { stdin });
+    expect(told).toMatchObject({ code: 2, targets: [] });
+    expect(told.stderr).toContain('no field "user"; it has user.id, tags.0');
+  });
+
   test('a missing file, a directory and a missing column are reported before anything is sent', async () => {
     const missing = await kvsClient(['import', join(directory, 'none.csv')]);
     expect(missing).toMatchObject({ code: 1, targets: [] });
@@ -107,16 +129,15 @@ async function* records() {
 
 test('export prints a line a record, whatever the value holds', async () => {
   const client = { export: () => records() };
-  const text = await kvsClient(['export'], { client });
-  expect(text.stdout).toBe('a x\\ny 7\n\\xff z 8\n');
   const json = await kvsClient(['export', '-o', 'json'], { client });
+  expect((await kvsClient(['export'], { client })).stdout).toBe(json.stdout);
   expect(
     json.stdout
       .trimEnd()
       .split('\n')
       .map((line) => JSON.parse(line)),
   ).toEqual([
-    { key: 'a', value: 'x\ny', version: '7' },
-    { key_base64: '/w==', value: 'z', version: '8' },
+    { key: 'a', value: 'x\ny', version: '7', first: true },
+    { key_base64: '/w==', value: 'z', version: '8', total: 2 },
   ]);
 });

@@ -11,7 +11,7 @@ async function rowsOf(bytes: Buffer, key?: string): Promise<{ found: string; row
   async function* chunks(): AsyncGenerator<Buffer> {
     for (let at = 0; at < bytes.length; at += 50) yield bytes.subarray(at, at + 50);
   }
-  const { found, rows } = await openRows(chunks(), undefined, key);
+  const { found, rows } = await openRows(chunks(), { key });
   return { found, rows: (await Readable.from(rows).toArray()) as Row[] };
 }
 
@@ -32,7 +32,7 @@ const ACCEPTED: [string, Buffer, RegExp, string, object][] = [
     latin1(
       'Kunden-Nr;Name;Ort\r\n7;M\xfcller;K\xf6ln\r\n8;Gr\xfcn;D\xfcren\r\n9;J\xe4ger;Z\xfcrich\r\n',
     ),
-    /^CSV in WINDOWS-1252, columns separated by semicolons; the key is "Kunden-Nr"$/,
+    /^CSV in WINDOWS-1252, columns separated by semicolons; the header is Kunden-Nr, Name, Ort; the key is "Kunden-Nr"$/,
     '7',
     { 'Kunden-Nr': '7', Name: 'Müller', Ort: 'Köln' },
   ],
@@ -46,7 +46,7 @@ const ACCEPTED: [string, Buffer, RegExp, string, object][] = [
   [
     'Unicode text of a spreadsheet',
     utf16('Name\tID\r\nÅsa\t4\r\nJosé\t5\r\n'),
-    /^CSV in UTF-16LE, columns separated by tabs; the key is "ID"$/,
+    /^CSV in UTF-16LE, columns separated by tabs; the header is Name, ID; the key is "ID"$/,
     '4',
     { Name: 'Åsa', ID: '4' },
   ],
@@ -104,14 +104,49 @@ const ACCEPTED: [string, Buffer, RegExp, string, object][] = [
   [
     'numbers with decimal commas',
     Buffer.from('lat;lon\n52,5;13,4\n48,1;11,5\n50,1;8,6\n'),
-    /semicolons; the key is "lat"/,
+    /semicolons; the header is lat, lon; the key is "lat"/,
     '52,5',
     { lat: '52,5', lon: '13,4' },
   ],
   [
+    'a table of pandas, whose index has no name',
+    Buffer.from(',id,city\n0,a,Oslo\n1,b,Lima\n'),
+    /the header is column1, id, city; the key is "id"/,
+    'a',
+    { column1: '0', id: 'a', city: 'Oslo' },
+  ],
+  [
+    'a table of pandas with numbered columns',
+    Buffer.from(',0,1\n0,5,6\n1,7,8\n'),
+    /the key is "column1"/,
+    '0',
+    { column1: '0', 0: '5', 1: '6' },
+  ],
+  [
+    'a table of R with names of rows',
+    Buffer.from('"","mpg"\n"Mazda",21\n"Datsun",21\n'),
+    /the key is "column1"/,
+    'Mazda',
+    { column1: 'Mazda', mpg: '21' },
+  ],
+  [
+    'a cell that begins with a quote and has several lines',
+    Buffer.from('\nid,text\r\n\r\n2,"""Well"", she said.\r\nThen she left."\r\n'),
+    /the key is "id"/,
+    '2',
+    { id: '2', text: '"Well", she said.\r\nThen she left.' },
+  ],
+  [
+    'a time series with a column for each day',
+    Buffer.from('Country,1/22/20,1/23/20\nPeru,0,1\nChad,2,3\n'),
+    /the key is "Country"/,
+    'Peru',
+    { Country: 'Peru', '1/22/20': '0', '1/23/20': '1' },
+  ],
+  [
     'one column',
     Buffer.from('hostname\nalpha\nbeta\n'),
-    /^CSV in UTF-8; the key is "hostname"$/,
+    /^CSV in UTF-8; the header is hostname; the key is "hostname"$/,
     'alpha',
     { hostname: 'alpha' },
   ],
@@ -134,6 +169,27 @@ const REFUSED: [string, Buffer, RegExp][] = [
     'a table without a header',
     Buffer.from('2026-01-02,17.5,3\n2026-01-03,18.5,4\n2026-01-04,16.5,5\n'),
     /data instead of names/,
+  ],
+  ...[
+    '1,"North Port","Aland",60.1\n2,"South Port","Bland",-3.5\n',
+    'ann,ann@example.com,Oslo\nbob,bob@example.com,Lima\n',
+    'ann,admin\nbob,user\neve,admin\n',
+    'user-1,Ann\nuser-2,Bob\n',
+    '2001,Boise,ID\n2002,Reno,NV\n',
+  ].map((text): [string, Buffer, RegExp] => [
+    `the table ${JSON.stringify(text)}`,
+    Buffer.from(text),
+    /data instead of names.*--columns.*--header/,
+  ]),
+  [
+    'a table whose first column is no key',
+    Buffer.from('country,city\nPeru,Lima\nPeru,Cusco\n'),
+    /"country", has the same value.*--key.*city/,
+  ],
+  [
+    'the text of a scan',
+    Buffer.from('a {"name":"Ann","plan":"free"} 7\nb {"name":"Bob","plan":"paid"} 8\n'),
+    /`scan`.*export/,
   ],
   [
     'statistics with lines before the table',

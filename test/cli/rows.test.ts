@@ -16,7 +16,7 @@ async function rowsOf(
   async function* pieces(): AsyncGenerator<Buffer> {
     for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
   }
-  const { rows } = await openRows(pieces(), format, key);
+  const { rows } = await openRows(pieces(), { format, key });
   return Readable.from(rows).toArray() as Promise<Row[]>;
 }
 

@@ -49,9 +49,9 @@ describe.each(KINDS)('a %s namespace', (kind) => {
     ];
     expect(await Promise.all(selections.map((one) => client.count(one)))).toEqual([2, 1, 0, 3]);
     const exported = (await run(...place, 'export', 'key 1')).out.split('\n');
-    const keys = exported.map((line) => line.split(' ').slice(0, 2).join(' '));
+    const keys = exported.map((line) => String(JSON.parse(line).key));
     expect(keys.toSorted()).toEqual(['key 10', 'key 11']);
-    expect((await run('export')).out).toMatch(/^dark outside \d+$/);
+    expect(JSON.parse((await run('export')).out)).toMatchObject({ key: 'dark', value: 'outside' });
     expect(await run('namespace', 'delete', 'flags')).toEqual({ code: 0, out: 'flags deleted' });
     expect(await run(...place, 'get', 'key 2')).toMatchObject({ code: 2 });
     expect(await run('namespace', 'delete', 'flags')).toMatchObject({ code: 1 });

@@ -1,12 +1,14 @@
 import type { ReadStream } from 'node:fs';
 import { open } from 'node:fs/promises';
 
-import { type Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, Option } from 'commander';
 
 import type { Bytes, KvsClient } from '../../client/index.js';
+import type { DetailedEntry } from '../../client/internal.js';
 import { badFile, Exit, type Failure, failureOf } from '../exit-code.js';
-import type { Format } from '../files/file-kind.js';
-import { bytesField, count, plural, printable, size } from '../output.js';
+import { exportLines } from '../files/export-format.js';
+import type { FileOptions } from '../files/file-kind.js';
+import { count, plural, size } from '../output.js';
 import { type Keys, keysIn } from '../keys.js';
 import { Progress } from '../progress.js';
 import type { Row } from '../files/import-file.js';
@@ -18,12 +20,18 @@ const PROBLEMS_SHOWN = 10;
 /** Most keys that are remembered to find duplicate rows. Later rows are not compared. */
 const MOST_KEYS = 10_000_000;
 const CHUNK_CHARACTERS = 64 * 1024;
+/** Number of records whose times to live an export reads at once from an ordered namespace. */
+const LEASES_AT_ONCE = 64;
 
-interface ImportOptions {
-  readonly format?: Format;
-  readonly key?: string;
+interface ImportOptions extends FileOptions {
   readonly prefix: string;
 }
+
+const IMPORT_HELP = `
+Examples:
+  $ kvs-client import data/navaids.csv --prefix navaid/
+  $ kvs-client import ports.csv --columns id,name,country
+  $ kvs-client import events.ndjson --key user.id`;
 
 /** Adds `import` and `export`. */
 export function addBulkCommands(program: Command, session: Session): void {
@@ -40,20 +48,40 @@ export function addBulkCommands(program: Command, session: Session): void {
         'export',
       ]),
     )
-    .addOption(
-      new Option('--key <column>', 'column that holds the keys; default: id, or the first column'),
+    .option(
+      '--key <column>',
+      'column of the keys, or a path into JSON such as user.id; default: id, or the first column',
     )
+    .option('--columns <name,…>', 'names of the columns of CSV without a header', (text) =>
+      text.split(',').map((name) => name.trim()),
+    )
+    .option('--header', 'the first line of CSV is a header, although it resembles the rows')
+    .option('--delimiter <text>', 'what separates the columns; default: detected', parseDelimiter)
+    .option('--encoding <name>', 'such as windows-1252; default: detected', parseEncoding)
     .addOption(
       new Option('--prefix <prefix>', 'text that is put before every key').default('', 'none'),
     )
-    .addHelpText('after', '\nExample:\n  $ kvs-client import data/navaids.csv --prefix navaid/')
+    .addHelpText('after', IMPORT_HELP)
     .action((file: string, options: ImportOptions) => importFile(session, file, options));
   program
     .command('export')
-    .description('print all records, in no particular order; `import` reads the output of -o json')
+    .description('print all records as JSON lines that `import` reads, in no particular order')
     .argument('[prefix]', 'only keys that begin with this text', '')
-    .addHelpText('after', '\nExample:\n  $ kvs-client export navaid/ -o json > navaids.ndjson')
+    .addHelpText('after', '\nExample:\n  $ kvs-client export navaid/ > navaids.ndjson')
     .action((prefix: string) => exportRecords(session, session.key(prefix)));
+}
+
+function parseDelimiter(text: string): string {
+  if (/^[^"\r\n]+$/.test(text)) return text === '\\t' ? '\t' : text;
+  throw new InvalidArgumentError(String.raw`Write a character such as ";", or \t for a tab.`);
+}
+
+function parseEncoding(text: string): string {
+  try {
+    return new TextDecoder(text).encoding;
+  } catch {
+    throw new InvalidArgumentError('Write a name such as utf-8, windows-1252 or shift_jis.');
+  }
 }
 
 async function importFile(session: Session, file: string, options: ImportOptions): Promise<void> {
@@ -62,12 +90,15 @@ async function importFile(session: Session, file: string, options: ImportOptions
   const source = file === '-' ? stdin : await openFile(file);
   const { openRows } = await import('../files/import-file.js');
   try {
-    const { found, rows } = await openRows(source, options.format, options.key);
+    const { format, found, rows } = await openRows(source, options);
     session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
     await session.withClient(async (client) => {
       const progress = new Progress(stderr, 'import:');
       const load = new Load(client, session.namespace, prefix, progress);
       await load.run(rows, interrupted);
+      if (load.records + load.failed === 0 && load.stopped === null && format !== 'export') {
+        throw badFile('the file has no rows', 'if its only line is a row, add --columns');
+      }
       await printImport(session, load);
     });
   } finally {
@@ -101,8 +132,9 @@ async function printImport(session: Session, load: Load): Promise<void> {
     const left = `the import stopped, rows that follow were not sent: ${message}`;
     session.exitCode = records > 0 || load.isUncertain ? Exit.Unknown : exitCode;
     output.fail({ code, message: left, hint, exitCode: session.exitCode, retryable });
+  } else if (session.surroundings.interrupted.aborted) {
+    output.note('the import was interrupted, rows that follow were not sent');
   } else if (failed + skipped > 0) session.exitCode = Exit.Refused;
-  if (records + failed + skipped === 0) throw badFile('the file has no rows', 'check its contents');
 }
 
 /** Writes rows, many at a time. Of several rows with the same key only the first is written. */
@@ -116,7 +148,7 @@ class Load {
   bytes = 0;
   failed = 0;
   readonly problems: string[] = [];
-  /** Set if the cluster is unreachable or full, because every further row would fail as well. */
+  /** Set if the file cannot be read, or if the cluster is unreachable or full. */
   stopped: Failure | null = null;
   /** True if a row that failed may have been written. */
   isUncertain = false;
@@ -136,11 +168,15 @@ class Load {
 
   async run(rows: AsyncIterable<Row>, interrupted: AbortSignal): Promise<void> {
     const startMs = performance.now();
-    for await (const row of rows) {
-      if (interrupted.aborted || this.stopped !== null) break;
-      if ('problem' in row) this.fail(row.line, row.problem);
-      else await this.start(row);
-      this.progress.update(() => plural(this.records, 'record'));
+    try {
+      for await (const row of rows) {
+        if (interrupted.aborted || this.stopped !== null) break;
+        if ('problem' in row) this.fail(row.line, row.problem);
+        else await this.start(row);
+        this.progress.update(() => plural(this.records, 'record'));
+      }
+    } catch (error) {
+      this.stopped ??= failureOf(error);
     }
     await this.writes.end();
     this.progress.end();
@@ -148,7 +184,7 @@ class Load {
   }
 
   private async start(row: Exclude<Row, { problem: string }>): Promise<void> {
-    const { line, value, ttlMs = 0 } = row;
+    const { line, value, ttlMs } = row;
     const namespace = this.namespace ?? row.namespace ?? '';
     const key = Buffer.concat([Buffer.from(this.prefix), Buffer.from(row.key)]);
     const name = `${namespace} ${key.toString('latin1')}`;
@@ -162,8 +198,9 @@ class Load {
     const bytes = key.length + Buffer.byteLength(value);
     await this.writes.add(name, bytes, async () => {
       try {
-        const { keys } = await this.space(namespace);
-        const { previous } = await keys.set(key, value, ttlMs > 0 ? { ttlMs } : {});
+        const { keys, space } = await this.space(namespace);
+        const { previous } = await keys.set(key, value, ttlMs ? { ttlMs } : {});
+        if (ttlMs === 0 && space.ttlMs > 0) await keys.expire(key, null);
         this.records += 1;
         if (previous > 0) this.replaced += 1;
         this.bytes += bytes;
@@ -193,33 +230,50 @@ class Load {
 }
 
 async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
-  const { output, surroundings } = session;
+  const { output, surroundings, namespace } = session;
   const progress = new Progress(surroundings.stderr, 'export:');
-  await session.withKeys(async ({ inside }) => {
-    let records = 0;
+  await session.withKeys(async (opened) => {
+    async function* records() {
+      let done = 0;
+      for await (const { key, value, version, ttlMs } of withTimesToLive(opened, prefix)) {
+        surroundings.interrupted.throwIfAborted();
+        const isStated = ttlMs > 0 || opened.space.ttlMs > 0;
+        yield { key, value, version, ttlMs: isStated ? ttlMs : undefined, namespace };
+        done += 1;
+        progress.update(() => plural(done, 'record'));
+      }
+    }
     let chunk = '';
-    const { namespace } = session;
-    for await (const record of inside.export(prefix)) {
-      const { key, value, version, ttlMs } = record;
-      if (surroundings.interrupted.aborted) break;
-      chunk += output.json
-        ? JSON.stringify({
-            ...bytesField('key', key),
-            ...bytesField('value', value),
-            version: String(version),
-            ...(ttlMs > 0 && { ttl_ms: ttlMs }),
-            ...(namespace !== undefined && { namespace }),
-          })
-        : `${session.keyText(key)} ${printable(value)} ${version}`;
-      chunk += '\n';
-      records += 1;
-      if (chunk.length >= CHUNK_CHARACTERS) {
+    try {
+      for await (const line of exportLines(records())) {
+        chunk += line;
+        if (chunk.length < CHUNK_CHARACTERS) continue;
         await output.write(chunk);
         chunk = '';
       }
-      progress.update(() => plural(records, 'record'));
+    } finally {
+      progress.end();
+      await output.write(chunk);
     }
-    await output.write(chunk);
-    progress.end();
   });
+}
+
+/** Yields the records with a prefix. One with a lease gets the time that this lease has left. */
+async function* withTimesToLive(
+  { inside, keys }: Keys,
+  prefix: Bytes,
+): AsyncGenerator<DetailedEntry> {
+  const leased: DetailedEntry[] = [];
+  async function* take(): AsyncGenerator<DetailedEntry> {
+    const times = await Promise.all(leased.map(({ key }) => keys.ttl(key)));
+    for (const [at, record] of leased.splice(0).entries()) {
+      const ttlMs = times[at] ?? null;
+      if (ttlMs !== null) yield { ...record, ttlMs };
+    }
+  }
+  for await (const record of inside.export(prefix)) {
+    if (!record.lease) yield record;
+    else if (leased.push(record) === LEASES_AT_ONCE) yield* take();
+  }
+  yield* take();
 }

@@ -2,47 +2,52 @@ import { isUtf8 } from 'node:buffer';
 import { Readable } from 'node:stream';
 
 import { parse } from 'csv-parse';
+import { parse as parseText } from 'csv-parse/sync';
 
 import { badFile, CommandError, Exit } from '../exit-code.js';
+import { Completeness, type Exported, isEmptyExport, recordIn } from './export-format.js';
 import {
   type FileKind,
+  type FileOptions,
   FIRST_LINE_BYTES,
   type Format,
   HEAD_BYTES,
+  type JsonObject,
   kindOf,
   linesIn,
+  objectOf,
 } from './file-kind.js';
+import { isData } from './header.js';
 
 /** One record of a file, or why it is invalid. `line` is where it ends, counted from 1. */
-export type Row =
-  | {
-      readonly line: number;
+export type Row = { readonly line: number } & (
+  | (Omit<Exported, 'key' | 'value'> & {
       readonly key: string | Buffer;
       readonly value: string | Buffer;
-      /** Only in exports: remaining time to live; 0: unlimited. */
-      readonly ttlMs?: number;
-      /** Only in exports. */
-      readonly namespace?: string;
-    }
-  | { readonly line: number; readonly problem: string };
+    })
+  | { readonly problem: string }
+);
+
+/** Most names of columns or fields in a message. */
+const NAMES_SHOWN = 50;
 
 /** A file of a known format. */
 export interface RowFile {
-  /** Description of the detected format. */
+  readonly format: Format;
+  /** Description of what was detected or assumed. */
   readonly found: string;
   readonly rows: AsyncGenerator<Row>;
 }
 
 /**
- * Reads the records of a file. In a CSV or NDJSON file the key is the column `keyColumn` (default:
+ * Reads the records of a file. In a CSV or NDJSON file the key is the column `options.key` (default:
  * the one named id, else the first). The value is the row as a JSON object: all cells as strings
  * for CSV, the unchanged line for NDJSON. An export of kvs returns the exported records. Yields a
  * problem for an invalid row, and throws if the file is unusable.
  */
 export async function openRows(
   source: AsyncIterable<Buffer>,
-  format?: Format,
-  keyColumn?: string,
+  options: FileOptions = {},
 ): Promise<RowFile> {
   const chunks = source[Symbol.asyncIterator]();
   const head: Buffer[] = [];
@@ -55,24 +60,24 @@ export async function openRows(
     bytes += next.value.length;
     hasLine ||= next.value.includes('\n');
   }
-  const kind = kindOf(Buffer.concat(head), format);
+  const kind = kindOf(Buffer.concat(head), options);
   const text = asUtf8(withRest(head, chunks), kind.encoding);
   const lines = withoutByteOrderMark(text);
   const encoding = kind.encoding.toUpperCase();
-  if (kind.format === 'export') {
-    if (keyColumn !== undefined) {
+  const { format } = kind;
+  if (format === 'export') {
+    if (options.key !== undefined) {
       throw CommandError.usage(
         'an export has its own keys',
         'leave out --key, or add --format ndjson',
       );
     }
-    return { found: `an export of kvs in ${encoding}`, rows: exportedRows(lines) };
+    return { format, found: `an export of kvs in ${encoding}`, rows: exportedRows(lines) };
   }
-  if (kind.format === 'ndjson') {
-    const key = keyColumn ?? keyIn(kind.names);
-    return { found: `NDJSON in ${encoding}; the key is "${key}"`, rows: ndjsonRows(lines, key) };
-  }
-  return csvRows(lines, kind, keyColumn);
+  if (format === 'csv') return csvRows(lines, kind, options);
+  const key = keyPathOf(kind.objects, options.key);
+  const found = `NDJSON in ${encoding}; the key is "${key}"`;
+  return { format, found, rows: ndjsonRows(lines, key) };
 }
 
 async function* withRest(
@@ -117,19 +122,28 @@ const DELIMITERS = new Map([
   ['|', 'bars'],
 ]);
 
-/** Resolves when the header is read. */
-async function csvRows(
+function csvRows(source: AsyncIterable<Buffer>, kind: FileKind, options: FileOptions): RowFile {
+  const { delimiter, encoding } = kind;
+  const columns = new Columns(kind, options);
+  const between = columns.names.length > 1 ? `, columns separated by ${nameOf(delimiter)}` : '';
+  const header = options.columns === undefined ? `the header is ${listOf(columns.names)}; ` : '';
+  const found = `CSV in ${encoding.toUpperCase()}${between}; ${header}the key is "${columns.key}"`;
+  return { format: 'csv', found, rows: tableRows(source, kind, columns) };
+}
+
+async function* tableRows(
   source: AsyncIterable<Buffer>,
-  { delimiter, skip, encoding, lineEnds }: FileKind,
-  keyColumn: string | undefined,
-): Promise<RowFile> {
+  { delimiter, skip, lineEnds }: FileKind,
+  columns: Columns,
+): AsyncGenerator<Row> {
   const reading = { broken: false };
   const parser = parse({
-    // Cells stay bytes, so that invalid UTF-8 is detected instead of replaced.
-    encoding: null,
-    delimiter,
+    // One character for each byte, so that invalid UTF-8 is detected instead of replaced.
+    encoding: 'latin1',
+    delimiter: Buffer.from(delimiter),
     from_line: skip + 1,
     info: true,
+    raw: true,
     record_delimiter: [...lineEnds],
     relax_column_count: true,
     relax_quotes: true,
@@ -141,32 +155,48 @@ async function csvRows(
   });
   const input = Readable.from(source);
   input.on('error', (error) => parser.destroy(error)).pipe(parser);
-  const records = (parser as AsyncIterable<CsvRow>)[Symbol.asyncIterator]();
-  const first = await records.next();
-  if (first.done === true)
-    throw badFile('the file has no header', 'its first line names the columns');
-  const columns = new Columns(first.value.record, keyColumn);
-  const between = columns.count > 1 ? `, columns separated by ${nameOf(delimiter)}` : '';
-  const found = `CSV in ${encoding.toUpperCase()}${between}; the key is "${columns.key}"`;
-  const rows = async function* (): AsyncGenerator<Row> {
-    // The parser's own count takes CRLF within a cell for two lines.
-    let filled = skip + linesIn(first.value.record, lineEnds);
-    let line = filled + first.value.info.empty_lines;
-    try {
-      for (let next = await records.next(); next.done !== true; next = await records.next()) {
-        filled += linesIn(next.value.record, lineEnds);
-        line = filled + next.value.info.empty_lines;
-        yield columns.row(next.value.record, line);
-      }
-    } finally {
-      input.destroy();
+  // The parser's own count takes CRLF within a cell for two lines.
+  let filled = skip;
+  let line = skip;
+  let isHeader = columns.hasHeader;
+  try {
+    for await (const { record, raw, info } of parser as AsyncIterable<CsvRow>) {
+      filled += linesIn(record, lineEnds);
+      line = filled + info.empty_lines;
+      if (hasStrayQuote(record, raw, delimiter)) {
+        yield { line, problem: 'a quote has no end; the rows up to this line are not read' };
+      } else if (!isHeader) yield columns.row(record.map(bytesOf), line);
+      isHeader = false;
     }
-    // The only remaining error: the rest of the file became one long cell.
-    if (reading.broken) {
-      yield { line: line + 1, problem: 'a quote that opens here or later has no end' };
-    }
-  };
-  return { found, rows: rows() };
+  } finally {
+    input.destroy();
+  }
+  // The only remaining error: the rest of the file became one long cell.
+  if (reading.broken) {
+    yield { line: line + 1, problem: 'a quote that opens here or later has no end' };
+  }
+}
+
+/**
+ * True if a quote without an end has made one cell of several rows. The parser keeps the first
+ * quote of such a cell, but a valid cell may begin with one, too.
+ */
+function hasStrayQuote(cells: readonly string[], raw: string, delimiter: string): boolean {
+  if (!cells.some((cell) => cell.startsWith('"') && cell.includes('\n'))) return false;
+  try {
+    parseText(bytesOf(raw), { delimiter, ...STRICT });
+    return false;
+  } catch {
+    return true;
+  }
+}
+
+function bytesOf(binary: string): Buffer {
+  return Buffer.from(binary, 'latin1');
+}
+
+function listOf(names: readonly string[]): string {
+  return names.slice(0, NAMES_SHOWN).join(', ') + (names.length > NAMES_SHOWN ? ', …' : '');
 }
 
 function nameOf(delimiter: string): string {
@@ -175,140 +205,171 @@ function nameOf(delimiter: string): string {
 
 interface CsvRow {
   readonly info: { readonly empty_lines: number };
-  readonly record: readonly Buffer[];
+  readonly record: readonly string[];
+  readonly raw: string;
 }
 
-const YEAR = /^(?:1[5-9]|2[01])\d\d$/;
-const DATA = /^[+-]?\d+(?:[.,]\d+)?$|^\d{4}-\d\d-\d\d|^https?:/;
+const STRICT = { record_delimiter: ['\r\n', '\n', '\r'], relax_column_count: true };
 
-/** True if most cells are numbers, dates or addresses. Years may also be column names. */
-function isData(cells: readonly string[]): boolean {
-  const data = cells.filter((cell) => DATA.test(cell) && !YEAR.test(cell));
-  return data.length > cells.length / 2;
-}
-
-const QUOTE = 0x22;
-const LINE_FEED = 0x0a;
-
-/** The header of a CSV file. */
+/** The columns of a CSV file. One without a name is `column1` if it is the first, and so on. */
 class Columns {
-  /** Column names as JSON; null for a column without a name. */
-  private readonly labels: readonly (string | null)[];
-  private readonly keyIndex: number;
+  readonly hasHeader: boolean;
+  readonly names: readonly string[];
   readonly key: string;
+  /** The names as JSON. */
+  private readonly labels: readonly string[];
+  /** The empty cells of columns without a name are left out, because delimiters often end lines. */
+  private readonly isNamed: readonly boolean[];
+  private readonly keyIndex: number;
 
-  constructor(header: readonly Buffer[], keyColumn: string | undefined) {
-    if (!header.every((name) => isUtf8(name))) {
-      throw badFile('the names of the columns are not UTF-8', 'save the file in UTF-8');
+  constructor({ rows: sample }: FileKind, { columns, header, key }: FileOptions) {
+    this.hasHeader = header === true || columns === undefined;
+    const rows = sample.slice(this.hasHeader ? 1 : 0);
+    const given = columns ?? sample[0]?.map((name) => name.trim());
+    if (given === undefined) {
+      throw badFile('the file has no header', 'its first line names the columns');
     }
-    const names = header.map((name) => String(name).trim());
-    const named = names.filter((name) => name !== '');
-    const twice = named.find((name, index) => named.indexOf(name) !== index);
-    if (twice !== undefined) {
-      throw badFile(`the file has two columns "${twice}"`, 'give each column its own name');
-    }
-    if (isData(named)) {
+    const hasKeyName = isId(given[0]!) || given.some((name) => name === key && /^\p{L}/u.test(key));
+    const isStated = (columns ?? header) !== undefined || hasKeyName;
+    if (!isStated && isData(given, rows)) {
       throw badFile(
-        'the first line has data instead of names',
-        'add a line that names the columns',
+        'the first line seems to have data instead of names',
+        'name the columns with --columns NAME,NAME,…, or add --header if that line names them',
       );
     }
-    this.keyIndex = indexOfKey(names, keyColumn);
-    this.key = names[this.keyIndex] ?? '';
-    this.labels = names.map((name) => (name === '' ? null : JSON.stringify(name)));
-  }
-
-  get count(): number {
-    return this.labels.length;
+    const names = given.map((name, at) => name || `column${at + 1}`);
+    const rename = 'name the columns with --header --columns NAME,NAME,…';
+    if (names.some((name) => name.includes('\uFFFD'))) {
+      throw badFile('the names of the columns are not UTF-8', `name the --encoding, or ${rename}`);
+    }
+    const twice = repeatedIn(names);
+    if (twice !== undefined) throw badFile(`the file has two columns "${twice}"`, rename);
+    const cellsOf = (name: string): string[] => rows.map((row) => row[names.indexOf(name)] ?? '');
+    const used = names.filter((name, at) => given[at] !== '' || cellsOf(name).some(Boolean));
+    this.key = key ?? guessedKey(used, cellsOf);
+    this.keyIndex = names.indexOf(this.key);
+    if (this.keyIndex < 0) throw noColumn(this.key, used);
+    this.names = names;
+    this.labels = names.map((name) => JSON.stringify(name));
+    this.isNamed = given.map((name) => name !== '');
   }
 
   row(cells: readonly Buffer[], line: number): Row {
-    const { labels } = this;
-    const isOdd = (cell: Buffer, at: number): boolean => cell.length > 0 && !labels[at];
-    if (cells.length < labels.length || cells.some(isOdd)) {
-      const what = cells.length === labels.length ? 'a value in a column without a name' : null;
-      return { line, problem: what ?? `${cells.length} columns instead of ${labels.length}` };
-    }
-    // The parser has removed the first quote of a correctly quoted cell.
-    if (cells.some((cell) => cell[0] === QUOTE && cell.includes(LINE_FEED))) {
-      return { line, problem: 'a quote has no end; the rows up to this line are not read' };
+    const { labels, isNamed } = this;
+    if (cells.length < labels.length || cells.slice(labels.length).some((cell) => cell.length)) {
+      return { line, problem: `${cells.length} columns instead of ${labels.length}` };
     }
     if (!cells.every((cell) => isUtf8(cell))) return { line, problem: 'the text is not UTF-8' };
     const key = String(cells[this.keyIndex]);
     if (key === '') return { line, problem: `no value in the key column` };
     // Built by hand, because an object would reorder columns with numeric names.
     const members = labels.flatMap((label, at) =>
-      label === null ? [] : `${label}:${JSON.stringify(String(cells[at]))}`,
+      isNamed[at] || cells[at]!.length > 0 ? `${label}:${JSON.stringify(String(cells[at]))}` : [],
     );
     return { line, key, value: `{${members.join(',')}}` };
   }
 }
 
-function indexOfKey(names: readonly string[], wanted: string | undefined): number {
-  if (wanted !== undefined) {
-    const index = names.indexOf(wanted);
-    if (index < 0) throw noColumn(wanted, names);
-    return index;
-  }
-  return names.indexOf(keyIn(names));
+function isId(name: string): boolean {
+  return name.toLowerCase() === 'id';
 }
 
-/** Returns the default name of the key column. */
-function keyIn(names: readonly string[]): string {
-  const [first = ''] = names.filter((name) => name !== '');
-  return (
-    names.find((name) => name === 'id') ??
-    names.find((name) => name.toLowerCase() === 'id') ??
-    first
+function repeatedIn(texts: readonly string[]): string | undefined {
+  const seen = new Set<string>();
+  return texts.find((text) => seen.size === seen.add(text).size);
+}
+
+/** Returns the column named id, or else the first one, unless its first cells are no keys. */
+function guessedKey(names: readonly string[], cellsOf: (name: string) => string[]): string {
+  const id = names.includes('id') ? 'id' : names.find(isId);
+  if (id !== undefined) return id;
+  const [first = ''] = names;
+  const isUnique = (name: string): boolean =>
+    repeatedIn(cellsOf(name).filter(Boolean)) === undefined;
+  if (isUnique(first)) return first;
+  const others = names.filter((name) => isUnique(name) && cellsOf(name).every(Boolean));
+  const advice = others.length > 0 ? `; the first rows differ in ${listOf(others)}` : '';
+  throw badFile(
+    `the first column, "${first}", has the same value in several rows`,
+    `name the column of the keys with --key${advice}`,
   );
 }
 
-async function* ndjsonRows(source: AsyncIterable<Buffer>, column: string): AsyncGenerator<Row> {
+/** Returns the path of the keys. Throws if none of the first objects has it. */
+function keyPathOf(objects: readonly JsonObject[], wanted: string | undefined): string {
+  const paths = [...new Set(objects.flatMap((object) => pathsIn(object)))];
+  const keysAt = (path: string): string[] => objects.map((object) => keyAt(object, path) ?? '');
+  if (wanted === undefined) return guessedKey(paths, keysAt);
+  const isThere = paths.includes(wanted) || keysAt(wanted).some(Boolean);
+  if (isThere || objects.length === 0) return wanted;
+  throw noColumn(wanted, paths, 'field');
+}
+
+/** Returns the paths of the texts and numbers in a value. Of an array only the first item counts. */
+function pathsIn(value: object, depth = 8): string[] {
+  const members = Object.entries(Array.isArray(value) ? value.slice(0, 1) : value);
+  return members.flatMap(([name, member]: [string, unknown]) => {
+    if (typeof member === 'string' || typeof member === 'number') return name;
+    if (typeof member !== 'object' || member === null || depth === 1) return [];
+    return pathsIn(member, depth - 1).map((path) => `${name}.${path}`);
+  });
+}
+
+/** Follows a path such as `user.id` or `.tags[0]`. A name may contain dots itself. */
+function valueAt(value: unknown, path: string): unknown {
+  if (typeof value !== 'object' || value === null) return undefined;
+  const member = (name: string): unknown =>
+    Object.hasOwn(value, name) ? (value as JsonObject)[name] : undefined;
+  let found = member(path);
+  for (
+    let dot = path.indexOf('.');
+    found === undefined && dot >= 0;
+    dot = path.indexOf('.', dot + 1)
+  ) {
+    found = valueAt(member(path.slice(0, dot)), path.slice(dot + 1));
+  }
+  return found;
+}
+
+/** Returns null unless the object has a text or a whole number there. */
+function keyAt(object: JsonObject, path: string): string | null {
+  const key =
+    valueAt(object, path) ??
+    valueAt(object, path.replaceAll(/\[(\d+)\]/g, '.$1').replace(/^\$?\./, ''));
+  const isUsable =
+    typeof key === 'string' ? key !== '' && key.isWellFormed() : Number.isSafeInteger(key);
+  return isUsable ? String(key) : null;
+}
+
+async function* ndjsonRows(source: AsyncIterable<Buffer>, path: string): AsyncGenerator<Row> {
   for await (const { line, text, object } of objectsOf(source)) {
-    if (object === null) {
-      yield { line, problem: 'not a JSON object in UTF-8' };
-      continue;
-    }
-    const key = Object.hasOwn(object, column) ? object[column] : undefined;
-    const usable =
-      typeof key === 'string' ? key !== '' && key.isWellFormed() : Number.isSafeInteger(key);
+    const key = object && keyAt(object, path);
     // The original text, because parsing could change digits of numbers.
-    if (usable) yield { line, key: String(key), value: text };
-    else yield { line, problem: `"${column}" is neither a text nor a whole number` };
+    if (key !== null) yield { line, key, value: text };
+    else if (object === null) yield { line, problem: 'not a JSON object in UTF-8' };
+    else yield { line, problem: `"${path}" is neither a text nor a whole number` };
   }
 }
 
 async function* exportedRows(source: AsyncIterable<Buffer>): AsyncGenerator<Row> {
+  const completeness = new Completeness();
+  let last = 0;
   for await (const { line, object } of objectsOf(source)) {
-    const key = bytesIn(object, 'key');
-    const value = bytesIn(object, 'value');
-    const { ttl_ms: ttlMs = 0, namespace } = object ?? {};
-    const isSound =
-      Number.isSafeInteger(ttlMs) && ['string', 'undefined'].includes(typeof namespace);
-    if (key === null || value === null || !isSound) {
-      yield { line, problem: 'not a line of an export' };
-      continue;
-    }
-    const row = { line, key, value, ttlMs: Number(ttlMs) };
-    yield typeof namespace === 'string' ? { ...row, namespace } : row;
+    last = line;
+    const record = object && recordIn(object);
+    if (record !== null) yield { line, ...record };
+    else if (!isEmptyExport(object ?? {})) yield { line, problem: 'not a line of an export' };
+    const problem = completeness.add(object);
+    if (problem !== null) yield { line, problem };
   }
-}
-
-/** Reads a field that `bytesField` wrote. */
-function bytesIn(object: Record<string, unknown> | null, name: string): Buffer | null {
-  const { [name]: text, [`${name}_base64`]: base64 } = object ?? {};
-  // UTF-8 cannot express half of a surrogate pair.
-  if (typeof text === 'string') return text.isWellFormed() ? Buffer.from(text) : null;
-  if (typeof base64 !== 'string') return null;
-  const bytes = Buffer.from(base64, 'base64');
-  // Node.js skips what is not base64.
-  return bytes.toString('base64') === base64 ? bytes : null;
+  const problem = completeness.end();
+  if (problem !== null) yield { line: last + 1, problem };
 }
 
 interface JsonLine {
   readonly line: number;
   readonly text: string;
-  readonly object: Record<string, unknown> | null;
+  readonly object: JsonObject | null;
 }
 
 /** Parses each line as JSON. Skips empty lines. */
@@ -336,17 +397,7 @@ export async function* linesOf(source: AsyncIterable<Buffer>): AsyncGenerator<Bu
   yield Buffer.concat(pieces);
 }
 
-function objectOf(text: string): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(text);
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value);
-    return isObject ? (value as Record<string, unknown>) : null;
-  } catch {
-    return null;
-  }
-}
-
-function noColumn(column: string, names: readonly string[]): CommandError {
-  const what = `the file has no column "${column}"`;
-  return new CommandError('NO_COLUMN', what, `it has ${names.join(', ')}`, Exit.Usage);
+function noColumn(name: string, names: readonly string[], kind = 'column'): CommandError {
+  const what = `the file has no ${kind} "${name}"`;
+  return new CommandError('NO_COLUMN', what, `it has ${listOf(names)}`, Exit.Usage);
 }
