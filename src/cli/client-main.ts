@@ -26,7 +26,7 @@ import { addShellCommand, type InheritedOptions } from './commands/shell.js';
 import { addDataCommands } from './commands/data.js';
 import { addUpgradeCommands } from './commands/upgrade.js';
 import { addUserCommands } from './commands/users.js';
-import { CommandError, Exit, type Failure, failureOf } from './exit-code.js';
+import { Exit, type Failure, failureOf } from './exit-code.js';
 import { withClusterFlags } from './advice.js';
 import { ALIASES } from './habits.js';
 import { groupHelp } from './help-groups.js';
@@ -41,9 +41,16 @@ import {
 } from './options.js';
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
+import { checkedOutput } from './standard-output.js';
 import { unknownName } from './unknown-names.js';
 import { unknownVariables } from './unknown-variables.js';
-import { childOf, misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
+import {
+  childOf,
+  misplacedFlag,
+  refuseAssignments,
+  refuseChangedProgram,
+  refuseIgnoredOptions,
+} from './usage.js';
 import { Session, type Surroundings, connectOptionsOf, type Target } from './session.js';
 
 /** `status` reports a server that does not serve within this time. */
@@ -67,16 +74,10 @@ export async function main(argv: string[]): Promise<number> {
   process.once('SIGINT', () => interrupt.abort());
   // Restores the default action, because Node.js would open its debugger's port instead.
   process.on('SIGUSR1', () => undefined).removeAllListeners('SIGUSR1');
-  const surroundings = processSurroundings(interrupt.signal);
-  process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-    // End quietly if the reader closes the pipe, as `head` does.
-    if (code === 'EPIPE') process.exit(Exit.Done);
-    const what = `the output is not complete: ${message}`;
-    const hint = 'what the command has changed is kept';
-    const failure = new CommandError('OUTPUT', what, hint, Exit.Unknown);
+  const stdout = checkedOutput((failure) => {
     tell(failure, makeClientProgram(surroundings), argv, surroundings);
-    process.exit(failure.exitCode);
   });
+  const surroundings: Surroundings = { ...processSurroundings(interrupt.signal), stdout };
   // What goes there is not needed for the work.
   process.stderr.on('error', () => undefined);
   for (const what of unknownVariables(process.env))
@@ -106,6 +107,7 @@ export async function run(
     refuseUndecoded(program, argv);
     refuseIgnoredOptions(program);
     refuseChangedProgram(command, argv);
+    refuseAssignments(command, argv);
   });
   const session = addCommands(program, surroundings);
   program.hook('preAction', (_, command) => {

@@ -27,6 +27,7 @@ import {
   wholeNumber,
 } from './options.js';
 import { notifyManager } from './systemd.js';
+import { checkedOutput } from './standard-output.js';
 import { unknownName } from './unknown-names.js';
 import { unknownVariables } from './unknown-variables.js';
 
@@ -167,6 +168,11 @@ export async function runDaemon<Settings>(
 ): Promise<number> {
   // A daemon continues when its output is no longer read, or the disk of its log is full.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
+  // The help, the version and the checked settings are results, so they must be complete.
+  const print = (text: string): void => {
+    checkedOutput((failure) => void told(program, failure)).write(text);
+  };
+  program.configureOutput({ writeOut: print });
   // Data, keys and logs are for the user of the daemon only.
   process.umask(0o077);
   // An exception could end only the call that caused it, and the wrong state would be stored later.
@@ -185,7 +191,7 @@ export async function runDaemon<Settings>(
     const settings = daemon.settings(program.opts());
     await checkAddresses(program.opts());
     if (options.checkConfig === true) {
-      process.stdout.write(`${escapeLine(JSON.stringify(settings))}\n`);
+      print(`${escapeLine(JSON.stringify(settings))}\n`);
       return Exit.Done;
     }
     // `--dev` changes the default level while its settings are read.

@@ -17,6 +17,8 @@ export const Exit = {
   /** The client has no permission. Nothing changed. */
   NotAllowed: 7,
   Interrupted: 130,
+  /** The reader has closed standard output. Shells report this code after SIGPIPE. */
+  ClosedPipe: 141,
 } as const;
 
 /** A failure as programs report it. `KvsError` has these fields, too. */
@@ -60,11 +62,13 @@ export function failureOf(error: unknown): Failure {
   const message = error instanceof Error ? error.message : String(error);
   const { code, path, syscall, hint, exitCode, retryable, oldestRevision } =
     error as Partial<SomeError>;
-  if (code !== undefined && path !== undefined) return fileFailure(code, path);
-  if (code === 'ENOSPC') {
-    const advice = 'free up disk space';
-    return { code: 'DISK_FULL', message, hint: advice, exitCode: Exit.Refused, retryable: false };
+  if (code === 'ENOSPC' || code === 'EDQUOT' || code === 'EFBIG') {
+    const what = path === undefined ? message : `${path} cannot be written: ${code}`;
+    const advice = code === 'EFBIG' ? 'raise the limit on the size of files' : 'free up disk space';
+    const rest = { exitCode: Exit.Refused, retryable: false };
+    return { code: 'DISK_FULL', message: what, hint: advice, ...rest };
   }
+  if (code !== undefined && path !== undefined) return fileFailure(code, path);
   const ours = typeof code === 'string' && syscall === undefined && !code.startsWith('ERR_');
   return {
     code: ours ? code : 'INTERNAL',
@@ -78,7 +82,7 @@ export function failureOf(error: unknown): Failure {
 
 /** kvs errors have a code and some of the other fields; errors of Node.js have `syscall`. */
 interface SomeError extends Omit<Failure, 'code'> {
-  readonly code: ErrorCode | 'ENOSPC';
+  readonly code: ErrorCode | 'ENOSPC' | 'EDQUOT' | 'EFBIG';
   readonly path: string;
   readonly syscall: string;
 }

@@ -95,12 +95,20 @@ export function bytesField(name: string, bytes: Uint8Array | string): Record<str
   return { [`${name}_base64`]: buffer.toString('base64') };
 }
 
-/** Returns bytes as one line of text, with escapes for control characters and invalid bytes. */
+/**
+ * Returns bytes as one line of text, which no other bytes have. Backslashes, control characters and
+ * invalid bytes become escapes, which `printf %b` reads.
+ */
 export function printable(bytes: Uint8Array | string): string {
-  return decoded(Buffer.from(bytes)).replaceAll(/\p{Cc}/gu, (control) => {
-    const hex = control.charCodeAt(0).toString(16).padStart(2, '0');
-    return control === '\n' ? '\\n' : `\\x${hex}`;
-  });
+  const doubled = Buffer.from(bytes).toString('latin1').replaceAll('\\', '\\\\');
+  return decoded(Buffer.from(doubled, 'latin1')).replaceAll(/\p{Cc}/gu, (control) =>
+    control === '\n' ? '\\n' : Buffer.from(control).toString('hex').replaceAll(/../g, '\\x$&'),
+  );
+}
+
+/** Joins a printed key and further fields. The first space ends the key, so its own are escaped. */
+export function recordLine(key: string, ...fields: readonly (string | number)[]): string {
+  return [key.replaceAll(' ', '\\x20'), ...fields].join(' ');
 }
 
 /** Decodes UTF-8. Each byte that belongs to no character becomes an escape, such as `\xff`. */

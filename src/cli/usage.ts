@@ -13,6 +13,9 @@ const USED_BY: ReadonlyMap<string, readonly string[]> = new Map([
   ['backupKeyFile', ['backup', 'restore', 'shell']],
 ]);
 
+/** KEY=VALUE, but neither JSON, a URL with a query, nor base64 with its padding. */
+const ASSIGNMENT = /^[^\s="?]+=[^=]/;
+
 /** Returns the subcommand that has this name or alias. */
 export function childOf({ commands }: Command, word = ''): Command | undefined {
   return commands.find((one) => one.name() === word || one.aliases().includes(word));
@@ -48,6 +51,19 @@ export function refuseChangedProgram(command: Command, argv: readonly string[]):
   const words = command.processedArgs.at(-1) as readonly string[];
   if (words.every((word, at) => word === argv.at(at - words.length))) return;
   throw CommandError.usage('options follow the command to run', 'write -- before that command');
+}
+
+/** Refuses `setr a=2 b=3`, which would write the value `b=3` to the key `a=2`. */
+export function refuseAssignments(command: Command, argv: readonly string[]): void {
+  if (!['set', 'setr'].includes(command.name()) || argv.includes('--')) return;
+  const words = command.args;
+  const isMeant = (key: string, at: number): boolean =>
+    key === '=' || (ASSIGNMENT.test(key) && ASSIGNMENT.test(words[at + 1] ?? key));
+  if (!words.some((word, at) => at % 2 === 0 && isMeant(word, at))) return;
+  throw CommandError.usage(
+    `\`${command.name()}\` takes KEY VALUE, not KEY=VALUE, so nothing was written`,
+    'write a space instead of "=", or -- before keys and values that contain it',
+  );
 }
 
 /**

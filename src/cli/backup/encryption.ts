@@ -1,11 +1,12 @@
 // Encrypted backups are files of age (https://age-encryption.org/v1) whose passphrase is the key.
 // A key pair would not authenticate them, because its public half suffices to write a file (S3).
 import { randomBytes } from 'node:crypto';
-import { readFile, writeFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 
 import { Decrypter, Encrypter } from 'age-encryption';
 
 import { CommandError, Exit } from '../exit-code.js';
+import { refuseExisting, writeFiles } from '../files/whole-files.js';
 import { AGE_START } from './blocks.js';
 import type { BackupSink, BackupSource } from './storage.js';
 
@@ -17,9 +18,9 @@ const HEADER = new RegExp(`^${AGE_START}-> scrypt \\S{22} ${WORK_FACTOR}\n\\S{43
 const HEADER_BYTES = 150;
 
 /** Writes a new key. Refuses a file that exists. */
-export function createKey(file: string): Promise<void> {
-  const line = `KVS-BACKUP-KEY-${randomBytes(32).toString('hex')}\n`;
-  return writeFile(file, line, { flag: 'wx', mode: 0o600, flush: true });
+export function createKey(path: string): void {
+  refuseExisting(path);
+  writeFiles({ path, text: `KVS-BACKUP-KEY-${randomBytes(32).toString('hex')}\n` });
 }
 
 /** Encrypts and authenticates backups. */

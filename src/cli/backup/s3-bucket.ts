@@ -6,14 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type CompletedPart, S3 } from '@aws-sdk/client-s3';
 
 import { CommandError, Exit } from '../exit-code.js';
+import { existing } from '../files/whole-files.js';
 import { s3Settings } from './s3-settings.js';
-import {
-  ABORT_MS,
-  type BackupFolder,
-  type BackupSink,
-  type BackupSource,
-  existing,
-} from './storage.js';
+import { ABORT_MS, type BackupFolder, type BackupSink, type BackupSource } from './storage.js';
 
 const MIB = 1024 * 1024;
 /** Most parts of an upload that are in memory. */

@@ -1,11 +1,11 @@
-import { randomBytes } from 'node:crypto';
-import { createReadStream, createWriteStream, existsSync, statSync } from 'node:fs';
+import { createReadStream, createWriteStream, statSync } from 'node:fs';
 import { type FileHandle, mkdtemp, open, readdir, rename, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 
 import { CommandError, Exit } from '../exit-code.js';
+import { draftOf, errorOfDraft, refuseExisting } from '../files/whole-files.js';
 
 /** Where a backup goes. A failure of any method ends the backup. */
 export interface BackupSink {
@@ -53,9 +53,9 @@ const PARTIAL = /^(.*)\.[\da-f]{8}\.partial$/;
 export async function localSink(target: string): Promise<BackupSink> {
   if (isStream(target)) return streamSink(target, createWriteStream(target));
   refuseExisting(target);
-  const partial = `${target}.${randomBytes(4).toString('hex')}.partial`;
+  const partial = draftOf(target);
   const file = await open(partial, 'ax', 0o600).catch((error: NodeJS.ErrnoException) => {
-    throw Object.assign(error, { path: error.code === 'ENOENT' ? `${dirname(target)}/` : target });
+    throw errorOfDraft(target, error);
   });
   return fileSink(target, partial, file);
 }
@@ -160,14 +160,4 @@ function fileSink(name: string, partial: string, file: FileHandle): BackupSink {
 /** True for a named pipe or a device. */
 function isStream(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isFile() === false;
-}
-
-function refuseExisting(path: string): void {
-  if (existsSync(path)) throw existing(path);
-}
-
-/** Returns the error for a backup that would replace a file. */
-export function existing(name: string): CommandError {
-  const hint = 'nothing was changed; name another file';
-  return new CommandError('FILE_EXISTS', `${name} exists`, hint, Exit.Refused);
 }

@@ -70,7 +70,7 @@ export async function sourceAt(target: string, context: TargetContext): Promise<
 
 function standardSink(stdout: Terminal): BackupSink {
   refuseTerminal('standard output', stdout);
-  // The program's own listener would exit with 0 if the reader closes the pipe.
+  // The program's own listener would exit without a message if the reader closes the pipe.
   stdout.removeAllListeners('error');
   return { ...streamSink('standard output', stdout), commit: leaveOpen, abort: leaveOpen };
 }

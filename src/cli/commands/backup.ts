@@ -53,7 +53,7 @@ export function addBackupCommands(program: Command, session: Session): void {
     .argument('<file>', 'a new file')
     .addHelpText('after', '\nExample:\n  $ kvs-client backup keygen backup.key')
     .action(async (file: string) => {
-      await (await import('../backup/encryption.js')).createKey(file);
+      (await import('../backup/encryption.js')).createKey(file);
       const advice = 'keep a copy apart from the backups, which cannot be restored without it';
       await session.output.result({ file }, `wrote ${file}; ${advice}`);
     });

@@ -10,7 +10,7 @@ import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
 import { atRevision, clear, keysOnlyOption, limitOption, scan } from './keys.js';
 import { refuseUnlessOrdered } from '../keys.js';
 import { gather, parseAmount, parseDuration, parseLeaseId, parseVersion } from '../options.js';
-import { bytesField, printable, secondsText } from '../output.js';
+import { bytesField, printable, recordLine, secondsText } from '../output.js';
 import type { Session } from '../session.js';
 
 interface GetOptions extends InSession {
@@ -347,7 +347,9 @@ async function getr(session: Session, keys: readonly Bytes[]): Promise<void> {
     if (session.surroundings.stdout.isTTY === true && !output.json) {
       const rows = lines.map(({ cells }) => cells);
       await output.result({}, output.wholeTable(['KEY', 'VALUE', 'VERSION'], rows));
-    } else for (const { json, cells } of lines) await output.result(json, cells.join(' '));
+    } else
+      for (const { json, cells } of lines)
+        await output.result(json, recordLine(cells[0]!, ...cells.slice(1)));
     if (records.includes(null)) session.exitCode = Exit.NotFound;
   });
 }

@@ -8,7 +8,7 @@ import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf, type RangeOptions } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { refuseUnlessOrdered } from '../keys.js';
-import { bytesField, durationText, plural, printable, secondsText } from '../output.js';
+import { bytesField, durationText, plural, printable, recordLine, secondsText } from '../output.js';
 import type { Session } from '../session.js';
 
 interface ScanCommandOptions extends RangeOptions {
@@ -131,7 +131,9 @@ export async function scan(
           version: String(version),
           ...(ttlMs > 0 && { ttl_ms: ttlMs }),
         },
-        keysOnly ? session.keyText(key) : `${session.keyText(key)} ${printable(value)} ${version}`,
+        keysOnly
+          ? session.keyText(key)
+          : recordLine(session.keyText(key), printable(value), version),
       );
       records += 1;
       if (records === limit) next = found.cursor;

@@ -1,4 +1,4 @@
-import { open, readFile, rename } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 
 import { type Command, InvalidArgumentError, Option } from 'commander';
 
@@ -6,7 +6,8 @@ import { type KvsClient, type KvsError, type NamespaceKind } from '../../client/
 import { internals } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { liveNamespaces, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
-import { CommandError, Exit } from '../exit-code.js';
+import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { checkWritable, writeFiles } from '../files/whole-files.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { type Keys, keysIn } from '../keys.js';
 import { durationText, plural, size } from '../output.js';
@@ -260,18 +261,20 @@ export async function withKeys(
       const what = `namespace ${namespace} is not causal: it needs no session`;
       throw new CommandError('INVALID', what, 'leave out --session', Exit.Usage);
     }
+    checkWritable(file);
     const causal = opened.keys.session(await tokenIn(file));
-    // Opened before anything is written to the cluster. Replaces the file in one step, because a
-    // partial token is useless.
-    const next = await open(`${file}.new`, 'w');
-    try {
-      await use({ ...opened, keys: causal });
-    } finally {
-      await next.writeFile(`${causal.token}\n`);
-      await next.close();
-      await rename(`${file}.new`, file);
-    }
+    await use({ ...opened, keys: causal }).finally(() => saveToken(file, causal.token));
   });
+}
+
+function saveToken(path: string, token: string): void {
+  try {
+    writeFiles({ path, text: `${token}\n` });
+  } catch (error) {
+    const { code, message, hint } = failureOf(error);
+    const kept = 'the command was carried out, but the session does not include it';
+    throw new CommandError(code, message, `${kept}; ${hint}`, Exit.Unknown);
+  }
 }
 
 async function tokenIn(file: string): Promise<string> {

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-import { open, rm } from 'node:fs/promises';
 
 import { type Command, Option } from 'commander';
 
@@ -7,6 +6,7 @@ import type { KvsClient, Permission, User } from '../../client/index.js';
 import { DEFAULT_NAMESPACE } from '../../core/view/namespace.js';
 import { tokenIdOf } from '../../core/view/access.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { checkWritable, refuseExisting, writeFiles } from '../files/whole-files.js';
 import { parseDuration } from '../options.js';
 import { bytesField, printable } from '../output.js';
 import type { Session } from '../session.js';
@@ -172,20 +172,23 @@ async function create(
   name: string,
   { expires: ttlMs, file: path }: CreateOptions,
 ): Promise<void> {
+  // Checked first, because the token is shown only once.
+  if (path !== undefined) {
+    refuseExisting(path);
+    checkWritable(path);
+  }
   await session.withClient(async (client) => {
-    // Created first, because the token exists only once.
-    const file = path === undefined ? null : await open(path, 'wx', 0o600);
-    let token: string;
-    try {
-      token = await client.admin.tokens.create(name, ttlMs === undefined ? {} : { ttlMs });
-    } catch (error) {
-      if (path !== undefined) await rm(path, { force: true });
-      throw error;
-    }
+    const token = await client.admin.tokens.create(name, ttlMs === undefined ? {} : { ttlMs });
     const id = tokenIdOf(createHash('sha256').update(token).digest('hex'));
-    if (file !== null) {
-      await file.writeFile(`${token}\n`);
-      await file.close();
+    if (path !== undefined) {
+      try {
+        refuseExisting(path);
+        writeFiles({ path, text: `${token}\n` });
+      } catch (error) {
+        const { code, message } = failureOf(error);
+        const hint = `the token ${id} was created but not saved; revoke it with \`token revoke\``;
+        throw new CommandError(code, message, hint, Exit.Unknown);
+      }
       await session.output.result({ name, id, file: path }, `wrote ${path}`);
       return;
     }

@@ -6,7 +6,7 @@ import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
-import { bytesField, printable } from '../output.js';
+import { bytesField, printable, recordLine } from '../output.js';
 import { unlessEnded } from '../run-program.js';
 
 /** Reports of the servers in each interval of `--progress`, so that a line is not much late. */
@@ -208,10 +208,16 @@ async function printEvent(session: Session, event: WatchEvent): Promise<void> {
     ...(previous && bytesField('previous', previous)),
   };
   const type = value === null ? 'delete' : 'set';
-  const text = value === null ? '(deleted)' : printable(value);
+  // A value must not pass for a deletion.
+  const text = value === null ? '(deleted)' : printable(value).replace(/^\((?=deleted\))/, '\\x28');
   await session.output.result(
     { kind, type, ...content, version: String(version), token },
-    `${session.keyText(key)} ${text} ${version}${previous ? ` was ${printable(previous)}` : ''}`,
+    recordLine(
+      session.keyText(key),
+      text,
+      version,
+      ...(previous ? ['was', printable(previous)] : []),
+    ),
   );
 }
 

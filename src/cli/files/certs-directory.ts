@@ -9,7 +9,7 @@
 //   etcd-client.crt, etcd-client.key  of a view leader as its client
 import { X509Certificate, createPrivateKey } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { mkdir, readFile, readdir, rename, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, readdir } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 
@@ -17,15 +17,13 @@ import { commandText } from '../../core/common/advice.js';
 import { MONITOR, ROOT } from '../../core/view/access.js';
 import { CommandError, Exit, badFile } from '../exit-code.js';
 import type { CertifiedKey, HostName } from './certificate.js';
+import { type WholeFile, writeFiles } from './whole-files.js';
 
 const DAY_MS = 86_400_000;
 const CA_VALID_MS = 3650 * DAY_MS;
 const VALID_MS = 365 * DAY_MS;
 
 const ETCD_CA = 'etcd-ca';
-
-const KEY_MODE = 0o600;
-const CERTIFICATE_MODE = 0o644;
 
 export interface CreateOptions {
   /** Time from now on, in ms. Default: 10 years for a CA, 1 year for others. */
@@ -63,8 +61,7 @@ export async function createCa(
   const { makeCa } = await import('./certificate.js');
   const { certificate, key } = await makeCa(new Date(Date.now() + validMs));
   await mkdir(dir, { recursive: true });
-  await replace(join(dir, 'ca.key'), key, KEY_MODE);
-  await replace(path, certificate + former, CERTIFICATE_MODE);
+  writeFiles({ path: join(dir, 'ca.key'), text: key }, readable(path, certificate + former));
   return described(path, new X509Certificate(certificate));
 }
 
@@ -82,7 +79,7 @@ export async function retireCas(dir: string): Promise<number> {
       Exit.Refused,
     );
   }
-  if (former.length > 0) await replace(path, newest.toString(), CERTIFICATE_MODE);
+  if (former.length > 0) writeFiles(readable(path, newest.toString()));
   return former.length;
 }
 
@@ -142,7 +139,7 @@ export async function createCluster(
   const { makeClient, makeNode } = await import('./certificate.js');
   const add = async (folder: string, name: string, ca: string, make: Make): Promise<void> => {
     const path = join(dir, folder);
-    if (!options.force && (await textIn(join(path, `${name}.crt`))) !== undefined) return;
+    if (!options.force && (await hasPair(path, name))) return;
     created.push(await issue(name, path, { ...options, caDir: join(dir, ca) }, make, `${ca}.crt`));
   };
   const client =
@@ -159,6 +156,17 @@ export async function createCluster(
     await add(folder, 'etcd-client', ETCD_CA, client('kvs-viewleader'));
   }
   return created;
+}
+
+/** True if the certificate exists. Throws if it is damaged, or lacks its key. */
+async function hasPair(dir: string, name: string): Promise<boolean> {
+  const path = join(dir, `${name}.crt`);
+  const text = await textIn(path);
+  if (text === undefined) return false;
+  const key = (await textIn(join(dir, `${name}.key`))) ?? '';
+  if (isKeyOf(certificatesIn(path, text)[0], key)) return true;
+  const hint = 'restore the key, delete both files, or renew all certificates with --force';
+  throw new CommandError('BAD_FILE', `${name}.key is not the key of ${path}`, hint, Exit.Refused);
 }
 
 /** Refuses to create a CA beside certificates of a former one, whose directory was moved away. */
@@ -208,10 +216,12 @@ async function issue(
   const expires = new Date(Math.min(Date.now() + validMs, caExpiresMs));
   const { certificate, key } = await make(ca, expires);
   await mkdir(dir, { recursive: true });
-  if (trusted !== bundle) await replace(join(dir, caFile), bundle, CERTIFICATE_MODE);
-  await replace(join(dir, `${name}.key`), key, KEY_MODE);
   const path = join(dir, `${name}.crt`);
-  await replace(path, certificate, CERTIFICATE_MODE);
+  writeFiles(
+    ...(trusted === bundle ? [] : [readable(join(dir, caFile), bundle)]),
+    { path: join(dir, `${name}.key`), text: key },
+    readable(path, certificate),
+  );
   return described(path, new X509Certificate(certificate));
 }
 
@@ -313,7 +323,8 @@ function certificatesIn(path: string, text: string): [X509Certificate, ...X509Ce
   const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
   try {
     const [first, ...rest] = blocks.map((block) => new X509Certificate(block));
-    if (first !== undefined) return [first, ...rest];
+    const isWhole = blocks.length === text.split('-----BEGIN CERT').length - 1;
+    if (first !== undefined && isWhole) return [first, ...rest];
   } catch {
     // Reported below.
   }
@@ -352,11 +363,7 @@ async function textIn(path: string): Promise<string | undefined> {
   }
 }
 
-/** Writes a file atomically, because processes may read it at any time. */
-async function replace(path: string, text: string, mode: number): Promise<void> {
-  const draft = `${path}.new`;
-  // A leftover of an interrupted run could have another mode.
-  await rm(draft, { force: true });
-  await writeFile(draft, text, { mode, flag: 'wx', flush: true });
-  await rename(draft, path);
+/** Returns a file that every user may read. */
+function readable(path: string, text: string): WholeFile {
+  return { path, text, mode: 0o644 };
 }
