@@ -1,4 +1,4 @@
-// Decides whether the first row of a CSV file names its columns, by comparing it with the next rows.
+// Decides whether the first row of a CSV file names its columns, by comparing it with later rows.
 
 /** Kinds of cells that are data. A cell has the first kind that matches it. */
 const KINDS = [

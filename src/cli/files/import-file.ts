@@ -40,7 +40,7 @@ export interface RowFile {
 }
 
 /**
- * Reads the records of a file. In a CSV or NDJSON file the key is the column `options.key` (default:
+ * Reads the records of a file. In CSV or NDJSON the key is the column `options.key` (default:
  * the one named id, else the first). The value is the row as a JSON object: all cells as strings
  * for CSV, the unchanged line for NDJSON. An export of kvs returns the exported records. Yields a
  * problem for an invalid row, and throws if the file is unusable.
@@ -305,7 +305,7 @@ function keyPathOf(objects: readonly JsonObject[], wanted: string | undefined): 
   throw noColumn(wanted, paths, 'field');
 }
 
-/** Returns the paths of the texts and numbers in a value. Of an array only the first item counts. */
+/** Returns the paths of the texts and numbers in a value. Only an array's first item counts. */
 function pathsIn(value: object, depth = 8): string[] {
   const members = Object.entries(Array.isArray(value) ? value.slice(0, 1) : value);
   return members.flatMap(([name, member]: [string, unknown]) => {

@@ -136,9 +136,9 @@ export interface Selection {
 }
 
 /**
- * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. A write returns
- * the entries that it replaces. With `previous: false` its result is empty, so the size of these
- * entries does not matter, and the range of `deleteAll` may have any size.
+ * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. A write
+ * returns the entries that it replaces. With `previous: false` its result is empty, so their size
+ * does not matter, and the range of `deleteAll` may have any size.
  */
 export type Action<V = Buffer> =
   | { readonly get: Bytes }
