@@ -3,6 +3,7 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError, type OptionValues } from 'commander';
 
+import { commandText } from '../core/common/advice.js';
 import { BUILD } from '../core/common/build.js';
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import type { AuditOptions } from '../transport/security/audit-log.js';
@@ -16,7 +17,7 @@ import {
 } from '../runtime/logger.js';
 import { makeLogger } from '../runtime/make-logger.js';
 import { escapeLine } from '../runtime/escapes.js';
-import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
+import { CommandError, Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,
   makeProgram,
@@ -148,6 +149,26 @@ export function daemonProgram(name: string, description: string): Command {
     .addOption(setting('--config <file>', 'YAML file with values for these options'));
 }
 
+/**
+ * Returns the advice for a daemon that only its own machine reaches: the command with which it was
+ * started, and what it lacks. Of an option that is given twice, the last one counts.
+ */
+export function commandToOpen(program: Command, argv: readonly string[], address: string): string {
+  const { certsDir, insecure } = guardOptions(program.opts());
+  const more = certsDir === undefined && !insecure ? ['--insecure'] : [];
+  const where = certsDir === undefined ? ' of a network that you trust' : '';
+  const command = commandText(program.name(), ...argv, address, ...more);
+  return `for other machines${where}, start it as ${command}`;
+}
+
+/** Adds the corrected command to the refusal of an open port. */
+function withCorrection(program: Command, argv: readonly string[], error: unknown): unknown {
+  const { code, message, hint, exitCode } = failureOf(error);
+  if (code !== 'INSECURE') return error;
+  const command = commandText(program.name(), ...argv, '--insecure');
+  return new CommandError(code, message, `${hint}: ${command}`, exitCode);
+}
+
 /** Checks addresses before anything is opened, because wrong ones are usage errors. */
 async function checkAddresses(options: Record<string, string | undefined>): Promise<void> {
   const { checkAdvertised, parseAddresses } = await import('../transport/address.js');
@@ -200,7 +221,7 @@ export async function runDaemon<Settings>(
     setTimeout(() => process.exit(code), LINGER_MS).unref();
     return code;
   } catch (error) {
-    return told(program, error);
+    return told(program, withCorrection(program, argv, error));
   }
 }
 

@@ -14,16 +14,17 @@ import {
   isLoopback,
   isSocketPath,
   isWildcard,
+  LEADER_HTTP_PORT,
+  LEADER_PORT,
   parseAddress,
 } from '../transport/address.js';
 import type { Running } from './daemon.js';
 import { CommandError } from './exit-code.js';
 
-const DEV_PORT = 7400;
 /** The address that clients use by default. */
-export const DEV_ADDRESS = `127.0.0.1:${DEV_PORT}`;
+export const DEV_ADDRESS = `127.0.0.1:${LEADER_PORT}`;
 /** The default address of a view leader's HTTP port. */
-const DEV_HTTP = '127.0.0.1:7480';
+const DEV_HTTP = `127.0.0.1:${LEADER_HTTP_PORT}`;
 /** The port that clients of etcd use by default. */
 const ETCD_PORT = 2379;
 /** Options that only a server of a cluster has. */
@@ -72,7 +73,7 @@ export function devSettings(
   const kept = sourceOf('dataDir') === 'default' ? null : dataDir;
   return {
     dev: true,
-    listen: allowed(listen, DEV_PORT, insecure),
+    listen: allowed(listen, LEADER_PORT, insecure),
     insecure,
     // Stores at other addresses get free ports, so that several can run.
     http: sourceOf('http') === 'default' && listen === DEV_ADDRESS ? DEV_HTTP : http,

@@ -1,4 +1,4 @@
-import { totalmem } from 'node:os';
+import { hostname, totalmem } from 'node:os';
 import process from 'node:process';
 import { setFlagsFromString } from 'node:v8';
 
@@ -10,6 +10,7 @@ import type { RunningServer, ServerOptions } from '../server/server-process.js';
 import { parseUrl } from '../transport/address.js';
 import {
   auditOptions,
+  commandToOpen,
   DAEMON_HELP_GROUPS,
   daemonProgram,
   guardOptions,
@@ -61,19 +62,19 @@ export function main(argv: string[]): Promise<number> {
     )
     .addOption(
       setting(
-        '--listen <host:port>',
-        'address for clients and other servers; default: a free port on the address from which ' +
-          'this machine reaches the view leader',
+        '--listen <host[:port]>',
+        'address for clients and other servers; default: as --advertise, or a free port on the ' +
+          'address from which this machine reaches the view leader',
       ),
     )
     .addOption(
       setting(
-        '--advertise <host:port>',
+        '--advertise <host[:port]>',
         'address under which clients and other servers reach this server; default: as --listen',
       ),
     )
     .addOption(
-      setting('--http <host:port>', 'address for health checks and metrics').default('127.0.0.1:0'),
+      setting('--http <host[:port]>', 'address for health checks and metrics').default('127.0.0.1:0'),
     )
     .addOption(
       setting(
@@ -217,10 +218,14 @@ export function main(argv: string[]): Promise<number> {
       return { leader, ...reachable, dataDir, ...common, ...security };
     },
     start: async (settings, log) => {
+      const { externalHost } = await import('../transport/this-machine.js');
+      const isChosen = !('listen' in settings || 'advertise' in settings);
+      const advertise = `--advertise=${externalHost(hostname())}`;
+      const howToOpen = isChosen ? commandToOpen(program, argv, advertise) : undefined;
       const server =
         'dev' in settings
           ? await startDev(settings, log)
-          : await startMember({ ...settings, log, launch: launchOf(settings.leader) });
+          : await startMember({ ...settings, log, howToOpen, launch: launchOf(settings.leader) });
       // Set last, because Node.js compiles its own modules again once a flag has changed.
       setFlagsFromString(HEAP_GROWTH);
       return server;

@@ -5,9 +5,10 @@ import { POLICIES } from '../core/placement/place.js';
 import { SPREADS } from '../core/view-leader/shard-commands.js';
 import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
-import { isWildcard, parseAddress } from '../transport/address.js';
+import { formatAddress, isLoopback, isWildcard, LEADER_HTTP_PORT, LEADER_PORT, parseAddress } from '../transport/address.js';
 import {
   auditOptions,
+  commandToOpen,
   DAEMON_HELP_GROUPS,
   daemonProgram,
   guardOptions,
@@ -21,6 +22,7 @@ import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from '
 
 type Settings = Omit<ViewLeaderOptions, 'log'>;
 
+const USUAL_LISTEN = `127.0.0.1:${LEADER_PORT}`;
 const MOST_SHARDS = 1024;
 /** A multiple of most small numbers of servers, so that hash mod buckets mod N is hash mod N. */
 const MODULO_BUCKETS = 5040;
@@ -43,16 +45,16 @@ export function main(argv: string[]): Promise<number> {
   const replicas = wholeNumber(1, LIMITS.replicas);
   const program = daemonProgram('kvs-viewleader', 'The view leader of a kvs cluster.')
     .addOption(
-      setting('--listen <host:port>', 'address for servers and clients').default('127.0.0.1:7400'),
+      setting('--listen <host[:port]>', `address for servers and clients; default: as --advertise, or ${USUAL_LISTEN}`),
     )
     .addOption(
-      setting('--http <host:port>', 'address for the console, health checks and metrics').default(
-        '127.0.0.1:7480',
+      setting('--http <host[:port]>', 'address for the console, health checks and metrics').default(
+        `127.0.0.1:${LEADER_HTTP_PORT}`,
       ),
     )
     .addOption(
       setting(
-        '--advertise <host:port>',
+        '--advertise <host[:port]>',
         'address under which other processes reach this view leader; default: as --listen',
       ),
     )
@@ -217,7 +219,18 @@ export function main(argv: string[]): Promise<number> {
     },
     start: async (chosen, log) => {
       const { startViewLeader } = await import('../leader/leader-process.js');
-      return startViewLeader({ ...chosen, log });
+      const { listenFor } = await import('../transport/this-machine.js');
+      const isDefault = program.opts()['listen'] === undefined;
+      const { advertise } = chosen;
+      const listen = isDefault && advertise ? await listenFor(advertise, LEADER_PORT) : chosen.listen;
+      const leader = await startViewLeader({ ...chosen, listen, log });
+      const how = `servers and clients reach this view leader with --leader ${leader.advertised}`;
+      if (isLoopback(parseAddress(leader.listen, 0)[0])) {
+        const [, port] = parseAddress(leader.listen, 0);
+        const open = commandToOpen(program, argv, `--listen=0.0.0.0:${port}`);
+        log.info(`${how}, on this machine only; ${open}`);
+      } else log.info(how);
+      return leader;
     },
   });
 }
@@ -227,10 +240,14 @@ function duration(flag: string, description: string, value: string): ReturnType<
   return option.argParser(parseDuration).default(parseDuration(value), value);
 }
 
+function withPort(address: string, defaultPort: number): string {
+  return formatAddress(...parseAddress(address, defaultPort));
+}
+
 function placeOptions(
   options: OptionValues,
 ): Pick<Settings, 'viewStore' | 'moveFrom' | 'advertise'> {
-  const { dataDir, viewStore = dataDir, moveFrom, advertise, listen } = options;
+  const { dataDir, viewStore = dataDir, moveFrom, advertise, listen = USUAL_LISTEN } = options;
   // Settings are printed by --check-config.
   if ([viewStore, moveFrom].some((place) => /:\/\/.*@/.test(place))) {
     throw CommandError.usage('the URL of a view store has credentials', 'give them by options');
@@ -287,8 +304,8 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     ...guardOptions(options),
     ...auditOptions(options),
     ...locationOptions(options),
-    listen: options['listen'],
-    http: options['http'],
+    listen: withPort(options['listen'] ?? options['advertise'] ?? USUAL_LISTEN, LEADER_PORT),
+    http: withPort(options['http'], LEADER_HTTP_PORT),
     ...placeOptions(options),
     ...credentialOptions(options),
     buckets: options['buckets'] ?? (policy === 'modulo' ? MODULO_BUCKETS : DEFAULT_BUCKETS),

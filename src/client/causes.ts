@@ -1,7 +1,8 @@
 import type { Result } from '../core/common/operation.js';
-import { shellLine } from '../core/common/advice.js';
 import { Code } from '../core/common/codes.js';
 import { isUp, type View } from '../core/view/view.js';
+import { leaderCommand } from '../transport/address.js';
+import { isHttpPort } from '../transport/signpost.js';
 
 /** Most servers that a message names. */
 const NAMED = 3;
@@ -45,9 +46,8 @@ const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
     (address) => `connection refused at ${address}`,
-    'start the process there, with the --data-dir that it had (a view leader: ' +
-      '`kvs-viewleader --listen ADDRESS`), or correct the address, which may name view leaders ' +
-      'and servers',
+    'start the process there, with the --data-dir that it had (a view leader: COMMAND), or ' +
+      'correct the address (--leader, KVS_URL), which may name view leaders and servers',
   ],
   [
     /ENOTFOUND|EAI_AGAIN/,
@@ -62,7 +62,7 @@ const ROWS: readonly Row[] = [
   [
     /unimplemented|is not served here|status code 4\d\d|not SETTINGS|Protocol error/i,
     (address) => `${address} is not a kvs process`,
-    'correct the address: it needs the port of --listen, not that of --http',
+    'correct the address: it needs the port of --listen of a view leader or a server',
   ],
   [
     /EHOSTUNREACH|ENETUNREACH|ENETDOWN/,
@@ -72,22 +72,27 @@ const ROWS: readonly Row[] = [
   [
     /ETIMEDOUT|no answer|deadline/i,
     (address) => `no answer from ${address}`,
-    'check that the process runs, and that no firewall drops packets',
+    'check that the process runs and has CPU time, and that no firewall drops packets',
   ],
 ];
 
-/** `details`: error text of a call to `address`. */
-export function causeOf(details: string, address: string): Cause {
+/** `details`: error text of a call to `address`. `hasTls`: the client uses TLS. */
+export function causeOf(details: string, address: string, hasTls = false): Cause {
+  if (isHttpPort(details)) {
+    const [what = '', ...ports] = details.replace('this', () => address).split('; ');
+    return { what, hint: `correct the address: ${ports.join('; ')}` };
+  }
   const row = ROWS.find(([pattern]) => pattern.test(details));
   if (row === undefined) return { what: `${address}: ${details}`, hint: '' };
   const [, what, hint] = row;
   // A server may report a failure to reach the view leader, which has another address.
   const refused = /ECONNREFUSED (\S+:\d+)/.exec(details)?.[1];
   const isRelayed = details.startsWith('view leader: ');
-  const listen = refused ?? (isRelayed ? 'HOST:PORT' : address);
+  // A name has several records, of which the error has one.
+  const listen = isRelayed ? (refused ?? 'HOST:PORT') : address;
   return {
-    what: what(refused ?? (isRelayed ? 'the view leader' : address)),
-    hint: hint.replace('ADDRESS', () => shellLine([listen])),
+    what: what(isRelayed ? (refused ?? 'the view leader') : address),
+    hint: hint.replace('COMMAND', () => leaderCommand(listen, hasTls)),
   };
 }
 

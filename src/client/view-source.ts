@@ -5,7 +5,7 @@ import type { View } from '../core/view/view.js';
 import { retryUntil } from '../runtime/backoff.js';
 import { clock, keepAlive, keepingAlive, type Timer } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import { parseAddresses } from '../transport/address.js';
+import { LEADER_PORT, parseAddresses } from '../transport/address.js';
 import type { Resolve } from '../transport/discovery/candidates.js';
 import { LeaderFinder } from '../transport/discovery/leader-finder.js';
 import { LibraryChannel } from '../transport/grpc/library-channel.js';
@@ -19,7 +19,6 @@ import { ViewRequests } from './cluster/view-requests.js';
 import { ViewStream } from './cluster/view-stream.js';
 import { unknownNamespace } from './unknown-namespace.js';
 
-const LEADER_PORT = 7400;
 const BACKOFF_MS = { least: 100, most: 200 } as const;
 /** Shortest interval between two requests for a view because servers are unreachable, ms. */
 const REVALIDATE_MS = 1000;
@@ -79,7 +78,7 @@ export class ViewSource extends ViewCache {
       checkMs: CHECK_MS,
       ...(resolve !== undefined && { resolve }),
     });
-    const contacts = new Contacts(leaders, this.gateways, finder, timeoutMs);
+    const contacts = new Contacts(leaders, this.gateways, finder, timeoutMs, credentials.name !== '');
     this.contacts = contacts;
     this.identity = new ClusterIdentity(this, contacts, (address) => this.requests.from(address));
     this.requests = new ViewRequests(this, contacts, this.identity);

@@ -56,7 +56,7 @@ export class AddressChecks {
     }
     let message = await this.problem(request, leader, deadline);
     // That process may have died a moment ago, or the view leader cannot connect to it.
-    if (hearsOther()) message ??= `another process still sends the heartbeats of server ${id}`;
+    if (hearsOther()) message ??= `another process still sends the heartbeats of server ${known!.ordinal}`;
     return message === null ? null : { code: ADDRESS_REFUSED, message };
   }
 
@@ -89,7 +89,7 @@ export class AddressChecks {
     if (typeof found !== 'string') {
       if (found.start === start) return null;
       return (
-        `at ${address} the view leader finds server ${found.id}, not this one: give each server ` +
+        `at ${address} the view leader finds server ${numberOf(found.id, members)}, not this one: give each server ` +
         'an address of its own (--advertise)'
       );
     }
@@ -100,7 +100,8 @@ export class AddressChecks {
     if (known !== undefined && !leader.isLive(known.ordinal)) return null;
     return (
       `the view leader cannot connect to this server at ${address} (${found}): start the server ` +
-      'with an address that all machines of the cluster reach (--advertise), and open its port'
+      'with an address that all machines of the cluster reach (--advertise), listen there ' +
+      '(no --listen, or one that includes it), and open its port'
     );
   }
 
@@ -125,8 +126,13 @@ function mixedWith(others: readonly Member[], address: string): string | null {
   if (other === undefined) return null;
   const what = `server ${other.ordinal} is registered at ${other.address}, this one at ${address}`;
   const wrong = isLocal ? 'this one' : `server ${other.ordinal}`;
-  const remedy = `start ${wrong} with an address that they reach (--advertise)`;
+  const remedy = `start ${wrong} with an address that they reach (--advertise), as the start of its log shows`;
   return `${what}: other machines cannot reach a loopback address; ${remedy}`;
+}
+
+/** A server that has not joined has only its id. */
+function numberOf(id: string, members: readonly Member[]): string | number {
+  return members.find((member) => member.id === id)?.ordinal ?? id;
 }
 
 function isLocalAddress(address: string): boolean {

@@ -15,11 +15,13 @@ import { DiskWatch, type DiskSpaceLevel } from '../runtime/disk-watch.js';
 import { HttpListener, type Site } from '../transport/http-listener.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
-import { Listener } from '../transport/listener.js';
+import { Listener, withoutPages } from '../transport/listener.js';
 import { KEY_VALUE_METHODS } from '../transport/methods.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { clientLimitsOf } from '../transport/security/client-limits.js';
+import { Signpost } from '../transport/signpost.js';
+import { externalHost } from '../transport/this-machine.js';
 import { decodeRecord } from '../viewstore/record-codec.js';
 import { AddressChecks } from './address-checks.js';
 import { afterAdoption } from './adoption.js';
@@ -63,6 +65,8 @@ export interface ViewLeaderOptions
 
 export interface RunningViewLeader {
   readonly listen: string;
+  /** Address for other processes. */
+  readonly advertised: string;
   readonly http: string;
   /** URL of the console; absent without an HTTP port. */
   readonly console?: string;
@@ -93,6 +97,8 @@ const DISK_MS = 1000;
 const STOP_MS = 1000;
 /** The view takes a few MiB. The rest is reserved for the changes that failures require. */
 const MIN_FREE_BYTES = 16 * 1024 * 1024;
+
+const SERVERS = "etcd's API and the unary calls are at the servers, which `kvs-client members` lists";
 
 /** Starts a view leader. Resolves when it serves or stands by. Throws typed errors. */
 export async function startViewLeader(options: ViewLeaderOptions): Promise<RunningViewLeader> {
@@ -127,7 +133,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     onProbe: (probe) => gate.elected!.onProbe(probe),
   };
   const deferringGuard = standbyGuard(guard, roles);
+  const signpost = new Signpost('view leader', SERVERS);
   const listener = new Listener(['kvs.v1.LeaderService'], {
+    signpost,
+    gateway: withoutPages(signpost),
     guard: deferringGuard,
     cluster: () => gate.cluster,
     // The view of a standby may be old.
@@ -199,13 +208,14 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const openConsole = async (): Promise<Site> => {
       const { ConsoleSite } = await import('../console/site.js');
       const { certsDir } = options;
-      const names = [options.http, address, election.self.address];
+      const names = [options.http, address, election.self.address, ...machineNames(address)];
       const site = new ConsoleSite({ address, names, certsDir, guard: deferringGuard, audit, log });
       shares.push(...site.shares);
       return site;
     };
     const http = new HttpListener(guard, {
       console: openConsole,
+      signpost,
       readiness: (seesAll) => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
         limits: [
@@ -230,17 +240,21 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       storeMs: STORE_MS,
       recovers: options.recover,
     };
+    signpost.grpc = election.self.address;
     const callbacks = { begin, onFlushed, onFatal: fail };
     gate.elected = new ElectionDriver(election, store, credentials, log, callbacks);
     const httpAddress = await http.listen(options.http).catch(stopped);
+    signpost.http = httpAddress;
+    const scheme = guard.tls === null ? 'http' : 'https';
     // A shared store may be away for long, and the process reports that while it waits.
     if (shared) setTimeout(() => started.resolve(null), STORE_MS).unref();
     const problem = await Promise.race([failed, started.promise]);
     if (problem !== null) await stopped(problem);
     return {
       listen: address,
+      advertised: election.self.address,
       http: httpAddress,
-      ...(httpAddress !== '' && { console: consoleUrl(httpAddress, election.self.address, guard) }),
+      ...(httpAddress !== '' && { console: `${scheme}://${signpost.httpAddress}/` }),
       openConsole,
       id: gate.view.clusterId,
       failed,
@@ -266,22 +280,25 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   }
 }
 
+/** A view leader on all interfaces is also reached under the name of its machine. */
+function machineNames(bound: string): string[] {
+  return isWildcard(parseAddress(bound, 0)[0]) ? [hostname()] : [];
+}
+
 function foundingDelayMs(listen: string): number {
   const { loopback, network } = FOUNDING_DELAY_MS;
   return isLoopback(parseAddress(listen, 0)[0]) ? loopback : network;
 }
 
-/** Returns the address at which other processes reach this one. `bound`: the actual one. */
-function advertised({ advertise }: ViewLeaderOptions, bound: string): string {
+/**
+ * Returns the address at which other processes reach this one. `bound`: the actual one. With TLS a
+ * machine goes by its name, which its certificate has.
+ */
+function advertised({ advertise, certsDir }: ViewLeaderOptions, bound: string): string {
   const [host, port] = parseAddress(bound, 0);
-  return advertise ?? (isWildcard(host) ? formatAddress(hostname(), port) : bound);
-}
-
-/** `http`: the actual address of the HTTP port. `own`: the advertised one of the gRPC port. */
-function consoleUrl(http: string, own: string, { tls }: Guard): string {
-  const [host, port] = parseAddress(http, 0);
-  const address = isWildcard(host) ? formatAddress(parseAddress(own, 0)[0], port) : http;
-  return `${tls === null ? 'http' : 'https'}://${address}/`;
+  if (advertise !== undefined) return formatAddress(...parseAddress(advertise, port));
+  if (!isWildcard(host)) return bound;
+  return formatAddress(certsDir === undefined ? externalHost(hostname()) : hostname(), port);
 }
 
 /** Logs with what a tenure begins. */

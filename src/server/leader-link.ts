@@ -2,19 +2,20 @@ import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ErrorCode } from '../runtime/error-code.js';
-import { commandText } from '../core/common/advice.js';
 import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, ENDING_REFUSALS, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
 import { backoffMs } from '../runtime/backoff.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
+import { leaderCommand } from '../transport/address.js';
 import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
 import { unavailableError } from '../transport/grpc-errors.js';
 import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
 import type { Call, Cancellable, Channel } from '../transport/grpc/channel.js';
 import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
+import { isHttpPort } from '../transport/signpost.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';
 import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
@@ -96,12 +97,14 @@ export class LeaderLink {
   private readonly absence: LoggedProblem;
   /** Number of servers in the view of this server; 0 if it is new. */
   private members = 0;
+  /** Ends the heartbeat stream, if there is one, and registers again. */
+  registerAgain: (why: string) => void = () => undefined;
   /** Why this server is not registered; '' if it is. */
   problem = 'it has not answered yet';
 
   constructor(
     private readonly addresses: readonly string[],
-    credentials: Credentials,
+    private readonly credentials: Credentials,
     /** Returns the registration request, called for each attempt. */
     private readonly describe: () => RegisterRequest,
     private readonly log: Logger,
@@ -220,7 +223,14 @@ export class LeaderLink {
     const { peers, isShared } = this.finder;
     // The list of addresses may name servers, too, as that of clients does, but not only servers.
     if (peers.length > 0 && peers.every(({ answer }) => answer?.relayed === true)) {
-      return new CallError(STATUS.FAILED_PRECONDITION, IS_A_SERVER, NOT_LEADER);
+      const active = peers[0]!.answer!.active;
+      const where = active === '' ? '' : `: --leader ${active}`;
+      return new CallError(STATUS.FAILED_PRECONDITION, IS_A_SERVER + where, NOT_LEADER);
+    }
+    if (peers.length > 0 && peers.every(({ failure }) => isHttpPort(failure?.details ?? ''))) {
+      const what = `--leader ${this.addresses.join(',')} names no port for servers`;
+      const why = `${what}: ${peers[0]!.failure!.details}`;
+      return new CallError(STATUS.FAILED_PRECONDITION, why, NOT_LEADER);
     }
     const reasons = peers.map(({ answer, failure }) => {
       if (failure !== null) return failure.reason;
@@ -257,7 +267,7 @@ export class LeaderLink {
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
       const effect = this.members > 0 ? '; until it is back, no server can fail over or join' : '';
-      const hint = code === UNNAMED && !this.registered ? listenHint(this.addresses) : '';
+      const hint = code === UNNAMED && !this.registered ? listenHint(this.addresses, this.credentials) : '';
       absence.report('info', what + hint);
       absence.report('warn', what + effect + hint, WARN_MS);
     }
@@ -323,6 +333,7 @@ export class LeaderLink {
       { onMessage, onEnd },
     );
     this.stream = stream;
+    this.registerAgain = again;
     this.clusterId = clusterId;
     this.monitor = this.finder.monitor(this.address, () => {
       const why = 'another view leader has taken over';
@@ -333,8 +344,8 @@ export class LeaderLink {
 }
 
 /** A view leader that runs, too, is out of reach of other machines unless it has `--listen`. */
-function listenHint([address = '']: readonly string[]): string {
-  const start = commandText('kvs-viewleader --listen', address);
+function listenHint([address = '']: readonly string[], { name }: Credentials): string {
+  const start = leaderCommand(address, name !== '');
   return `; correct --leader, or start it with that address (its default is 127.0.0.1): ${start}`;
 }
 

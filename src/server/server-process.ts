@@ -14,7 +14,7 @@ import { LogReplay } from '../core/server/log-replay.js';
 import type { Storage } from '../storage/storage.js';
 import { sizeText } from '../core/common/size-text.js';
 import { deferred } from '../runtime/deferred.js';
-import { parseAddress } from '../transport/address.js';
+import { isLoopback, parseAddress } from '../transport/address.js';
 import { type Handler, senderOf } from '../transport/grpc/method.js';
 import { HttpListener, type HttpPages, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
@@ -28,6 +28,7 @@ import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/secur
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { Rule } from '../transport/security/rules.js';
+import { Signpost } from '../transport/signpost.js';
 import { launchToWire, viewToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
@@ -54,10 +55,12 @@ import { sized } from '../storage/test-sizes.js';
 export interface ServerOptions extends GuardOptions, AuditOptions {
   /** `HOST[:PORT]` of the view leader, or several separated by commas. */
   readonly leader: string;
-  /** Default: a free port on the address from which the view leader is reached. */
+  /** Default: see `OwnAddress`. */
   readonly listen?: string;
   /** Address for other processes. Default: the actual listen address, or see `OwnAddress`. */
   readonly advertise?: string;
+  /** Advice that is logged if only this machine can reach the server. */
+  readonly howToOpen?: string | undefined;
   readonly http: string;
   /** Present if the view leader runs in the same process. */
   readonly console?: HttpPages['console'];
@@ -116,6 +119,8 @@ export class ServerProcess {
   private readonly audit: AuditLog | null;
   private readonly guard: Guard;
   private readonly listener: Listener;
+  private readonly own: OwnAddress;
+  private readonly signpost: Signpost;
   private http: HttpListener | null = null;
   private driver: Driver | null = null;
   private network: PeerNetwork | null = null;
@@ -158,7 +163,10 @@ export class ServerProcess {
       (what, level = 'warn') => shownWith(log, 'warn')[level](what),
       this.audit?.refuse,
     );
+    const signpost = new Signpost('server', `its view leader is at ${leaders.join(', ')}`);
+    this.signpost = signpost;
     this.listener = new Listener(SERVICES, {
+      signpost,
       guard: this.guard,
       cluster: () => {
         const id = this.inbound.clusterId;
@@ -171,15 +179,17 @@ export class ServerProcess {
           obstacles: () => this.look().obstacles,
           hasLeader: () => this.etcd!.hasLeader(),
         },
+        signpost,
         acceptsHost: (host) => this.acceptsHost(host),
         mostCalls: (options.etcd ?? ETCD_DEFAULTS).jsonCalls,
       }),
       onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
     });
+    this.own = new OwnAddress(options, leaders, this.listener, log);
   }
 
   async start(): Promise<{ listen: string; http: string; id: string }> {
-    const { storage, options } = this;
+    const { storage, options, own, signpost } = this;
     const readiness = (seesAll: boolean): Readiness => {
       const { obstacles, limits } = this.look();
       const members = (seesAll && this.driver?.machine.view.members) || new Map();
@@ -189,17 +199,35 @@ export class ServerProcess {
       readiness,
       metrics: async () => serverMetrics(this.state),
       console: options.console,
+      signpost,
     });
     const http = await this.http.listen(options.http);
+    signpost.http = http;
     this.addServices();
-    const own = await OwnAddress.find(options, this.leaders, options.log);
-    const listen = await this.listener.listen(own.listen);
-    const address = own.advertised(listen);
-    options.log.info(`clients and other servers reach this server at ${address}`);
-    await this.join(address);
+    await own.open();
+    this.announce();
+    own.follow(() => {
+      this.announce();
+      this.link?.registerAgain('this server has a new address');
+    });
+    await this.join();
     this.serving = true;
     this.listener.health.follow(() => this.look().obstacles.length === 0);
-    return { listen, http, id: storage.identity.id };
+    return { listen: own.bound, http, id: storage.identity.id };
+  }
+
+  private announce(): void {
+    const { bound, advertised } = this.own;
+    const { log, howToOpen } = this.options;
+    this.signpost.grpc = advertised;
+    const [isLocal, seemsLocal] = [bound, advertised].map((one) => isLoopback(parseAddress(one, 0)[0]));
+    if (isLocal && !seemsLocal) {
+      const what = `this server advertises ${advertised}, but listens only on ${bound}`;
+      log.warn(`${what}; unless a proxy connects the two, start kvs-server without --listen`);
+      return;
+    }
+    const where = seemsLocal ? ['on this machine only', howToOpen ?? []].flat().join('; ') : '';
+    log.info(`clients and other servers reach this server at ${advertised}${where && `, ${where}`}`);
   }
 
   /** Returns whether clients should use this server. */
@@ -222,6 +250,7 @@ export class ServerProcess {
   async stop(): Promise<void> {
     this.serving = false;
     this.isStopping = true;
+    this.own.stop();
     this.listener.health.setServing(false);
     const { driver } = this;
     if (driver !== null) await driver.leave(LEAVE_MS);
@@ -238,6 +267,7 @@ export class ServerProcess {
 
   async abandon(): Promise<void> {
     this.etcd?.stop();
+    this.own.stop();
     this.disk?.stop();
     this.link?.close();
     this.network?.close();
@@ -252,7 +282,8 @@ export class ServerProcess {
    * does one that has gone back to an older build, because the upgrade may have been finalized. So
    * does one at a new address, because it may be a clone of a server that runs (V7).
    */
-  private async join(address: string): Promise<void> {
+  private async join(): Promise<void> {
+    const address = this.own.advertised;
     const { identity, view } = this.storage;
     await this.refuseClone(address);
     const recovered = await this.recover();
@@ -268,7 +299,7 @@ export class ServerProcess {
       this.guard.credentials,
       () => ({
         id: identity.id,
-        address,
+        address: this.own.advertised,
         zone: this.options.zone,
         machine: this.options.machine,
         weight: this.options.weight,

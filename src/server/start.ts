@@ -5,12 +5,10 @@ import { setAside } from '../storage/data-directory.js';
 import { loadEngine } from '../storage/leveldb.js';
 import { StorageError, toError, typedEngineError } from '../storage/storage-error.js';
 import { DamagedTable, openStorage, scaledSettings } from '../storage/storage.js';
-import { parseAddresses } from '../transport/address.js';
+import { LEADER_PORT, parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
 import { sized, SIZES_SEED } from '../storage/test-sizes.js';
-
-const LEADER_PORT = 7400;
 
 /** Starts a server. Resolves when it belongs to a cluster and serves. Throws typed errors. */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
@@ -54,11 +52,11 @@ async function start(options: ServerOptions): Promise<RunningServer> {
     onDamage: (error) => options.log.error(error.message),
   });
   const [storage, { ServerProcess }] = await Promise.all([opening, import('./server-process.js')]);
-  const { id, clusterId } = storage.identity;
+  const { id, ordinal, clusterId } = storage.identity;
   const directory = resolve(options.dataDir);
   if (clusterId === '') options.log.info(`${directory} has no data: this is the new server ${id}`);
   else
-    options.log.info(`server ${id} of cluster ${clusterId} starts with the data in ${directory}`);
+    options.log.info({ id }, `server ${ordinal} of cluster ${clusterId} starts with the data in ${directory}`);
   if (SIZES_SEED !== null)
     options.log.warn(
       `KVS_TEST_SIZES is ${SIZES_SEED}: caches and files have tiny sizes, for tests`,

@@ -1,10 +1,16 @@
 import { BlockList, isIP } from 'node:net';
 
+import { commandText } from '../core/common/advice.js';
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../runtime/kvs-error.js';
 
 /** Prefix of the address of a Unix socket, as in gRPC. Embedded stores listen on such addresses. */
 const UNIX = 'unix:';
+
+/** The port of a view leader whose address has none. */
+export const LEADER_PORT = 7400;
+/** The same for its HTTP port. */
+export const LEADER_HTTP_PORT = 7480;
 
 /** True if the host is the path of a Unix socket. Its port has no meaning. */
 export function isSocketPath(host: string): boolean {
@@ -52,15 +58,22 @@ export function isWildcard(host: string): boolean {
   return isIn(WILDCARD, host);
 }
 
-/** Throws if the text cannot be the address at which a server is reached. */
+/** Throws if the text cannot be the address at which a daemon is reached. */
 export function checkAdvertised(text: string): void {
-  const [host, port] = parseAddress(text, null);
+  const [host, port] = parseAddress(text, LEADER_PORT);
   if (port !== 0 && !isWildcard(host)) return;
   const why = port === 0 ? 'port 0 is no port' : `${host} names no machine`;
   throw KvsError.ofCode(
     Code.Invalid,
-    `no process can connect to "${text}": ${why}; give the server's own HOST:PORT (--advertise)`,
+    `no process can connect to "${text}": ${why}; give this machine's HOST[:PORT] (--advertise)`,
   );
+}
+
+/** Returns the command that starts a view leader at this address. `hasTls`: the cluster has TLS. */
+export function leaderCommand(address: string, hasTls: boolean): string {
+  const isLocal = /^(?:127\.|localhost:|\[::1\]|unix:)/.test(address);
+  const security = hasTls ? ['--certs-dir', 'DIR'] : isLocal ? [] : ['--insecure'];
+  return commandText('kvs-viewleader --listen', address, ...security);
 }
 
 export function formatAddress(host: string, port: number): string {

@@ -4,18 +4,25 @@ import {
   type RequestListener,
   type Server,
   type ServerResponse,
+  STATUS_CODES,
 } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 
 import { formatAddress, parseAddress } from './address.js';
+import { STATUS } from './grpc/call-error.js';
+import { statusBlock } from './grpc/status-fields.js';
 import type { HeaderFields } from './http2/hpack.js';
-import { KvsError } from '../runtime/kvs-error.js';
+import { Memory } from './http2/memory.js';
+import { ServerConnection } from './http2/server-connection.js';
+import { refuse } from './listener.js';
 import { Places } from './places.js';
 import { scheduler } from './scheduler.js';
 import type { Guard } from './security/guard.js';
 import { type Identity, ownerOf, Role, STRANGERS } from './security/identity.js';
 import { nameOfPage, ruleOfPage } from './security/rules.js';
+import type { Signpost } from './signpost.js';
+import { bindError, hostToBind } from './this-machine.js';
 
 /** Low, because probes and scrapes are short and the gRPC port needs the file descriptors. */
 const CONNECTIONS = 100;
@@ -34,6 +41,14 @@ const TIMES = {
 
 /** A connection whose answers are not read is closed after this time, ms. */
 const UNREAD_MS = 5000;
+
+/** Memory for all clients of gRPC that have come to this port by mistake. */
+const MISDIRECTED_BYTES = 1024 * 1024;
+/** The statuses with which Node.js answers requests that it cannot read; otherwise 400. */
+const STATUS_OF: Readonly<Partial<Record<string, number>>> = {
+  ERR_HTTP_REQUEST_TIMEOUT: 408,
+  HPE_HEADER_OVERFLOW: 431,
+};
 
 /** Whether clients should use a process, and what is limited there; one sentence each. */
 export interface Readiness {
@@ -58,6 +73,7 @@ export interface HttpPages {
   readonly metrics: () => Promise<string>;
   /** Loads the console, at its first request. Absent if the daemon has none. */
   readonly console?: (() => Promise<Site>) | undefined;
+  readonly signpost?: Signpost;
 }
 
 /** The other end of a connection. `open`: number of its unanswered requests. */
@@ -75,6 +91,7 @@ export class HttpListener {
   private readonly clients = new WeakMap<Socket, Client>();
   /** Number of requests that keep the place of their connection, by user. */
   private readonly holding = new Map<string, number>();
+  private readonly memory = new Memory(MISDIRECTED_BYTES);
   private console: Promise<Site> | null = null;
 
   constructor(
@@ -88,11 +105,36 @@ export class HttpListener {
       this.server = createServer(TIMES, serve);
       this.server.maxConnections = CONNECTIONS;
     } else {
-      this.server = guard.renews(createTlsServer({ ...TIMES, ...tls }, serve));
+      // Clients of gRPC offer only the second.
+      const ALPNProtocols = ['http/1.1', 'h2'];
+      this.server = guard.renews(createTlsServer({ ...TIMES, ...tls, ALPNProtocols }, serve));
       // Clients need no identity to connect, so the oldest connection without a place gives way.
       this.server.on('connection', (socket: Socket) => places.add(socket));
     }
     this.server.setTimeout(UNREAD_MS);
+    this.server.on('clientError', (error, socket) => this.onUnreadable(error, socket as Socket));
+  }
+
+  /** Ends a connection that does not speak HTTP/1.1. A client of gRPC first learns where to go. */
+  private onUnreadable(
+    { code = '', rawPacket }: NodeJS.ErrnoException & { rawPacket?: Buffer },
+    socket: Socket,
+  ): void {
+    const { signpost } = this.pages;
+    if (signpost !== undefined && rawPacket?.toString('latin1', 0, 4) === 'PRI ') {
+      const details = signpost.at('HTTP');
+      const answer = statusBlock({ code: STATUS.UNIMPLEMENTED, details }, true);
+      socket.removeAllListeners('data');
+      const connection = new ServerConnection(socket, (one) => refuse(one, answer), this.memory);
+      connection.memory.assign(STRANGERS);
+      socket.emit('data', rawPacket);
+      return;
+    }
+    const status = STATUS_OF[code] ?? 400;
+    if (socket.writable && socket.bytesWritten === 0) {
+      socket.write(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\n\r\n`);
+    }
+    socket.destroy();
   }
 
   private accept(request: IncomingMessage, response: ServerResponse): void {
@@ -155,9 +197,10 @@ export class HttpListener {
       );
       return;
     }
+    const where = this.pages.signpost?.at('HTTP') ?? 'this is the HTTP port of kvs';
     const refusal = this.guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
     if (refusal !== null) say(sender.role === Role.Unknown ? 401 : 403, `${refusal.details}\n`);
-    else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n');
+    else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, `only GET: ${where}\n`);
     else if (path === '/livez') say(200, 'alive\n');
     else if (path === '/readyz' || path === '/healthz') {
       const { obstacles, limits } = this.pages.readiness(this.guard.seesAll(sender));
@@ -169,7 +212,7 @@ export class HttpListener {
         (text) => say(200, text),
         () => say(500, 'the metrics could not be gathered\n'),
       );
-    } else say(404, 'try /livez, /readyz or /metrics; the console is at / of a view leader\n');
+    } else say(404, `try /livez, /readyz or /metrics; the console is at / of a view leader; ${where}\n`);
   }
 
   /** Resolves to the actual address. With '' there is no port, and the result is ''. */
@@ -177,13 +220,10 @@ export class HttpListener {
     if (address === '') return '';
     this.guard.checkAddress(address);
     const [host, port] = parseAddress(address, 0);
+    const own = await hostToBind(host);
     await new Promise<void>((resolve, reject) => {
-      this.server.once('error', (error: NodeJS.ErrnoException) => {
-        const why = error.code === 'EADDRINUSE' ? 'is in use by another process' : error.message;
-        const hint = 'choose another address with --http';
-        reject(KvsError.ofProcess('ADDRESS_IN_USE', `${address} ${why}`, hint, error));
-      });
-      this.server.listen(port, host, resolve);
+      this.server.once('error', (error) => reject(bindError(address, '--http', error)));
+      this.server.listen(port, own, resolve);
     });
     const bound = this.server.address();
     return formatAddress(host, typeof bound === 'object' && bound !== null ? bound.port : port);

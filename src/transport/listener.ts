@@ -18,6 +18,7 @@ import { statusBlock } from './grpc/status-fields.js';
 import { StreamCall } from './grpc/stream-call.js';
 import { UnaryCall } from './grpc/unary-call.js';
 import { Health } from './health.js';
+import { sendText } from './http-answers.js';
 import { Http1Connection } from './http1-connection.js';
 import { encodeFields, valueOf } from './http2/hpack.js';
 import { Memory } from './http2/memory.js';
@@ -30,11 +31,12 @@ import { Places } from './places.js';
 import { addReflection } from './reflection.js';
 import { scheduler } from './scheduler.js';
 import { preconditionError, serviceError } from './grpc-errors.js';
-import { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from './security/guard.js';
 import type { ClientLimits } from './security/client-limits.js';
 import { type Identity, ownerOf, Role, STRANGERS, UNLIMITED } from './security/identity.js';
 import { Rule, ruleOfMethod } from './security/rules.js';
+import type { Signpost } from './signpost.js';
+import { bindError, hostToBind } from './this-machine.js';
 
 /** The answer to a request that is not gRPC, as the gRPC protocol requires. */
 const NOT_GRPC = encodeFields([[':status', '415']]);
@@ -71,6 +73,8 @@ export interface ListenerOptions {
   readonly protocol: () => number;
   /** Null: the port speaks only gRPC. */
   readonly gateway: HttpGateway | null;
+  /** Tells callers of what is not served here where to go. */
+  readonly signpost: Signpost | null;
 }
 
 /** One listening gRPC server with health, reflection and limits. */
@@ -107,6 +111,7 @@ export class Listener implements ServiceHost {
       cluster: null,
       protocol: () => 0,
       gateway: null,
+      signpost: null,
       ...options,
     };
     const { guard, gateway, maxConnections } = this.options;
@@ -137,13 +142,15 @@ export class Listener implements ServiceHost {
       this.server.on('tlsClientError', (_error, socket: Socket) => socket.destroy());
     }
     this.server.on('connection', () => scheduler.onAccepted());
+    let look: NodeJS.Timeout | undefined;
+    this.server.on('close', () => clearInterval(look));
     this.server.on('listening', () => {
-      const look = setInterval(() => {
+      clearInterval(look);
+      look = setInterval(() => {
         const now = performance.now();
         for (const connection of this.connections.values()) connection.endOverdue(now);
         for (const [socket, { isOver }] of this.known) if (isOver()) this.dismiss(socket);
       }, LOOK_MS).unref();
-      this.server.once('close', () => clearInterval(look));
     });
   }
 
@@ -184,15 +191,20 @@ export class Listener implements ServiceHost {
     return all;
   }
 
-  /** Binds `HOST:PORT`; port 0 takes a free one. Resolves to the actual address. */
+  /**
+   * Binds `HOST:PORT` instead of a former address; port 0 takes a free one. Resolves to the actual
+   * address.
+   */
   async listen(address: string): Promise<string> {
     this.options.guard.checkAddress(address);
     const [host, port] = parseAddress(address, 0);
+    const endpoint = endpointOf(await hostToBind(host), port);
+    if (this.server.listening) this.server.close();
     await new Promise<void>((resolve, reject) => {
       this.server.once('error', (error: NodeJS.ErrnoException) =>
-        reject(bindError(address, error)),
+        reject(bindError(address, '--listen', error)),
       );
-      this.server.listen(endpointOf(host, port), resolve);
+      this.server.listen(endpoint, resolve);
     });
     return formatAddress(host, (this.server.address() as AddressInfo).port);
   }
@@ -330,11 +342,12 @@ export class Listener implements ServiceHost {
     peer: Identity,
     socket: Socket,
   ): StreamOwner {
-    const { guard, limits } = this.options;
+    const { guard, limits, signpost } = this.options;
     const { fields, path } = head;
     const method = this.methods.get(path);
     if (method === undefined) {
-      const details = `${path} is not served here`;
+      const where = signpost === null ? '' : `: ${signpost.at('gRPC')}`;
+      const details = `${path} is not served here${where}`;
       return refuse(stream, statusBlock({ code: status.UNIMPLEMENTED, details }, true));
     }
     // Before the guard, because another cluster does not know the user either.
@@ -380,6 +393,15 @@ export class Listener implements ServiceHost {
   }
 }
 
+/** Returns the gateway of a port that has no pages, which tells a browser where they are. */
+export function withoutPages(signpost: Signpost): HttpGateway {
+  return (stream, { method }) => {
+    const text = method === 'HEAD' ? '' : `${signpost.at('gRPC')}\n`;
+    sendText(stream, 415, text, [['content-type', 'text/plain; charset=utf-8']]);
+    return IGNORES;
+  };
+}
+
 function isGrpc({ method, fields }: RequestHead): boolean {
   return (
     method === 'POST' && (valueOf(fields, 'content-type') ?? '').startsWith('application/grpc')
@@ -392,24 +414,7 @@ function isOfTls({ code = '' }: NodeJS.ErrnoException): boolean {
 }
 
 /** Answers with these fields only and ignores the rest of the request. */
-function refuse(stream: CallStream, answer: Buffer): StreamOwner {
+export function refuse(stream: CallStream, answer: Buffer): StreamOwner {
   stream.end(answer);
   return IGNORES;
-}
-
-function bindError(address: string, error: NodeJS.ErrnoException): KvsError {
-  if (error.code === 'EADDRINUSE') return inUse(address);
-  if (error.code === 'EACCES') {
-    const hint = 'choose a port above 1023';
-    return KvsError.ofProcess('NO_ACCESS', `may not listen on ${address}`, hint, error);
-  }
-  return KvsError.ofCode(Code.Invalid, `cannot listen on ${address}: ${error.message}`);
-}
-
-function inUse(address: string): KvsError {
-  return KvsError.ofProcess(
-    'ADDRESS_IN_USE',
-    `${address} is in use by another process`,
-    'stop that process or choose another address with --listen',
-  );
 }

@@ -146,14 +146,14 @@ class Processes {
   }
 
   private async *addresses(credentials: Credentials): AsyncGenerator<Place> {
-    const { parseAddresses } = await import('../../transport/address.js');
+    const { LEADER_PORT, parseAddresses } = await import('../../transport/address.js');
     const { surroundings, target } = this.session;
     const { server, leader = '', timeoutMs = 0 } = target;
     if (server !== undefined) {
       yield* parseAddresses(server, null).map((address) => ({ address }));
       return;
     }
-    const named = parseAddresses(leader, 7400);
+    const named = parseAddresses(leader, LEADER_PORT);
     const { LeaderSearch } = await import('../call/reflected-process.js');
     const search = new LeaderSearch(named, credentials);
     this.opened.push(search);

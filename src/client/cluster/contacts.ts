@@ -17,6 +17,7 @@ export class Contacts {
     readonly finder: LeaderFinder,
     /** The default timeout of the client. */
     readonly timeoutMs: number,
+    private readonly hasTls: boolean,
   ) {}
 
   /** Addresses that serve operator commands: view leaders, and servers that forward them. */
@@ -26,7 +27,7 @@ export class Contacts {
 
   /** Records why a call to the address failed. */
   note(address: string, details: string): Cause {
-    const cause = causeOf(details, this.finder.nameOf(address));
+    const cause = causeOf(details, this.finder.nameOf(address), this.hasTls);
     this.problems.set(address, cause);
     return cause;
   }

@@ -266,7 +266,10 @@ export class ViewLeader {
       else if (hasCrashed) {
         this.draft.setMember(member, `server ${ordinal} restarted after it crashed or was killed`);
         this.draft.markFault();
-      } else this.draft.setMember(member, `server ${ordinal} restarted`);
+      } else {
+        const what = known.incarnation === incarnation && isNew ? 'has a new address' : 'restarted';
+        this.draft.setMember(member, `server ${ordinal} ${what}`);
+      }
       if (known.weight !== weight || known.zone !== zone || isMoved) this.planSoon(now);
     }
     const { clusterId } = this.draft.view;

@@ -14,15 +14,8 @@ import type { MemoryShare } from '../../../transport/http2/memory.js';
 import type { CallStream, OnWritten, StreamOwner } from '../../../transport/http2/stream.js';
 import { NO_MEMORY, OBJECT_BYTES } from '../../../transport/limits.js';
 import { scheduler } from '../../../transport/scheduler.js';
-import {
-  errorLine,
-  errorText,
-  frameOfText,
-  httpStatusOf,
-  NO_TRAILERS,
-  sendHead,
-  sendText,
-} from './answers.js';
+import { frameOfText, NO_TRAILERS, sendHead, sendText } from '../../../transport/http-answers.js';
+import { errorLine, errorText, httpStatusOf } from './answers.js';
 import type { ByteSource, JsonCodec, Pieces } from './codec.js';
 import type { JsonReader } from './reader.js';
 

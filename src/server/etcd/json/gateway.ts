@@ -10,7 +10,9 @@ import type { CallStream, StreamOwner } from '../../../transport/http2/stream.js
 import { type HttpGateway, IGNORES } from '../../../transport/listener.js';
 import { BEARER } from '../../../transport/security/guard.js';
 import { ETCD_VERSION } from '../settings.js';
-import { errorText, NO_TRAILERS, sendHead, sendText } from './answers.js';
+import { NO_TRAILERS, sendHead, sendText } from '../../../transport/http-answers.js';
+import type { Signpost } from '../../../transport/signpost.js';
+import { errorText } from './answers.js';
 import { JsonCall } from './call.js';
 import type { JsonCodec } from './codec.js';
 import { type Checks, PROBE_PATHS, sendProbe } from './probes.js';
@@ -30,6 +32,7 @@ export interface JsonGatewayOptions {
   readonly acceptsHost: (host: string) => boolean;
   /** See `EtcdSettings.jsonCalls`. */
   readonly mostCalls: number;
+  readonly signpost: Signpost;
 }
 
 /** Returns etcd's JSON gateway: `/version`, the probes, and each gRPC method below `/v3/`. */
@@ -55,7 +58,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     if (method === undefined) {
       const why =
         "Not Found: this port serves gRPC, and etcd's /v3/…, /version, /health, /livez and /readyz";
-      return refuse(stream, head, 404, status.NOT_FOUND, why);
+      return refuse(stream, head, 404, status.NOT_FOUND, `${why}; ${options.signpost.at('gRPC')}`);
     }
     if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
     codecs ??= import('./codec.js');

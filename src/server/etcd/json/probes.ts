@@ -1,6 +1,6 @@
 import type { CallStream } from '../../../transport/http2/stream.js';
 import { CALL_BYTES, NO_MEMORY } from '../../../transport/limits.js';
-import { sendText } from './answers.js';
+import { sendText } from '../../../transport/http-answers.js';
 
 /** What the probes ask of the server. */
 export interface Checks {
