@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import process from 'node:process';
 
@@ -32,7 +33,8 @@ export function recordLaunch(program: Command): (leader: string) => Launch | und
     const fits = [dataDir, ...options].every(
       (one) => Buffer.byteLength(one) <= LAUNCH_LIMITS.bytes,
     );
-    return fits && options.length <= LAUNCH_LIMITS.options ? { dataDir, options } : undefined;
+    const launch = { dataDir, options, host: hostname() };
+    return fits && options.length <= LAUNCH_LIMITS.options ? launch : undefined;
   };
 }
 

@@ -4,6 +4,7 @@ import type { Writable } from 'node:stream';
 import pico from 'picocolors';
 
 import { escapeLine, escapeText } from '../runtime/escapes.js';
+import { count, plural } from '../runtime/units.js';
 import { type Failure, failureJson, failureLine } from './exit-code.js';
 
 export { agoText, count, durationText, plural, secondsText, size } from '../runtime/units.js';
@@ -152,4 +153,10 @@ export function table(head: readonly string[], rows: Rows, mostWidth = Infinity)
       .join(GAP)
       .trimEnd();
   return [head, ...rows].map(line).join('\n');
+}
+
+/** Formats a number of records that lacks those of `uncounted` buckets. */
+export function countText(records: number, uncounted: number): string {
+  if (uncounted === 0) return count(records);
+  return `at least ${count(records)} (${plural(uncounted, 'bucket')} not counted yet)`;
 }

@@ -21,3 +21,20 @@ export function idsIn({ members }: GetStatusResponse, names: readonly string[]):
     return (known.findLast(({ state }) => state === MemberState.Up) ?? known.at(-1))?.id ?? name;
   });
 }
+
+/** A server that the user has named. */
+export interface NamedServer {
+  readonly id: string;
+  /** Its name in output: "server 3". */
+  readonly who: string;
+  /** Returns the number of the server with an id, or else that id. */
+  readonly numberOf: (id: string) => string;
+}
+
+export async function serverNamed(session: Session, name: string): Promise<NamedServer> {
+  const status = await session.surroundings.status(session.target);
+  const [id = name] = idsIn(status, [name]);
+  const numberOf = (one: string): string =>
+    String(status.members.find(({ member }) => member?.id === one)?.member?.ordinal ?? one);
+  return { id, who: `server ${numberOf(id)}`, numberOf };
+}

@@ -9,7 +9,7 @@ import type { Bytes, KvsClient, ConnectOptions } from '../client/index.js';
 import type { Trial } from '../client/trial.js';
 import { type DetailedNamespace, internals } from '../client/internal.js';
 import type { Attachment } from '../embedded/attachment.js';
-import { type ClusterUrl, parseUrl } from '../transport/address.js';
+import { type ClusterUrl, parseUrl, securityOptions } from '../transport/address.js';
 import type { ClientIdentity } from '../transport/security/credentials.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
@@ -102,7 +102,9 @@ export class Session {
 
   /** Completes the commands in a text of the view leader with the way to this cluster. */
   advice(text: string): string {
-    const option = shellLine([`--leader=${this.url?.addresses ?? DEFAULT_LEADER}`]);
+    const { addresses = DEFAULT_LEADER, isSecure = false } = this.url ?? {};
+    const hasTls = isSecure || Boolean(this.program.opts<GlobalOptions>().certsDir);
+    const option = shellLine([`--leader=${addresses}`, ...securityOptions(addresses, hasTls)]);
     return withClusterFlags(text, this.program).replaceAll(SOME_LEADER, () => option);
   }
 

@@ -50,14 +50,13 @@ export function changeLine(change: ViewChangeStatus): string {
     return `catching up${recordsPlanned > 0 ? `, ${records}` : ''}${waits}`;
   }
   // Replicas are handed over at the end, so the records show the progress until then.
-  const share = Math.max(
-    replicasMoved / Math.max(1, replicasPlanned),
-    recordsMoved / Math.max(1, recordsPlanned),
-  );
-  const replicas = `${count(replicasMoved)} of ${plural(replicasPlanned, 'replica')}`;
+  const hasRecords = recordsPlanned > 0;
+  const share = hasRecords ? recordsMoved / recordsPlanned : replicasMoved / replicasPlanned;
+  const percent = ` (${Math.floor(share * 100)} %)`;
+  const replicas = `${count(replicasMoved)} of ${plural(replicasPlanned, 'replica')} handed over`;
   return [
-    `${cancelled ? 'going back' : phase} ${bar(share)} ${replicas} (${Math.floor(share * 100)} %)`,
-    `, ${records}, ${size(change.bytesMoved)}`,
+    `${cancelled ? 'going back' : phase} ${bar(share)} `,
+    hasRecords ? `${records} sent${percent}, ${size(change.bytesMoved)}, ${replicas}` : replicas + percent,
     `, ${(change.elapsedMs / 1000).toFixed(1)} s`,
     secondsLeft < 0 ? '' : `, ${secondsLeft.toFixed(0)} s left`,
     waits,

@@ -1,3 +1,5 @@
+import { hostname } from 'node:os';
+
 import type { Option, OptionValues } from 'commander';
 
 import { DEFAULT_BUCKETS, LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
@@ -219,7 +221,7 @@ export function main(argv: string[]): Promise<number> {
     },
     start: async (chosen, log) => {
       const { startViewLeader } = await import('../leader/leader-process.js');
-      const { listenFor } = await import('../transport/this-machine.js');
+      const { externalHost, listenFor } = await import('../transport/this-machine.js');
       const isDefault = program.opts()['listen'] === undefined;
       const { advertise } = chosen;
       const listen = isDefault && advertise ? await listenFor(advertise, LEADER_PORT) : chosen.listen;
@@ -227,7 +229,9 @@ export function main(argv: string[]): Promise<number> {
       const how = `servers and clients reach this view leader with --leader ${leader.advertised}`;
       if (isLoopback(parseAddress(leader.listen, 0)[0])) {
         const [, port] = parseAddress(leader.listen, 0);
-        const open = commandToOpen(program, argv, `--listen=0.0.0.0:${port}`);
+        // Standbys need an address to connect to.
+        const host = chosen.viewStore.includes('://') ? externalHost(hostname()) : '0.0.0.0';
+        const open = commandToOpen(program, argv, `--listen=${formatAddress(host, port)}`);
         log.info(`${how}, on this machine only; ${open}`);
       } else log.info(how);
       return leader;

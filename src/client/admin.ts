@@ -3,6 +3,8 @@ import { createHash, randomBytes } from 'node:crypto';
 import { Code } from '../core/common/codes.js';
 import type { Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
+import { replicasOf, shardOfBucket } from '../core/view/copies.js';
+import { machinesOf } from './health.js';
 import { bucketOf } from '../core/view/key-location.js';
 import {
   DEFAULT_NAMESPACE,
@@ -329,10 +331,10 @@ function accessRequest(
   return { name, namespace, prefix: Buffer.from(prefix), read, write, admin };
 }
 
-export function infoOf(space: Namespace, { parameters }: View): api.NamespaceInfo {
+export function infoOf(space: Namespace, view: View): api.NamespaceInfo {
   const { name, mode, ttlMs, history, maxBytes } = space;
   const kind = mode === Mode.Causal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
-  const replicas = space.replicas || parameters.replicaCount;
+  const replicas = space.replicas || replicasOf(view);
   const previous = kind === 'ordered' || space.previous === true;
   const limits = { ...(history && { history: { ...history } }), ...(maxBytes && { maxBytes }) };
   return { name, kind, ttlMs, replicas, previous, ...limits };
@@ -344,6 +346,7 @@ function stateOf(state: number): api.ServerStatus['state'] {
 
 function statusOf(status: GetStatusResponse): api.ClusterStatus {
   const { clusterId, epoch, records, underReplicated, unavailable, viewChange, brake } = status;
+  const nameOf = machinesOf(status);
   const servers = status.members.flatMap(({ member, buckets, primaries, bytes, ...rest }) => {
     if (member === undefined) return [];
     const { id, ordinal, address, zone, machine, drained } = member;
@@ -351,7 +354,7 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
     const seen = rest.isSilent ? MemberState.Down : member.state;
     const stage = stageOf({ ...member, state: seen });
     const state = stage === 'retired' || stage === 'removed' ? stage : stateOf(seen);
-    return { id, ordinal, address, zone, machine, state, drained, ...held };
+    return { id, ordinal, address, zone, machine: nameOf(machine), state, drained, ...held };
   });
   const {
     phase = 'idle',
@@ -390,7 +393,7 @@ function locationOf({ number }: Namespace, key: Key, view: View): api.Location {
   const bucket = bucketOf(keyIn(number, key), view);
   const { epoch = 0, replicas: servers = [] } = view.rows[bucket] ?? {};
   const replicas = servers.map((ordinal) => view.members.get(ordinal)?.address ?? '?');
-  const { shardCount, bucketCount } = view.parameters;
-  const shard = 1 + Math.floor((bucket * shardCount) / bucketCount);
+  const { shardCount } = view.parameters;
+  const shard = shardOfBucket(view, bucket);
   return { bucket, ...(shardCount > 0 && { shard }), epoch, primary: replicas[0] ?? '?', replicas };
 }

@@ -1,9 +1,12 @@
 // The health of a cluster, as `kvs-client status` and the console report it.
 import type { Ordinal } from '../core/common/ids.js';
+import { copiesOf, copiesWanted, replicasOf } from '../core/view/copies.js';
 import { poolsOf } from '../core/view/key-location.js';
 import { howToStart } from '../core/view/launch.js';
+import { machineNames } from '../core/view/machine-names.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import {
+  bucketsIn,
   isDrained,
   isUp,
   type Member,
@@ -41,8 +44,10 @@ export function serversOf(answer: GetStatusResponse): Pick<HealthFindings, 'up' 
 /** Derives a status from a view if the view leader does not answer. */
 export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse {
   const { clusterId, epoch, reason, rows, parameters } = view;
-  const { bucketCount, replicaCount } = parameters;
+  const { bucketCount } = parameters;
   const isGone = (server: Ordinal): boolean => silent.has(server) || !isUp(view, server);
+  const wanted = copiesWanted(view);
+  const logs = Array.from(view.logs.values());
   const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
   const unknown = {
     ...work,
@@ -60,7 +65,8 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
     epoch,
     reason,
     bucketCount,
-    replicaCount,
+    replicaCount: replicasOf(view),
+    copies: copiesOf(view, (server) => !isGone(server)),
     poolReplicas: poolsOf(view)
       .slice(1)
       .map((pool) => pool.replicaCount),
@@ -75,9 +81,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
       isUnreachable: false,
       isSilent: silent.has(member.ordinal),
     })),
-    underReplicated: rows.filter(({ replicas, target }) => {
-      return replicas.filter((server) => !isGone(server)).length < target.length;
-    }).length,
+    underReplicated: bucketsIn(logs.filter((row) => row.replicas.filter((one) => !isGone(one)).length < wanted(row))),
     // A primary needs all of its replica set, and only the view leader can change that.
     unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
     stalled: 0,
@@ -156,6 +160,31 @@ export function healthOf(findings: HealthFindings): {
   if (isOk(findings)) return { level: 'good', text: 'ok' };
   const lack = hasAll(findings) ? 'warnings' : 'fewer servers or copies than wanted';
   return { level: 'warning', text: `serving, with ${lack}` };
+}
+
+/** True if the view leader knows the records of all buckets. */
+export function isCounted({ answer, leaderProblem }: HealthFindings): boolean {
+  return leaderProblem === '' && (answer.uncounted ?? 0) === 0;
+}
+
+/** Describes the copies that the buckets of a pool have, and those that they should have. */
+export function copiesText({ copies, replicaCount, poolReplicas }: GetStatusResponse, pool = 0): string {
+  const wanted = [replicaCount, ...poolReplicas][pool] ?? 0;
+  const { least = wanted, most = wanted } = copies[pool] ?? {};
+  const range = `${least < most ? `${least} to ` : ''}${plural(most, 'replica')} each`;
+  return least === wanted ? range : `${range} (${wanted} wanted)`;
+}
+
+/** Returns a function for the names of machines in output. */
+export function machinesOf({ members, leaders }: Pick<GetStatusResponse, 'members' | 'leaders'>): (machine: string) => string {
+  const servers = members.flatMap(({ member }) => member ?? []);
+  const alone = leaders.filter(({ machine }) => !servers.some((one) => one.machine === machine));
+  return machineNames([...servers, ...alone]);
+}
+
+/** True if the figures of what a server holds are those of a heartbeat that has just come. */
+export function isReporting({ member, isSilent }: MemberStatus): boolean {
+  return member?.state === MemberState.Up && !isSilent;
 }
 
 /** Returns `stateInView`, or what the view leader has observed since. */

@@ -2,7 +2,11 @@ import { infoOf } from '../client/admin.js';
 import { fields, FLAG, listOf, NAME, whole } from '../client/arguments.js';
 import {
   type HealthFindings,
+  copiesText,
   healthOf,
+  isCounted,
+  isReporting,
+  machinesOf,
   memberStateOf,
   serversOf,
   statusFrom,
@@ -10,7 +14,7 @@ import {
   withoutReads,
 } from '../client/health.js';
 import { liveNamespaces } from '../core/view/namespace.js';
-import { MemberState, type View } from '../core/view/view.js';
+import { type View } from '../core/view/view.js';
 import { evenness, MOST_ADDED, totals } from '../core/view-leader/preview.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { isLive } from '../transport/discovery/liveness.js';
@@ -89,7 +93,8 @@ async function readStatus(client: ApiClient) {
 async function readCluster(client: ApiClient, user: string): Promise<ClusterReport> {
   const { findings, view, ageMs } = await look(client);
   const { answer, up, down } = findings;
-  const isCounted = findings.leaderProblem === '';
+  const hasSizes = findings.leaderProblem === '' && answer.partial !== true;
+  const nameOf = machinesOf(answer);
   const sizes = new Map(answer.namespaces.map(({ name, ...size }) => [name, size]));
   return {
     user,
@@ -97,16 +102,16 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
     clusterId: answer.clusterId,
     epoch: answer.epoch,
     policy: view.parameters.policy,
-    replicaCount: answer.replicaCount,
+    copies: copiesText(answer),
     health: healthOf(findings),
     warnings: warningsOf(findings),
     up,
     down,
-    records: isCounted ? answer.records : null,
+    records: isCounted(findings) ? answer.records : null,
     backupMs: answer.backupMs,
     underReplicated: answer.underReplicated,
     unavailable: withoutReads(findings),
-    servers: answer.members.flatMap((member) => serverRows(member, isCounted && !answer.partial)),
+    servers: answer.members.flatMap((member) => serverRows(member, hasSizes, nameOf)),
     leaders: answer.leaders.map((one) => {
       return { address: one.address, role: one.role, isLive: isLive(one) };
     }),
@@ -121,11 +126,12 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
   };
 }
 
-function serverRows(status: MemberStatus, isCounted: boolean): ServerRow[] {
+function serverRows(status: MemberStatus, hasSizes: boolean, nameOf: (machine: string) => string): ServerRow[] {
   const { member, buckets, primaries, records, bytes, recordsToGet, recordsGot } = status;
   if (member === undefined) return [];
-  const { ordinal, id, address, zone, machine, drained } = member;
-  const held = isCounted && member.state === MemberState.Up ? { records, bytes } : null;
+  const { ordinal, id, address, zone, drained } = member;
+  const machine = nameOf(member.machine);
+  const held = hasSizes && isReporting(status) ? { records, bytes } : null;
   const place = { ordinal, id, address, zone, machine, drained, state: memberStateOf(status) };
   const freeBytes = status.disk?.freeBytes ?? null;
   const build = member.build?.name ?? '';

@@ -92,7 +92,8 @@ export interface ClusterReport {
   readonly clusterId: string;
   readonly epoch: number;
   readonly policy: string;
-  readonly replicaCount: number;
+  /** The copies that the buckets have, and those that they should have. */
+  readonly copies: string;
   readonly health: { readonly level: 'good' | 'warning' | 'critical'; readonly text: string };
   readonly warnings: readonly string[];
   readonly up: number;

@@ -71,11 +71,11 @@ export class RecoveryGate {
     if (recovery === null || elected?.election.isRecovering !== true) return;
     const brought = view === undefined ? null : viewFromWire(view);
     const problem = recovery.offer({ id, clusterId, view: brought });
-    if (problem !== '') this.warn(`server ${id} cannot help to recover the view: ${problem}`);
+    if (problem !== '') this.warn(`${recovery.nameOf(id)} cannot help to recover the view: ${problem}`);
     const missing = recovery.missing();
     if (missing !== null && missing.length > 0) {
       this.waitsFor =
-        `the view leader recovers its view and waits for ${missing.join(', ')}; ` +
+        `the view leader recovers its view and waits for ${missing.map((one) => recovery.nameOf(one)).join(', ')}; ` +
         'if one is gone for good, start it with --recover-without ID';
     }
     const result = recovery.result(Date.now());

@@ -1,5 +1,9 @@
 import type { sendUnaryData } from '@grpc/grpc-js';
 
+import { shardOfBucket } from '../core/view/copies.js';
+import { MemberState, type View } from '../core/view/view.js';
+import type { MemberStatus } from '../core/view-leader/status.js';
+import type { ViewLeader } from '../core/view-leader/view-leader.js';
 import type { PreviewAnswer } from '../core/view-leader/preview.js';
 import {
   type ShardAnswer,
@@ -24,7 +28,7 @@ export function shardService(
   return {
     listShards: whenReady((driver, _call, done) => {
       const { policy } = driver.view.parameters;
-      if (policy === 'shards') done(null, shardsOf(driver));
+      if (policy === 'shards') done(null, shardsOf(driver.view, driver.status().members, driver.machine));
       else done(preconditionError('NO_SHARDS', `the policy is ${policy}, which has no shards`));
     }),
     addShardMember: whenReady((driver, call, done) => {
@@ -63,19 +67,32 @@ export function answerPreview<Response>(
   done(null, responseWith({ moves: [...moves], loads: [...loads], replicasLeast, seconds }));
 }
 
-function shardsOf(driver: LeaderDriver): ListShardsResponse {
-  const { members, parameters } = driver.view;
-  const held = new Map(driver.status().members.map((status) => [status.member.ordinal, status]));
-  return {
-    shards: shardMembers(members.values(), parameters.shardCount).map((list, at) => ({
-      shard: at + 1,
-      records: list.reduce((sum, one) => sum + (held.get(one.ordinal)?.primaryRecords ?? 0), 0),
-      members: list.map((member) => {
-        const { id, address, state } = memberToWire(member);
-        return { id, address, state, records: held.get(member.ordinal)?.records ?? 0 };
-      }),
-    })),
-  };
+export function shardsOf(
+  view: View,
+  statuses: readonly MemberStatus[],
+  leader: Pick<ViewLeader, 'recordsIn'>,
+): ListShardsResponse {
+  const held = new Map(statuses.map((status) => [status.member.ordinal, status]));
+  const lists = shardMembers(view.members.values(), view.parameters.shardCount);
+  const shards = lists.map((list, at) => {
+    const own = view.rows.flatMap(({ replicas }, bucket) => {
+      return shardOfBucket(view, bucket) === at + 1 ? { bucket, replicas } : [];
+    });
+    const counts = own.flatMap(({ bucket }) => leader.recordsIn(bucket) ?? []);
+    const members = list.map((member) => {
+      const { ordinal, id, address } = member;
+      const { isSilent = true, records = 0, buckets = 0 } = held.get(ordinal) ?? {};
+      const seen = isSilent ? { ...member, state: MemberState.Down } : member;
+      const hasAll = own.every(({ replicas }) => replicas.includes(ordinal));
+      const isUp = seen.state === MemberState.Up;
+      const isInSync = isUp && hasAll && buckets === own.length;
+      const { state } = memberToWire(seen);
+      return { ordinal, id, address, state, records: isUp ? records : 0, isInSync };
+    });
+    const records = counts.reduce((sum, count) => sum + count, 0);
+    return { shard: at + 1, records, uncounted: own.length - counts.length, members };
+  });
+  return { shards };
 }
 
 async function change(

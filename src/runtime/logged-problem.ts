@@ -1,3 +1,4 @@
+import { getOrAdd } from '../core/common/get-or-add.js';
 import { clock } from './clock.js';
 import { type Logger, shownWith } from './logger.js';
 
@@ -8,6 +9,8 @@ type Level = (typeof LEVELS)[number];
 const REMIND_MS = 600_000;
 /** Most different causes of one problem that are logged. */
 const MOST_CAUSES = 8;
+/** A problem that began this shortly before the end of another one may have taken its place, ms. */
+const SUCCESSOR_MS = 2500;
 /** Counts, sizes and times. The numbers of servers and buckets are names instead. */
 const FIGURES = /(?<!(?:servers?|bucket) )(?<![\w.:-])\d[\d.]*(?: (?:[KMGT]i)?B)?\b/g;
 
@@ -31,6 +34,11 @@ export class LoggedProblem {
     return this.logged !== null && this.logged.level !== 'info';
   }
 
+  /** When it was first reported, monotonic ms; Infinity while it does not exist. */
+  get beganMs(): number {
+    return this.sinceMs ?? Infinity;
+  }
+
   /** Call repeatedly while it lasts. This call logs nothing until it has lasted for `afterMs`. */
   report(level: Level, text: string, afterMs = 0): void {
     const now = clock.now();
@@ -51,13 +59,21 @@ export class LoggedProblem {
 
   /** Call when it is over, or may be. Without `text`, the line quotes the problem. */
   resolve(text?: string): void {
+    this.end((was) => (text === undefined ? `resolved (was: ${was})` : `resolved: ${text}`));
+  }
+
+  /** Call when another problem has taken its place, which may be worse. */
+  supersede(): void {
+    this.end((was) => `superseded by another problem (was: ${was})`);
+  }
+
+  private end(lineOf: (was: string) => string): void {
     const { logged, sinceMs } = this;
     this.logged = this.sinceMs = null;
     this.causes.clear();
     if (logged === null) return;
     const seconds = Math.round((clock.now() - sinceMs!) / 1000);
-    const line =
-      text === undefined ? `resolved (was: ${headOf(logged.text)})` : `resolved: ${text}`;
+    const line = lineOf(headOf(logged.text));
     shownWith(this.log, logged.level).info({ problem: logged.number, seconds }, line);
   }
 }
@@ -71,22 +87,27 @@ export class ProblemList {
 
   constructor(private readonly log: Logger) {}
 
-  /** Takes all present symptoms. Problems without one are resolved. */
+  /** Takes all present symptoms. Problems without one are resolved, or superseded by a new one. */
   update(symptoms: readonly Symptom[]): void {
     const keys = symptoms.map(([, text]) => headOf(text).replace(FIGURES, ''));
-    let hasChanged = false;
+    const now = clock.now();
+    const beganMs = (at: number): number => this.all.get(keys[at]!)?.beganMs ?? now;
+    const recent = symptoms.flatMap(([level], at) => {
+      return level !== 'info' && now - beganMs(at) < SUCCESSOR_MS ? at : [];
+    });
+    // A problem that takes the place of a logged one does not wait, or all would seem healthy.
+    const urgent = new Set<number>();
     for (const [key, problem] of this.all) {
       if (keys.includes(key)) continue;
-      hasChanged ||= problem.isSerious;
-      problem.resolve();
+      const successors = recent.filter((at) => !this.all.has(keys[at]!) || beganMs(at) > problem.beganMs);
+      if (problem.isSerious) for (const at of successors) urgent.add(at);
+      if (successors.length > 0) problem.supersede();
+      else problem.resolve();
       this.all.delete(key);
     }
-    const added = new Set(keys.filter((key) => !this.all.has(key)));
-    for (const key of added) this.all.set(key, new LoggedProblem(this.log));
     for (const [at, [level, text, afterMs]] of symptoms.entries()) {
-      // A problem that takes the place of a logged one does not wait, or all would seem healthy.
-      const isSuccessor = hasChanged && added.has(keys[at]!) && level !== 'info';
-      this.all.get(keys[at]!)!.report(level, text, isSuccessor ? 0 : afterMs);
+      const problem = getOrAdd(this.all, keys[at]!, () => new LoggedProblem(this.log));
+      problem.report(level, text, urgent.has(at) ? 0 : afterMs);
     }
   }
 }

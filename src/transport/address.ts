@@ -69,11 +69,15 @@ export function checkAdvertised(text: string): void {
   );
 }
 
-/** Returns the command that starts a view leader at this address. `hasTls`: the cluster has TLS. */
+/** Returns the option that a daemon needs in a cluster whose view leader is at this address. */
+export function securityOptions(leader: string, hasTls: boolean): string[] {
+  if (hasTls) return ['--certs-dir=DIR'];
+  return /^(?:127\.|localhost\b|\[::1\]|unix:)/.test(leader) ? [] : ['--insecure'];
+}
+
+/** Returns the command that starts a view leader at this address. */
 export function leaderCommand(address: string, hasTls: boolean): string {
-  const isLocal = /^(?:127\.|localhost:|\[::1\]|unix:)/.test(address);
-  const security = hasTls ? ['--certs-dir', 'DIR'] : isLocal ? [] : ['--insecure'];
-  return commandText('kvs-viewleader --listen', address, ...security);
+  return commandText('kvs-viewleader --listen', address, ...securityOptions(address, hasTls));
 }
 
 export function formatAddress(host: string, port: number): string {

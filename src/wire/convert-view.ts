@@ -11,8 +11,8 @@ export function memberToWire({ launch, ...member }: Member): wire.Member {
   return { ...member, ...(launch && { launch: launchToWire(launch) }) };
 }
 
-export function launchToWire({ dataDir, options }: Launch): wire.Launch {
-  return { dataDir, options: [...options] };
+export function launchToWire(launch: Launch): wire.Launch {
+  return { ...launch, options: [...launch.options] };
 }
 
 export function memberFromWire(member: wire.Member): Member {

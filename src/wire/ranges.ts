@@ -155,6 +155,7 @@ const VIEW = {
   Launch: {
     dataDir: size(0, LAUNCH_LIMITS.bytes),
     options: many(LAUNCH_LIMITS.options, size(0, LAUNCH_LIMITS.bytes)),
+    host: size(0, LAUNCH_LIMITS.bytes),
   },
   Emptied: { lastWrite: NUMBER },
   Build: { name: ID, oldestProtocol: PROTOCOL, newestProtocol: PROTOCOL },

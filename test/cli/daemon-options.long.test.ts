@@ -15,7 +15,7 @@ test.each([
   [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],
   [server, ['--leader', 'a', 'b'], "unknown command 'b'"],
   [server, ['--leader', 'a:b'], '"a:b" is not an address'],
-  [server, ['--leader', 'a', '--advertise', 'b'], '"b" is not an address'],
+  [server, ['--leader', 'a', '--advertise', 'b:c'], '"b:c" is not an address'],
   [server, ['--leader', 'a', '--advertise', 'b:0'], '--advertise'],
   [server, ['--leader', 'a', '--advertise', '0.0.0.0:1'], '--advertise'],
   [server, ['--leader', 'a', '--advertise', '[::0]:1'], '--advertise'],

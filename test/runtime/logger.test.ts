@@ -98,8 +98,22 @@ test('a problem that gets worse does not seem resolved', () => {
   problems.update([]);
   expect(lines).toEqual([
     'warn a is nearly full (900 B): delete',
-    'info resolved (was: a is nearly full (900 B)) seconds=0',
+    'info superseded by another problem (was: a is nearly full (900 B)) seconds=0',
     'warn a is full: delete',
     'info resolved (was: a is full) seconds=0',
+  ]);
+});
+
+test('a problem that ends just after a worse one began is not resolved', () => {
+  const problems = new ProblemList(makeLogger('warn', 'text', 'test'));
+  const [few, none] = [['warn', 'too few replicas'], ['error', 'no replica', 3000]] as const;
+  for (const symptoms of [[few], [few, none], [none]]) {
+    problems.update(symptoms);
+    jest.advanceTimersByTime(1000);
+  }
+  expect(lines).toEqual([
+    'warn too few replicas',
+    'info superseded by another problem (was: too few replicas) seconds=2',
+    'error no replica seconds=1',
   ]);
 });

@@ -2,12 +2,14 @@ import { once } from 'node:events';
 
 import { type Command, Option } from 'commander';
 
-import { memberStateOf, stateInView } from '../../client/health.js';
+import { isReporting, machinesOf, memberStateOf, stateInView } from '../../client/health.js';
 import type { Bytes } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { isOrdered, keyIn } from '../../core/view/namespace.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { murmur3 } from '../../core/common/hash.js';
+import { replicasOf } from '../../core/view/copies.js';
+import { machineNames } from '../../core/view/machine-names.js';
 import { poolsOf } from '../../core/view/key-location.js';
 import { sha1 } from '../../core/common/sha1.js';
 import { MemberState, remainingMembers, type View } from '../../core/view/view.js';
@@ -133,22 +135,25 @@ function markOf(isLastKnown: boolean): { readonly last_known_view?: true } {
 }
 
 function membersOfStatus(answer: GetStatusResponse): MemberLine[] {
+  const nameOf = machinesOf(answer);
   return answer.members.flatMap((status) => {
     const { member, buckets, primaries } = status;
     if (member === undefined) return [];
-    const { ordinal: server, id, address, zone, machine, weight } = member;
+    const { ordinal: server, id, address, zone, weight } = member;
+    const machine = nameOf(member.machine);
     const state = memberStateOf(status);
     const row = { server, id, address, state, zone, machine, weight, buckets, primaries };
-    // Only servers that are up report what they hold.
-    const held = heldBy(member.state === MemberState.Up && !answer.partial ? status : undefined);
+    const held = heldBy(isReporting(status) && !answer.partial ? status : undefined);
     return [[row, held, member.build?.name ?? null] as const];
   });
 }
 
 /** `silent`: servers that do not answer; null if that is not known. */
 function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set()): MemberRow[] {
+  const nameOf = machineNames(view.members.values());
   return Array.from(view.members.values(), (member) => {
-    const { ordinal, id, address, zone, machine, weight } = member;
+    const { ordinal, id, address, zone, weight } = member;
+    const machine = nameOf(member.machine);
     const held = view.rows.filter(({ replicas }) => replicas.includes(ordinal));
     const primaries = held.filter(({ replicas }) => replicas[0] === ordinal).length;
     const counts = { buckets: held.length, primaries };
@@ -191,7 +196,7 @@ function viewFields(view: View, rows = membersOfView(view)): Record<string, unkn
     policy: view.parameters.policy,
     buckets: view.parameters.bucketCount,
     logs: view.logs.size,
-    replicas: view.parameters.replicaCount,
+    replicas: replicasOf(view),
     members: rows,
   };
 }
@@ -205,14 +210,14 @@ function viewLine(view: View): string {
 }
 
 function viewScreen(output: Output, view: View, rows: readonly MemberRow[]): string {
-  const { bucketCount, replicaCount, minInSync, policy } = view.parameters;
+  const { bucketCount, minInSync, policy } = view.parameters;
   const lines = [
     `cluster  ${view.clusterId}`,
     `epoch    ${view.epoch}`,
     `reason   ${view.reason}`,
     `at       ${new Date(view.atMs).toISOString()}`,
     `policy   ${policy}, ${plural(bucketCount, 'bucket')} in ${plural(view.logs.size, 'log')}`,
-    `copies   ${replicaCount}, of which a write needs ${minInSync}`,
+    `copies   ${policy === 'shards' ? 'one on each server of a shard' : replicasOf(view)}, of which a write needs ${minInSync}`,
     ...poolsOf(view)
       .slice(1)
       .map(
@@ -227,14 +232,18 @@ function viewScreen(output: Output, view: View, rows: readonly MemberRow[]): str
 async function showLocation(session: Session, key: Bytes): Promise<void> {
   await session.withKeys(async ({ client, space }) => {
     const located = await client.admin.locate(key, { namespace: space.name });
-    const { bucket, shard, epoch, primary, replicas } = located;
+    const { bucket, shard, epoch } = located;
     const hashed = keyIn(space.number, Buffer.from(key).toString('latin1'));
-    const { bucketCount, policy } = (await internals(client).view()).parameters;
+    const { parameters, members } = await internals(client).view();
+    const { bucketCount, policy } = parameters;
     const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
     const first = bucket - (bucket % bucketCount);
     const pool = first > 0 ? `${first} + ` : '';
     const hashName = policy === 'modulo' ? 'SHA-1' : 'murmur3';
-    const others = replicas.slice(1);
+    const [primary = '?', ...others] = located.replicas.map((address) => {
+      const server = Array.from(members.values()).findLast((one) => one.address === address);
+      return server === undefined ? address : `server ${server.ordinal} (${address})`;
+    });
     const isHashed = !isOrdered(hashed);
     const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
     await session.output.result(

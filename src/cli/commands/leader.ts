@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 
+import { machinesOf } from '../../client/health.js';
 import { isLive } from '../../transport/discovery/liveness.js';
 import type { ViewLeaderStatus, ViewStoreStatus } from '../../wire/gen/kvs/v1/leader.js';
 import type { Session } from '../session.js';
@@ -23,9 +24,12 @@ async function listLeaders(session: Session): Promise<void> {
     output.note('no active view leader answers; this is what a standby knows');
     session.exitCode = Exit.Unavailable;
   }
+  // The servers of a machine know its name.
+  const status = role === 'active' ? await surroundings.status(target).catch(() => null) : null;
+  const nameOf = machinesOf({ members: status?.members ?? [], leaders });
   if (output.json) {
     for (const one of leaders) {
-      await output.result({ ...leaderFields(one), store: storeFields(store) }, '');
+      await output.result({ ...leaderFields(one), machine: nameOf(one.machine), store: storeFields(store) }, '');
     }
     return;
   }
@@ -40,7 +44,7 @@ async function listLeaders(session: Session): Promise<void> {
       since ?? '-',
       id,
       one.zone,
-      one.machine,
+      nameOf(one.machine),
       build ?? '-',
     ];
   });

@@ -8,6 +8,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import { liveNamespaces, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { checkWritable, writeFiles } from '../files/whole-files.js';
+import { replicasOf } from '../../core/view/copies.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { type Keys, keysIn } from '../keys.js';
 import { durationText, plural, size } from '../output.js';
@@ -173,7 +174,7 @@ async function list(session: Session): Promise<void> {
     for (const namespace of liveNamespaces(view)) {
       const { maxBytes = 0 } = namespace;
       const bytes = sizes.get(namespace.name) ?? null;
-      const fields = await fieldsOf(client, namespace, view.parameters.replicaCount);
+      const fields = await fieldsOf(client, namespace, replicasOf(view));
       const told = { ...fields, bytes, max_bytes: maxBytes };
       const { name, kind, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
       if (output.json) await output.result(told, '');

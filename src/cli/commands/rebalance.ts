@@ -19,7 +19,8 @@ import { gather, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
-import { bar, changeLine } from '../view-change.js';
+import { bar, changeLine, movedLine } from '../view-change.js';
+import { isReporting } from '../../client/health.js';
 import { internals } from '../../client/internal.js';
 import type { Preview } from '../../client/index.js';
 
@@ -106,9 +107,7 @@ async function showRebalance(session: Session): Promise<void> {
     throw new CommandError('OLD_LEADER', 'the view leader does not say', '', Exit.Refused);
   }
   const eta = viewChange.secondsLeft < 0 ? null : viewChange.secondsLeft;
-  const rows = answer.members.filter(
-    ({ member, isSilent }) => member?.state === MemberState.Up && !isSilent,
-  );
+  const rows = answer.members.filter(isReporting);
   await session.output.result(
     {
       phase: viewChange.phase,
@@ -130,6 +129,7 @@ async function showRebalance(session: Session): Promise<void> {
 
 function workFields(row: MemberStatus): Record<string, unknown> {
   return {
+    server: row.member?.ordinal,
     id: row.member?.id,
     expected: row.recordsToSend,
     sent: row.recordsSent,
@@ -160,8 +160,12 @@ function rebalanceScreen(
     `rate      ${rate}${change.paused ? ', paused' : ''}`,
     ...(left === '' ? [] : [`time left ${left}`]),
     ...warnings.map(([name = '', text]) => `${name.padEnd(9)} ${text}`),
-    '',
   ];
+  // The counts of the servers are those of the former change until the next one is planned.
+  if (change.phase === 'idle' || change.phase === 'waiting') {
+    const { lastMove } = answer;
+    return [...lines, ...(lastMove ? [`last      ${movedLine(lastMove)}`] : [])].join('\n');
+  }
   const head = ['SERVER', 'ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];
   const cells = rows.map((row) => [
     String(row.member?.ordinal ?? ''),
@@ -172,7 +176,7 @@ function rebalanceScreen(
     count(row.recordsToGet),
     count(row.recordsGot),
   ]);
-  return lines.join('\n') + output.table(head, cells, ['ID']);
+  return [...lines, output.table(head, cells, ['ID'])].join('\n');
 }
 
 async function preview(session: Session, added: number, without: string[]): Promise<void> {
@@ -242,7 +246,7 @@ export async function showPreview(
   const { output } = session;
   await output.result(
     { ...more, ...previewFields(answer, nameOf) },
-    [...lines, previewScreen(output, answer, output.wide ? nameOf : numberOf)].join('\n'),
+    [...lines, previewScreen(output, answer, numberOf)].join('\n'),
   );
 }
 

@@ -9,7 +9,7 @@ import { isDrained, isDraining, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
-import { serverIds } from '../server-ids.js';
+import { serverIds, serverNamed } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { follow, takenBack } from '../view-change.js';
 
@@ -77,7 +77,7 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
   const hint =
     link === null
       ? '; `kvs-client status` shows whether copies are missing'
-      : `, because servers ${link.join(' and ')} do not hear each other; check their link`;
+      : `, because servers ${link.join(' and ')} do not hear each other; check their link and CPU`;
   const isOk = buckets === 0 && repairing.length + draining.length === 0;
   if (!isOk) session.exitCode = Exit.NotMet;
   const why =
@@ -146,7 +146,7 @@ async function viewFrom(client: KvsClient, epoch: number): Promise<View> {
 }
 
 async function drain(session: Session, name: string, options: DrainOptions): Promise<void> {
-  const [id = name] = await serverIds(session, [name]);
+  const { id, who } = await serverNamed(session, name);
   const undo = options.undo === true;
   await session.withClient(async (client) => {
     if (options.dryRun === true) {
@@ -155,7 +155,7 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
     }
     const { epoch, buckets } = await client.admin.servers.drain(id, { undo });
     if (undo) {
-      await session.output.result({ id, epoch, drained: false }, `${id} gets its share again`);
+      await session.output.result({ id, epoch, drained: false }, `${who} gets its share again`);
       return;
     }
     const { held, isEmpty, waitsFor } = await progressOf(session, id, buckets, options.wait);
@@ -164,7 +164,7 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
       : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}` +
         (waitsFor && `; waits: ${waitsFor}`);
     const fields = { id, epoch, drained: true, empty: isEmpty, replicas: held };
-    await session.output.result(fields, session.advice(`${id} ${said}`));
+    await session.output.result(fields, session.advice(`${who} ${said}`));
   });
 }
 
@@ -193,7 +193,7 @@ async function progressOf(
 }
 
 async function remove(session: Session, name: string, options: RemoveOptions): Promise<void> {
-  const [id = name] = await serverIds(session, [name]);
+  const { id, who, numberOf } = await serverNamed(session, name);
   const { acceptDataLoss = false, dryRun = false } = options;
   await session.withClient(async (client) => {
     const answer = await client.admin.servers.remove(id, { acceptDataLoss, dryRun });
@@ -208,27 +208,27 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
       older: older.map((copies) => ({ ...copies })),
     };
     if (preview !== undefined) {
-      const held = `${id} has ${plural(buckets, 'replica')}`;
-      const accept = `to accept that: \`kvs-client server remove ${id} --accept-data-loss\``;
+      const held = `${who} has ${plural(buckets, 'replica')}`;
+      const accept = `to accept that: \`kvs-client server remove ${numberOf(id)} --accept-data-loss\``;
       const next = bucketsLost + older.length > 0 ? [session.advice(accept)] : [];
       await showPreview(session, preview, fields, [
         held,
-        ...lossLines(answer, options),
+        ...lossLines(answer, options, numberOf),
         ...next,
         '',
       ]);
       return;
     }
     const lines = [
-      `removed server ${name} at epoch ${epoch}; it cannot return`,
-      ...lossLines(answer, options),
+      `removed ${who} at epoch ${epoch}; it cannot return`,
+      ...lossLines(answer, options, numberOf),
     ];
     await session.output.result(fields, lines.join('\n'));
   });
 }
 
 /** Describes the data that is lost, or would be lost, with the server. */
-function lossLines(removed: Removed, { dryRun }: RemoveOptions): string[] {
+function lossLines(removed: Removed, { dryRun }: RemoveOptions, numberOf: (id: string) => string): string[] {
   const { bucketsLost, older, mayHaveCausalWrites } = removed;
   if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];
   const [goes, is] = dryRun ? ['would go', 'would be'] : ['go', 'are'];
@@ -236,7 +236,7 @@ function lossLines(removed: Removed, { dryRun }: RemoveOptions): string[] {
   return [
     ...older.map(({ server, buckets, records }) => {
       const most = plural(records, 'record');
-      const copy = `the copy on ${server}, which may be older (at least ${most})`;
+      const copy = `the copy on server ${numberOf(server)}, which may be older (at least ${most})`;
       return `${plural(buckets, 'bucket')} ${goes} on from ${copy}`;
     }),
     ...(bucketsLost === 0

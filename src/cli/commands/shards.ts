@@ -5,8 +5,8 @@ import type { Shard } from '../../client/index.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
-import { count, plural } from '../output.js';
-import { serverIds } from '../server-ids.js';
+import { count, countText, plural } from '../output.js';
+import { serverNamed } from '../server-ids.js';
 import type { Session } from '../session.js';
 
 /** Adds `shards`, for clusters with that placement policy. */
@@ -67,36 +67,40 @@ async function list(session: Session): Promise<void> {
     const cells = all.map((one) => [
       String(one.shard),
       count(one.members.length),
-      keyCount(one),
-      one.members.map(({ id, address }) => (output.wide ? id : address)).join(' '),
+      count(one.members.filter(({ isInSync }) => isInSync).length),
+      countText(one.records, one.uncounted),
+      one.members.map(({ ordinal }) => ordinal).join(' '),
     ]);
-    await output.result({}, output.table(['SHARD', 'SERVERS', 'KEYS', 'MEMBERS'], cells));
+    await output.result({}, output.table(['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'], cells));
   });
 }
 
 async function members(session: Session, shard: number): Promise<void> {
   await withShard(session, shard, async (one) => {
-    const cells = one.members.map(({ id, address, records }) => [id, address, count(records)]);
+    const cells = one.members.map((member) => {
+      const { ordinal, id, address, state, records } = member;
+      return [String(ordinal), id, address, stateOf(member), state === 'up' ? count(records) : '-'];
+    });
     await session.output.result(
       fieldsOf(one),
-      session.output.table(['ID', 'ADDRESS', 'KEYS'], cells),
+      session.output.table(['SERVER', 'ID', 'ADDRESS', 'STATE', 'KEYS'], cells, ['ID']),
     );
   });
 }
 
 async function keys(session: Session, shard: number): Promise<void> {
   await withShard(session, shard, (one) => {
-    return session.output.result(fieldsOf(one), keyCount(one));
+    return session.output.result(fieldsOf(one), countText(one.records, one.uncounted));
   });
 }
 
 async function shardOf(session: Session, name: string): Promise<void> {
-  const [id = name] = await serverIds(session, [name]);
+  const { id, who } = await serverNamed(session, name);
   await session.withClient(async (client) => {
     const all = await client.admin.shards.list();
     const found = all.find((one) => one.members.some((member) => member.id === id));
     if (found === undefined) {
-      const what = `server ${id} belongs to no shard`;
+      const what = `${who} belongs to no shard`;
       throw new CommandError('NOT_FOUND', what, '`kvs-client shards list`', Exit.NotFound);
     }
     await session.output.result({ server: id, shard: found.shard }, String(found.shard));
@@ -104,10 +108,10 @@ async function shardOf(session: Session, name: string): Promise<void> {
 }
 
 async function addMember(session: Session, shard: number, name: string): Promise<void> {
-  const [id = name] = await serverIds(session, [name]);
+  const { id, who } = await serverNamed(session, name);
   await session.withClient(async (client) => {
     const { epoch } = await client.admin.shards.addServer(shard, id);
-    await session.output.result({ shard, id, epoch }, `${id} joins shard ${shard}, epoch ${epoch}`);
+    await session.output.result({ shard, id, epoch }, `${who} joins shard ${shard}, epoch ${epoch}`);
   });
 }
 
@@ -150,17 +154,16 @@ async function withShard(
 function fieldsOf(one: Shard): Record<string, unknown> {
   return {
     shard: one.shard,
-    members: one.members.map(({ id, address, records }) => ({ id, address, keys: records })),
-    keys: one.records,
-    at_rest: isAtRest(one),
+    members: one.members.map((member) => {
+      const { ordinal: server, id, address, state, records } = member;
+      return { server, id, address, state: stateOf(member), keys: state === 'up' ? records : null };
+    }),
+    keys: one.uncounted === 0 ? one.records : null,
+    at_rest: one.members.every(({ isInSync }) => isInSync),
   };
 }
 
-/** True if every member holds exactly the keys of the shard. */
-function isAtRest({ members: servers, records }: Shard): boolean {
-  return servers.every((member) => member.records === records);
-}
-
-function keyCount(one: Shard): string {
-  return `${count(one.records)}${isAtRest(one) ? '' : ' (members differ)'}`;
+function stateOf({ state, isInSync }: Shard['members'][number]): string {
+  if (state !== 'up') return state;
+  return isInSync ? 'in sync' : 'moving';
 }

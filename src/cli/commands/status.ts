@@ -1,8 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import {
+  copiesText,
   type HealthFindings,
   healthOf,
+  isCounted,
+  machinesOf,
   isOk,
   memberStateOf,
   serversOf,
@@ -17,7 +20,7 @@ import { MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { warningLines } from '../advice.js';
 import { Exit, failureOf } from '../exit-code.js';
-import { agoText, count, type Output, plural } from '../output.js';
+import { agoText, count, countText, type Output, plural } from '../output.js';
 import type { Session } from '../session.js';
 import { changeFields, changeLine } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
@@ -54,7 +57,9 @@ export async function showStatus(session: Session): Promise<void> {
       buckets: answer.bucketCount,
       replicas: answer.replicaCount,
       pool_replicas: answer.poolReplicas,
-      records: leaderProblem === '' ? answer.records : null,
+      copies: answer.copies,
+      risk: answer.risk ?? null,
+      records: isCounted(findings) ? answer.records : null,
       under_replicated: answer.underReplicated,
       unavailable: withoutReads(findings),
       stalled: answer.stalled,
@@ -62,7 +67,7 @@ export async function showStatus(session: Session): Promise<void> {
       writable: trial?.writable ?? 0,
       view_change: change === undefined ? null : changeFields(change),
       backup_age_seconds: answer.backupMs > 0 ? Math.floor(backupAgeMs / 1000) : null,
-      leaders: answer.leaders.map(leaderFields),
+      leaders: answer.leaders.map((one) => ({ ...leaderFields(one), machine: machinesOf(answer)(one.machine) })),
       store: storeFields(answer.store),
       upgrade: upgradeFields(answer.upgrade),
       brake: answer.brake,
@@ -153,7 +158,7 @@ function screen(session: Session, findings: Observed, warnings: readonly string[
   const { answer, trial, up, down, isFromOldView } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const unavailable = withoutReads(findings);
-  const { underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
+  const { underReplicated, bucketCount, poolReplicas, risk, uncounted = 0 } = answer;
   const allBuckets = bucketCount * (1 + poolReplicas.length);
   const health = healthOf(findings);
   const change = answer.viewChange;
@@ -167,14 +172,15 @@ function screen(session: Session, findings: Observed, warnings: readonly string[
     ['servers', isFromOldView ? `not known; ${up + down} in the view` : servers],
     ...leaderLines(answer),
     ...(answer.upgrade === undefined ? [] : [['version', upgradeLine(answer.upgrade)]]),
-    ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],
-    ...poolReplicas.map((replicas) => [
+    ['buckets', `${count(bucketCount)}, ${copiesText(answer)}`],
+    ...poolReplicas.map((_, at) => [
       '',
-      `${count(bucketCount)} of namespaces, ${plural(replicas, 'replica')} each`,
+      `${count(bucketCount)} of namespaces, ${copiesText(answer, at + 1)}`,
     ]),
     ['', `${count(underReplicated)} under-replicated, ${count(unavailable)} unavailable`],
+    ...(risk === undefined ? [] : [['risk', risk]]),
     ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets, answer.stalled)]]),
-    ['records', isLastKnown ? 'not known' : count(answer.records) + whose],
+    ['records', isLastKnown ? 'not known' : countText(answer.records, uncounted) + whose],
     ['last backup', answer.backupMs > 0 ? agoText(Date.now() - answer.backupMs) : 'none'],
     ['view change', change === undefined ? 'not known' : session.advice(changeLine(change))],
     ...warnings.flatMap(warningLines),

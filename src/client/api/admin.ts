@@ -254,9 +254,14 @@ export interface Shard {
   /** Its number, from 1 on. */
   readonly shard: number;
   /** Its servers: see `ServerStatus`. */
-  readonly members: readonly Pick<ServerStatus, 'id' | 'address' | 'state' | 'records'>[];
-  /** Number of keys. */
+  readonly members: readonly (Pick<ServerStatus, 'id' | 'ordinal' | 'address' | 'state' | 'records'> & {
+    /** True if it is up, and is an in-sync replica of all buckets of the shard and of no others. */
+    readonly isInSync: boolean;
+  })[];
+  /** Number of keys in its buckets, wherever they are during a move. */
   readonly records: number;
+  /** Buckets that `records` lacks, because no server has reported them since the view leader started. */
+  readonly uncounted: number;
 }
 
 /** The commands of `admin.rebalance`. */

@@ -108,7 +108,7 @@ function Progress({ move }: { move: MoveReport }) {
     <>
       <div class="progress" role="progressbar" aria-label="Moved data" aria-valuenow={percent}>
         <Meter share={share} />
-        <strong>{percent} %</strong>
+        <strong>{percent} % sent</strong>
       </div>
       <Facts
         facts={[

@@ -147,7 +147,7 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
 }
 
 function About({ cluster }: { cluster: ClusterReport }) {
-  const { clusterId, epoch, policy, replicaCount, leaders, servers, backupMs } = cluster;
+  const { clusterId, epoch, policy, copies, leaders, servers, backupMs } = cluster;
   const zones = new Set(servers.map(({ zone }) => zone).filter(Boolean));
   const leaderList = leaders.map(({ address, role, isLive }) => (
     <div>
@@ -160,7 +160,7 @@ function About({ cluster }: { cluster: ClusterReport }) {
         facts={[
           ['Epoch', count(epoch)],
           ['Placement', policy || '–'],
-          ['Copies', replicaCount],
+          ['Copies', copies],
           ['Zones', zones.size || 'not named'],
         ]}
       />

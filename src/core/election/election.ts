@@ -415,8 +415,10 @@ export class Election {
     const { record } = this;
     if (record.view?.clusterId !== clusterId || viewAtMs === undefined) return false;
     if (!lacksView(record, epoch, viewAtMs)) return false;
-    this.resign(`server ${id} has a view that it does not know`);
-    const loss = `it has epoch ${record.view.epoch}, and lacks epoch ${epoch} of server ${id}`;
+    const known = Array.from(record.view.members.values()).find((one) => one.id === id);
+    const server = known?.ordinal ?? id;
+    this.resign(`server ${server} has a view that it does not know`);
+    const loss = `it has epoch ${record.view.epoch}, and lacks epoch ${epoch} of server ${server}`;
     this.claim({ ...record, loss });
     return true;
   }

@@ -27,6 +27,6 @@ export function describeStall(primary: Ordinal, { buckets, awaited, ms }: Commit
   const remedy =
     awaited.length === 0
       ? 'it waits for no replica; its log names the cause under "slow operation"'
-      : `it waits for server ${awaited.join(', ')}; check their logs, disks and network`;
+      : `it waits for server ${awaited.join(', ')}; check their logs, CPU, disks and network`;
   return `${what}: ${which} have made no progress for ${Math.round(ms / 1000)} s; ${remedy}`;
 }

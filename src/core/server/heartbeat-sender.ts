@@ -86,6 +86,12 @@ export class HeartbeatSender {
     this.beatMs = -Infinity;
   }
 
+  /** Reports all sizes at the next tick, because the view leader may be a new one. */
+  registered(): void {
+    this.censusMs = -Infinity;
+    this.hurry();
+  }
+
   adopt(before: View): void {
     const { view, self } = this.host;
     // The view leader waits for what this server has to send.

@@ -347,7 +347,7 @@ export class StorageServer implements Environment {
   /** Call when the view leader answered the registration of this process with that epoch. */
   registered(epoch: Epoch): void {
     this.registeredEpoch = Math.min(this.registeredEpoch, epoch);
-    this.reporter.hurry();
+    this.reporter.registered();
   }
 
   /** True while others may still take over what this server does. */

@@ -1,6 +1,6 @@
 import type { LogId, Ordinal } from '../common/ids.js';
 import type { Heartbeat } from '../protocol/messages.js';
-import { replicasWanted } from '../view/key-location.js';
+import { copiesWanted } from '../view/copies.js';
 import { awaitedLearners } from '../view/slow-members.js';
 import { isDrained, isExpected, type LogRow, type Member, type View } from '../view/view.js';
 import type { Removal } from './server-removal.js';
@@ -13,11 +13,15 @@ export interface Observations {
   /** True when the server has contacted this view leader. */
   readonly isHeard: (server: Ordinal) => boolean;
   readonly isUnreachable: (server: Ordinal) => boolean;
+  /** See `Strain.isShortOfCpu`. */
+  readonly isShortOfCpu: (server: Ordinal) => boolean;
   readonly silentMs: (server: Ordinal) => number;
   /** Time until other servers take its place; Infinity if waiting does not lead to that. */
   readonly replacedInMs: (server: Ordinal) => number;
   /** Time until the log takes writes with fewer copies; Infinity likewise. */
   readonly degradedInMs: (log: LogId) => number;
+  /** Least time for which writes wait for a server that is down, if they need it. */
+  readonly writesWaitMs: number;
   /** Returns the answer to `server remove --dry-run`. */
   readonly tryRemoval: (id: string) => Removal;
 }
@@ -54,12 +58,8 @@ export class Account {
         (replicas.has(member.ordinal) || (isExpected(member) && !isDrained(member)))
       );
     });
-    const wanted = replicasWanted(view);
-    this.short = logs.filter((row) => {
-      // A shard wants a replica per server. Other buckets lack replicas if servers are too few.
-      const most = view.parameters.policy === 'shards' ? row.target.length : Infinity;
-      return row.replicas.filter(this.runs).length < wanted(row.buckets[0] ?? 0, most);
-    });
+    const wanted = copiesWanted(view);
+    this.short = logs.filter((row) => row.replicas.filter(this.runs).length < wanted(row));
     this.learning = logs.filter((row) => awaitedLearners(view, row).length > 0);
     this.conditions = logs.map((row) => [row, this.conditionOf(row)]);
   }
@@ -68,7 +68,7 @@ export class Account {
   readonly isUp = (server: Ordinal): boolean =>
     this.observed.isLive(server) && this.observed.isHeard(server);
 
-  private readonly runs = (server: Ordinal): boolean =>
+  readonly runs = (server: Ordinal): boolean =>
     this.isUp(server) || this.observed.isUnreachable(server);
 
   logsThatAre(...wanted: readonly LogCondition[]): LogRow[] {

@@ -1,5 +1,6 @@
 import { byDomain, crowdingOf, type FailureDomains } from '../view/failure-domains.js';
 import { candidates, type LogRow, type Member, type View } from '../view/view.js';
+import { machineNames } from '../view/machine-names.js';
 import { Mode } from '../view/namespace.js';
 import { Spread } from '../placement/spread.js';
 
@@ -39,7 +40,7 @@ export function domainWarnings(view: View, leaders: readonly FailureDomains[]): 
   const kinds = (['zone', 'machine'] as const).filter((kind) =>
     kind === 'zone' ? hasZones : hasMachines,
   );
-  const [leader] = kinds.toReversed().flatMap((kind) => leaderWarning(kind, leaders, holders));
+  const [leader] = kinds.toReversed().flatMap((kind) => leaderWarning(view, kind, leaders, holders));
   return [...kinds.flatMap((kind) => copyWarnings(view, kind)), ...(leader ? [leader] : [])];
 }
 
@@ -78,7 +79,7 @@ function copyWarnings(view: View, kind: Kind): string[] {
   return RISKS.flatMap((risk) => {
     const finding = findings.get(risk);
     if (finding === undefined) return [];
-    const where = named(kind, finding.domains);
+    const where = named(view, kind, finding.domains);
     const effect = {
       lost: `loses all copies of ${finding.buckets} buckets`,
       stopped: `stops the writes of ${finding.buckets} buckets, which keep too few copies`,
@@ -119,6 +120,7 @@ function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding):
 
 /** Warns if one domain has all live view leaders and a server, which nothing could take out. */
 function leaderWarning(
+  view: View,
   kind: Kind,
   leaders: readonly FailureDomains[],
   holders: Member[],
@@ -134,14 +136,15 @@ function leaderWarning(
   if (name === '' || others.length > 0 || mate === undefined) return [];
   const who = leaders.length === 1 ? 'the only view leader' : 'all live view leaders';
   return [
-    `the loss of ${named(kind, new Set([name]))} stops reads and writes, because it has ${who} ` +
+    `the loss of ${named(view, kind, new Set([name]))} stops reads and writes, because it has ${who} ` +
       `and server ${mate.ordinal}; give the view leader a ${kind} of its own, or run a standby ` +
       `in another place: see docs/production.md`,
   ];
 }
 
-function named(kind: Kind, domains: ReadonlySet<string>): string {
-  const names = Array.from(domains, (name) => `"${name}"`).toSorted();
+function named({ members }: View, kind: Kind, domains: ReadonlySet<string>): string {
+  const nameOf = kind === 'zone' ? String : machineNames(members.values());
+  const names = Array.from(domains, (name) => `"${nameOf(name)}"`).toSorted();
   const more = names.length > NAMED ? ` or one of ${names.length - NAMED} more` : '';
   return `${kind} ${names.slice(0, NAMED).join(' or ')}${more}`;
 }

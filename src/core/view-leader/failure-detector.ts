@@ -227,9 +227,13 @@ export class FailureDetector {
     if (!mayBeCutOff || gone.some(isMissed)) {
       return { down: away, replaced, brake: '' };
     }
+    const earlier = count(down) - count(lately);
+    const all = present + earlier;
+    const what =
+      all === 1 ? 'the only server with data vanished' : `${vanished + earlier} of ${all} servers vanished`;
+    const why = vanished < present ? ', and no other server misses them' : '';
     const brake =
-      `${vanished} of ${present} servers vanished at once, and no other server misses them: ` +
-      'they have stopped, or the view leader is cut off; ' +
+      `${what}${why}: the cause is a stop, a lack of CPU time, or a view leader that is cut off; ` +
       'nothing is changed until they are back or are missed';
     // Servers without data can leave, because no bucket changes.
     const mayLeave = (server: Ordinal): boolean => leaving.has(server) || !hasData(server);

@@ -67,11 +67,11 @@ export class OperatorCommands {
     const { ordinal, drained } = member;
     const others = draft.candidates().filter((other) => other.ordinal !== ordinal);
     if (!undo && !others.some((other) => this.leader.isLive(other.ordinal))) {
-      return cannot('NO_SERVERS', `no other server is up that could take what ${id} holds`);
+      return cannot('NO_SERVERS', `no other server is up that could take what server ${ordinal} holds`);
     }
     const refusal = undo
       ? null
-      : (this.shardObjection(member) ?? this.tooFewToWrite(others.length, `without ${id}`));
+      : (this.shardObjection(member) ?? this.tooFewToWrite(others.length, `without server ${ordinal}`));
     if (refusal !== null) return refusal;
     if (drained === undo) {
       const what = undo ? `server ${ordinal} is no longer drained` : `server ${ordinal} is drained`;
@@ -84,11 +84,11 @@ export class OperatorCommands {
   }
 
   /** Refuses when a shard would have too few servers for its writes without this one. */
-  private shardObjection({ id, shard }: Member): OperatorRefusal | null {
+  private shardObjection({ ordinal, shard }: Member): OperatorRefusal | null {
     const { policy, shardCount } = this.draft.parameters;
     if (policy !== 'shards' || shard === 0) return null;
     const left = shardMembers(this.draft.members(), shardCount).flat().length - 1;
-    return this.tooFewFor(left, `without ${id}`);
+    return this.tooFewFor(left, `without server ${ordinal}`);
   }
 
   /** Refuses when buckets would have fewer replicas than their writes need (D2). */
@@ -206,6 +206,6 @@ export class OperatorCommands {
   }
 }
 
-function wasRemoved({ id }: Member): OperatorRefusal {
-  return cannot('SERVER_IS_GIVEN_UP', `server ${id} was removed for good; nothing was changed`);
+function wasRemoved({ ordinal }: Member): OperatorRefusal {
+  return cannot('SERVER_IS_GIVEN_UP', `server ${ordinal} was removed for good; nothing was changed`);
 }

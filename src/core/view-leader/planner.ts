@@ -194,10 +194,12 @@ function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string 
   const { policy, replicaCount, minInSync } = parameters;
   // More servers may be about to join.
   const isPlanned = policy === 'shards' ? table.some((set) => set.length < 2) : replicaCount === 2;
-  if (!isPlanned && !table.some((set) => set.length === 2)) return '';
+  const hasTwo = table.some((set) => set.length === 2);
+  if (!isPlanned && !hasTwo) return '';
+  const when = hasTwo ? 'with two copies' : 'once there are two copies';
   return minInSync > 1
-    ? 'with two copies, writes wait for a second one while a server is away; to keep writing at ' +
+    ? `${when}, writes wait for a second one while a server is away; to keep writing at ` +
         'once, with one copy: kvs-client settings set min-in-sync=1'
-    : 'with two copies, writes continue on one while a server is away, and are lost with its ' +
+    : `${when}, writes continue on one while a server is away, and are lost with its ` +
         'disk; to wait for a second copy: kvs-client settings set min-in-sync=2';
 }

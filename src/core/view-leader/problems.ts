@@ -12,12 +12,14 @@ import {
   isGivenUp,
   isSuccessor,
   learnersOf,
+  type LogRow,
   type Member,
   MemberState,
   stageOf,
   type View,
 } from '../view/view.js';
 import type { Account } from './account.js';
+import { shardMembers } from './shard-commands.js';
 
 /** Most servers that a warning names, or that get a warning of their own. */
 export const NAMED = 5;
@@ -34,6 +36,7 @@ export function problemsOf(account: Account, lacks: string): string[] {
     ...replacedWriters(account).slice(0, NAMED),
     nowhere && `${nowhere}; start servers, each with its own directory: ${newServer(view)}`,
     tooFewServers(account),
+    smallShards(account),
     deadBuckets(account),
     ...comparisons(account),
     readOnlyBuckets(account),
@@ -136,6 +139,51 @@ function tooFewServers({ view, short, isUp }: Account): string {
   );
 }
 
+/** Warns of shards that do not survive the death of a server, unless as few copies were asked for. */
+function smallShards({ view, observed }: Account): string {
+  const { policy, shardCount, replicaCount, minInSync } = view.parameters;
+  if (policy !== 'shards' || view.logs.size === 0) return '';
+  const sizes = shardMembers(view.members.values(), shardCount).map(({ length }) => length);
+  const least = Math.min(...sizes.filter((size) => size > 0));
+  if (least >= replicaCount || least > minInSync) return '';
+  const small = sizes.flatMap((size, at) => (size === least ? at + 1 : []));
+  const more = small.length > NAMED ? ` and ${small.length - NAMED} more` : '';
+  const numbers = small.slice(0, NAMED).join(', ') + more;
+  const who = small.length > 1 ? `shards ${numbers} each have` : `shard ${numbers} has`;
+  const effect =
+    least === 1
+      ? 'one server: its death stops the reads and writes of its shard, and its disk has the only copy'
+      : `${least} servers: the death of one stops the writes of its shard ${waitText(observed)}`;
+  const fewer = commandText('kvs-client settings set', `min-in-sync=${least - 1}`);
+  return sentence(
+    `${who} ${effect}`,
+    `start ${small.length} more, each with its own directory: ${newServer(view)}`,
+    least > 1 ? `or write with fewer copies meanwhile: ${fewer}` : '',
+  );
+}
+
+/** Says what the death of one server would stop now; '' if nothing, or if there is only one. */
+export function riskOf(account: Account): string {
+  if (account.view.members.size < 2) return '';
+  const rows = account.logsThatAre('serving', 'degraded');
+  const mostOfOne = (isAffected: (row: LogRow) => boolean): number => {
+    const buckets = new Map<Ordinal, number>();
+    for (const row of rows.filter(isAffected)) {
+      for (const one of row.replicas) buckets.set(one, (buckets.get(one) ?? 0) + row.buckets.length);
+    }
+    return Math.max(0, ...buckets.values());
+  };
+  const alone = mostOfOne(({ replicas }) => replicas.length === 1);
+  if (alone > 0) return `the death of one server can make ${alone} buckets unavailable`;
+  const tight = mostOfOne(({ replicas, floor }) => replicas.length === floor);
+  if (tight === 0) return '';
+  return `the death of one server can stop the writes of ${tight} buckets ${waitText(account.observed)}`;
+}
+
+function waitText({ writesWaitMs }: Account['observed']): string {
+  return `for ${Math.ceil(writesWaitMs / 1000)} s or more`;
+}
+
 function mostReplicas(view: View): number {
   return Math.max(...poolsOf(view).map((pool) => pool.replicaCount));
 }
@@ -201,14 +249,11 @@ function degradedBuckets(account: Account): string {
   if (rows.length === 0) return '';
   const { view } = account;
   const least = Math.min(...rows.map(({ replicas }) => replicas.length));
-  // Otherwise another warning has the cause and its remedy.
-  const isUnexplained = view.parameters.policy === 'shards' && account.awaitedBy(rows).length === 0;
-  const remedy = isUnexplained ? `add a server: ${newServer(view)}` : '';
   return sentence(
     `${bucketsIn(rows)} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +
       `${least} instead of ${view.parameters.minInSync}`,
     'losing a server may lose writes',
-    rows.some(account.canCopy) ? 'a copy is being made' : remedy,
+    rows.some(account.canCopy) ? 'a copy is being made' : '',
   );
 }
 

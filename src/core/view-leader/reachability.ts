@@ -1,7 +1,7 @@
 import { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
-import type { Strain } from './strain.js';
+import { cpuAdvice, type Strain } from './strain.js';
 import {
   bucketsIn,
   dropForgotten,
@@ -67,7 +67,7 @@ export class Reachability {
   constructor(
     private readonly draft: NextView,
     private readonly settings: ReachabilitySettings,
-    private readonly strain: Pick<Strain, 'extraMs'>,
+    private readonly strain: Pick<Strain, 'extraMs' | 'isShortOfCpu'>,
   ) {
     this.believedMs = settings.downAfterMs / 2;
   }
@@ -240,11 +240,13 @@ export class Reachability {
       const counts = state === MemberState.Up || this.unreachable.has(ordinal);
       return counts && this.isFailing(ordinal, now);
     });
+    const isShort = (server: Ordinal): boolean => this.strain.isShortOfCpu(server, now);
     const rows = failing.length === 0 ? [] : draft.rows();
-    const servers = failing.map(({ ordinal, id, address }) => {
+    const servers = failing.map(({ ordinal, address }) => {
       const { why, hasBadCertificate } = this.contactOf(ordinal, now);
-      const remedy = hasBadCertificate ? RENEW : REMEDY;
-      const who = `server ${ordinal} (${id})`;
+      const ofCpu = /refused/i.test(why) ? null : cpuAdvice([ordinal], isShort);
+      const remedy = hasBadCertificate ? RENEW : (ofCpu ?? REMEDY);
+      const who = `server ${ordinal}`;
       const only = bucketsIn(rows.filter(({ replicas }) => replicas.join() === String(ordinal)));
       const alone =
         only > 0 ? `, which has the only in-sync copy of ${only} of ${draft.buckets} buckets` : '';
@@ -261,7 +263,8 @@ export class Reachability {
       .map((pair) => {
         const [one = '', other = ''] = pair.map((server) => draft.member(server)?.address);
         const what = `servers ${pair.join(' and ')} do not hear each other, the view leader both`;
-        return `${what}: check the network between ${one} and ${other}`;
+        const network = `check the network between ${one} and ${other}`;
+        return `${what}: ${cpuAdvice(pair, isShort) ?? network}`;
       });
     return [...servers, ...links];
   }

@@ -69,7 +69,7 @@ export function refusalOf(
   if (certificate !== null && bound !== '' && certificate !== bound) {
     return cannot(
       WRONG_CERTIFICATE,
-      `server ${request.id} registered with the certificate ${bound} before, not with ` +
+      `server ${known!.ordinal} registered with the certificate ${bound} before, not with ` +
         `${certificate}; start it with a certificate of its first name, or with another data ` +
         'directory as a new server',
     );
@@ -100,14 +100,14 @@ export function refusalOf(
   if (stageOf(known) === 'removed' || isForgotten) {
     return cannot(
       GIVEN_UP,
-      `server ${request.id} was removed and cannot come back; its data is kept; to join ` +
+      `${known ? `server ${known.ordinal}` : 'this server'} was removed and cannot come back; its data is kept; to join ` +
         'again, as a new server, it takes another data directory',
     );
   }
   if (known !== undefined && known.incarnation > request.incarnation) {
     return cannot(
       STALE,
-      `server ${request.id} already started ${known.incarnation} times, this is start ` +
+      `server ${known.ordinal} already started ${known.incarnation} times, this is start ` +
         `${request.incarnation}: another copy of its data directory was started; keep both, ` +
         'because either may have writes that no other server has, and run only the newer one; ' +
         `if that is this one, start it again until start ${known.incarnation} is accepted`,

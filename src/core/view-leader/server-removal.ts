@@ -172,7 +172,7 @@ export class ServerRemoval {
     const { ordinal } = member;
     if (!dryRun && leader.isLive(ordinal)) {
       const hint = `stop it first, or move its data away: \`kvs-client server drain ${ordinal}\``;
-      return cannot('SERVER_IS_UP', `server ${id} is up; ${hint}`);
+      return cannot('SERVER_IS_UP', `server ${ordinal} is up; ${hint}`);
     }
     const live = draft
       .members()
@@ -187,7 +187,7 @@ export class ServerRemoval {
         'DATA_LOSS',
         `${stranded} buckets would be left to one server that is down, and has no other to ` +
           'compare its log with when it starts; nothing was changed; start the missing servers ' +
-          `first; or, if server ${id} is gone for good, use --accept-data-loss`,
+          `first; or, if server ${ordinal} is gone for good, use --accept-data-loss`,
       );
     }
     const only = held.filter((row) => this.isOnlyReliable(ordinal, row));
@@ -204,10 +204,10 @@ export class ServerRemoval {
     if (orphans.length > 0 && !acceptLoss) {
       return cannot(
         'DATA_LOSS',
-        `server ${id} has the only in-sync copy of ${bucketsIn(only)} buckets of ` +
+        `server ${ordinal} has the only in-sync copy of ${bucketsIn(only)} buckets of ` +
           `${draft.buckets}, or the only one to compare others with; nothing was changed; ` +
           'start it again; or, if it is gone for good, use --accept-data-loss: ' +
-          lossesOf(removed),
+          lossesOf(removed, draft),
       );
     }
     this.carryOut(member, held, orphans);
@@ -231,7 +231,7 @@ export class ServerRemoval {
 
   /** Reason why it is not clear now what would be lost; null if it is. */
   private objection(
-    { id, ordinal }: Member,
+    { ordinal }: Member,
     live: readonly Member[],
     only: readonly LogRow[],
     dryRun: boolean,
@@ -239,7 +239,7 @@ export class ServerRemoval {
     const { reports } = this.leader;
     // It serves the clients that reach it until it receives the view without it (V2).
     if (!dryRun && this.leader.isUnreachable(ordinal)) {
-      const what = `server ${id} cannot be reached, but it runs: it sends heartbeats`;
+      const what = `server ${ordinal} cannot be reached, but it runs: it sends heartbeats`;
       return cannot('SERVER_IS_UP', `${what}; nothing was changed; stop it first`);
     }
     // Meanwhile the server may have returned and taken writes, without the view leader (V3).
@@ -252,12 +252,12 @@ export class ServerRemoval {
       const report = reports.get(other.ordinal);
       const isKnown = report?.incarnation === other.incarnation && report.epoch >= newest;
       if (!isKnown) {
-        const what = `server ${other.id} has not said yet which copies it has`;
+        const what = `server ${other.ordinal} has not said yet which copies it has`;
         return cannot('NOT_YET_KNOWN', `${what}; nothing was changed; try again in a few seconds`);
       }
       // It needs no lease of others, so two servers would serve the same bucket (V2).
       if (!dryRun && report.heard.includes(ordinal)) {
-        const what = `server ${id} does not reach the view leader, but server ${other.id} hears it`;
+        const what = `server ${ordinal} does not reach the view leader, but server ${other.ordinal} hears it`;
         const hint = 'make sure that its process has ended, and try again in a few seconds';
         return cannot('SERVER_IS_UP', `${what}; nothing was changed; ${hint}`);
       }
@@ -346,9 +346,9 @@ export class ServerRemoval {
 }
 
 /** Describes the losses, for people. */
-function lossesOf({ lost, older }: Removed): string {
+function lossesOf({ lost, older }: Removed, draft: NextView): string {
   const parts = older.map(({ server, buckets, records }) => {
-    const copy = `the copy on server ${server}, which may be older`;
+    const copy = `the copy on server ${draft.memberById(server)?.ordinal}, which may be older`;
     return `${buckets} buckets would resume from ${copy} (at least ${records} records)`;
   });
   if (lost > 0) parts.push(`${lost} would be lost entirely, as no live server has a complete copy`);

@@ -69,7 +69,7 @@ export class ShardCommands {
     if (left <= least) {
       const kept = `${left - 1} of at least ${least} servers`;
       const why = `shard ${member.shard} would keep ${kept}`;
-      return cannot('TOO_FEW_SERVERS', `server ${id} cannot leave: ${why}`);
+      return cannot('TOO_FEW_SERVERS', `server ${member.ordinal} cannot leave: ${why}`);
     }
     const what = `server ${member.ordinal} joins shard ${shard}`;
     this.draft.setMember({ ...member, shard, pinned: true }, what);

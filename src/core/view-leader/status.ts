@@ -1,7 +1,9 @@
 import { isCausalStore, strongStore } from '../protocol/causal-record.js';
 import { Account, type Observations } from './account.js';
-import { copiesWaitFor, NAMED, problemsOf } from './problems.js';
+import { copiesWaitFor, NAMED, problemsOf, riskOf } from './problems.js';
 import { domainWarnings } from './domain-warnings.js';
+import { cpuAdvice } from './strain.js';
+import { type Copies, copiesOf, replicasOf } from '../view/copies.js';
 import { drainObstacle } from './server-removal.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import { type ClockSkews, skewWarning } from './clock-skews.js';
@@ -102,10 +104,16 @@ export interface LeaderStatus {
   readonly reason: string;
   readonly members: readonly MemberStatus[];
   readonly bucketCount: number;
+  /** See `replicasOf`. */
   readonly replicaCount: number;
+  readonly copies: readonly Copies[];
+  /** See `riskOf`. */
+  readonly risk: string;
   /** Replica count of each further pool; each has another `bucketCount` buckets. */
   readonly poolReplicas: readonly number[];
   readonly records: number;
+  /** Buckets that `records` lacks, because no primary has reported them to this view leader. */
+  readonly uncounted: number;
   /** Sizes of one copy of each namespace, `default` first. */
   readonly namespaces: readonly NamespaceSize[];
   /** Instant of the last good backup, in ms since 1970; 0: there was none. */
@@ -147,7 +155,7 @@ export interface StatusInputs extends Observations {
 
 export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
   const { parameters } = view;
-  const { replicaCount, bucketCount } = parameters;
+  const { bucketCount } = parameters;
   const account = new Account(view, inputs);
   const members = memberStatuses(account, inputs);
   const records = members.reduce((sum, { primaryRecords }) => sum + primaryRecords, 0);
@@ -158,12 +166,12 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     brake,
     ...stalls.map(([server, stall]) => describeStall(server, stall)),
     ...inputs.unreachable,
-    ...slowServers(view),
+    ...slowServers(view, inputs),
     stalledMove(account, inputs),
     ...fullDisks(view, inputs),
     ...fullNamespaces(view, inputs),
     skewWarning(members),
-    ...fullShares(view, inputs),
+    ...fullShares(inputs),
     ...storageWarnings(view, inputs),
     ...keptCopies(inputs).map(([, text]) => text),
     ...domainWarnings(view, inputs.viewLeaders),
@@ -174,11 +182,14 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     reason: view.reason,
     members,
     bucketCount,
-    replicaCount,
+    replicaCount: replicasOf(view),
+    copies: copiesOf(view, account.runs),
+    risk: riskOf(account),
     poolReplicas: poolsOf(view)
       .slice(1)
       .map((pool) => pool.replicaCount),
     records,
+    uncounted: view.rows.filter((_, bucket) => !inputs.census.has(bucket)).length,
     namespaces: inputs.namespaces,
     backupMs: parameters.backupMs ?? 0,
     underReplicated: bucketsIn(account.short),
@@ -201,7 +212,7 @@ function commitStalls({ rows }: View, { reports, isLive }: StatusInputs): [Ordin
 }
 
 /** Names slow servers, the evidence, and the effect (H2). */
-function slowServers({ members, rows }: View): string[] {
+function slowServers({ members, rows }: View, { isShortOfCpu }: StatusInputs): string[] {
   return Array.from(members.values()).flatMap((member) => {
     const slowness = slownessOf(member);
     if (slowness === undefined) return [];
@@ -212,6 +223,7 @@ function slowServers({ members, rows }: View): string[] {
         : `writes to ${needed} buckets wait for it, because they have too few other replicas`;
     const end = `it counts as healthy when it has kept up for ${probationMs(slowness) / 1000} s`;
     const hint =
+      cpuAdvice([member.ordinal], isShortOfCpu) ??
       'check its disk, CPU and network; if it is only far away, and writes should wait for it: ' +
       '`kvs-client settings set slow-after=off`';
     return [`${describeSlow(member, slowness)}; ${effect}; ${end}; ${hint}`];
@@ -229,14 +241,16 @@ function stalledMove(account: Account, inputs: StatusInputs): string {
   if (named === '') return '';
   const seconds = Math.round(stalledMs / 1000);
   const what = `the copy to server ${named} has made no progress for ${seconds} s`;
-  return `${what}: ${obstacle(account, inputs) || 'check its log, disk and network'}`;
+  const ends = [...learners, ...rows.flatMap(({ replicas }) => replicas.slice(0, 1))];
+  const check = cpuAdvice(ends, inputs.isShortOfCpu) ?? 'check its log, disk and network';
+  return `${what}: ${obstacle(account, inputs) || check}`;
 }
 
 /** Names servers that have no space for more data, and the effect on their buckets. */
-function fullDisks({ members, rows }: View, { reports, isLive }: StatusInputs): string[] {
+function fullDisks({ rows }: View, { reports, isLive }: StatusInputs): string[] {
   return Array.from(reports).flatMap(([server, { isFull }]) => {
     if (!isFull || !isLive(server)) return [];
-    const what = `the disk of server ${members.get(server)?.id} is nearly full`;
+    const what = `the disk of server ${server} is nearly full`;
     const buckets = rows.filter(({ replicas }) => replicas.includes(server)).length;
     if (buckets === 0) return [`${what}: it gets no buckets; free up disk space`];
     const effect = `its ${buckets} buckets take only deletes`;
@@ -262,9 +276,9 @@ function fullNamespaces(view: View, { namespaces }: StatusInputs): string[] {
 }
 
 /** Names the resources of which a user has nearly used up its share (R2). */
-function fullShares({ members }: View, { reports, isLive, usages }: StatusInputs): string[] {
+function fullShares({ reports, isLive, usages }: StatusInputs): string[] {
   const ofServers = Array.from(reports).flatMap(([server, report]) => {
-    const where = `server ${members.get(server)?.id}`;
+    const where = `server ${server}`;
     return isLive(server) ? report.usages.map((usage) => shareWarning(usage, where)) : [];
   });
   // Several logs of a server may report the same.
@@ -321,7 +335,7 @@ function memberStatuses({ view, isUp }: Account, inputs: StatusInputs): MemberSt
       records: report?.records ?? 0,
       bytes: report?.bytes ?? 0,
       disk: report?.disk ?? null,
-      primaryRecords: recordsLedBy(ordinal, view, inputs) ?? report?.primaryRecords ?? 0,
+      primaryRecords: recordsLedBy(ordinal, view, inputs),
       skewMs: inputs.isLive(ordinal) ? inputs.skews.of(ordinal) : 0,
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
@@ -340,19 +354,13 @@ function memberStatuses({ view, isUp }: Account, inputs: StatusInputs): MemberSt
 }
 
 /**
- * Returns the records of the buckets of which a server is the primary; null if the size of one is
- * not known yet. The sums that servers report are of different epochs, so during a move they may
- * count a bucket twice.
+ * Returns the records of the buckets of which a server is the primary. The sums that servers report
+ * are of different epochs, so during a move they may count a bucket twice.
  */
-function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs): number | null {
-  let records = 0;
-  for (const [bucket, { replicas }] of rows.entries()) {
-    if (replicas[0] !== server) continue;
-    const count = census.get(bucket);
-    if (count === undefined) return null;
-    records += count.records;
-  }
-  return records;
+function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs): number {
+  return rows.reduce((sum, { replicas }, bucket) => {
+    return replicas[0] === server ? sum + (census.get(bucket)?.records ?? 0) : sum;
+  }, 0);
 }
 
 /** True until all copies that are not wanted are dropped, and the servers have reported that. */

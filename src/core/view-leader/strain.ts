@@ -9,6 +9,8 @@ const HALF_LIFE_MS = 30_000;
 const MOST = 4;
 /** Least extra time of a saturated server, whose first long turn comes without a warning, ms. */
 const SATURATED_MS = 1000;
+/** A late heartbeat of a server with this load shows a shortage of CPU time, for this long. */
+const SHORTAGE = { loadPercent: 80, ms: 10_000 } as const;
 
 /**
  * Gives servers more time while they are short of CPU time or their disks are slow, as Lifeguard
@@ -20,6 +22,8 @@ export class Strain {
   private readonly sums = new Map<Ordinal, { readonly ms: number; readonly atMs: number }>();
   /** The extra time that the load in the last heartbeat of each server justifies. */
   private readonly leastMs = new Map<Ordinal, number>();
+  /** When each server last showed a shortage of CPU time. */
+  private readonly shortMs = new Map<Ordinal, number>();
   /** The lower median of the sums: the part that is not the trouble of one server. */
   private commonMs = 0;
 
@@ -29,6 +33,7 @@ export class Strain {
   note(server: Ordinal, { lateMs, loadPercent }: Heartbeat, now: number): void {
     this.leastMs.set(server, (SATURATED_MS * loadPercent) / 100);
     const addedMs = Math.min(this.downAfterMs, Math.max(0, lateMs - USUAL_MS));
+    if (addedMs > 0 && loadPercent >= SHORTAGE.loadPercent) this.shortMs.set(server, now);
     const ms = Math.min(2 * MOST * this.downAfterMs, this.sumOf(server, now) + addedMs);
     this.sums.set(server, { ms, atMs: now });
   }
@@ -45,12 +50,27 @@ export class Strain {
     return Math.min(MOST * this.downAfterMs, Math.max(ms, this.leastMs.get(server) ?? 0));
   }
 
+  /** True if its heartbeats have lately left late while it used or waited for a CPU. */
+  isShortOfCpu(server: Ordinal, now: number): boolean {
+    return now - (this.shortMs.get(server) ?? -Infinity) < SHORTAGE.ms;
+  }
+
   forgetServers(view: View): void {
-    dropForgotten(view, this.sums, this.leastMs);
+    dropForgotten(view, this.sums, this.leastMs, this.shortMs);
   }
 
   private sumOf(server: Ordinal, now: number): number {
     const sum = this.sums.get(server);
     return sum === undefined ? 0 : sum.ms / 2 ** ((now - sum.atMs) / HALF_LIFE_MS);
   }
+}
+
+/** Returns the advice if one of these servers is short of CPU time, which explains any delay. */
+export function cpuAdvice(
+  servers: readonly Ordinal[],
+  isShortOfCpu: (server: Ordinal) => boolean,
+): string | null {
+  const short = servers.find(isShortOfCpu);
+  if (short === undefined) return null;
+  return `server ${short} is short of CPU time: give it more, or lower the load on its machine`;
 }

@@ -443,12 +443,19 @@ export class ViewLeader {
       isHeard: (ordinal) => this.starts.has(ordinal) || this.reports.has(ordinal),
       replacedInMs: (ordinal) => this.replacedInMs(ordinal, now),
       degradedInMs: (log) => this.floors.degradedInMs(log, now),
+      writesWaitMs: this.floors.waitMs,
+      isShortOfCpu: (ordinal) => this.detector.strain.isShortOfCpu(ordinal, now),
       tryRemoval: (id) => this.operator.remove(id, false, true),
       isUnreachable: (ordinal) => this.reachability.lost.has(ordinal),
       unreachable: this.reachability.warnings(now),
       usages: this.outerUsages(),
       viewLeaders: this.viewLeaders(),
     });
+  }
+
+  /** Returns the records of a bucket, if a primary has reported them to this view leader. */
+  recordsIn(bucket: BucketId): number | undefined {
+    return this.census.get(bucket)?.records;
   }
 
   /** Returns the same object for all servers that are behind, so that it is encoded once. */
@@ -467,9 +474,12 @@ export class ViewLeader {
     }
     const before = this.reports.get(from);
     this.reports.set(from, beat);
-    if (beat.wallMs > 0) this.skews.note(from, beat.wallMs - now - this.wallOffsetMs, now);
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat, now);
+    if (beat.wallMs > 0) {
+      const mayBeLate = this.detector.hasJustResumed || this.detector.strain.isShortOfCpu(from, now);
+      this.skews.note(from, beat.wallMs - now - this.wallOffsetMs, now, mayBeLate);
+    }
     for (const count of beat.census) this.census.set(count.bucket, count);
     this.sizes.onReport(from, beat.sizes, this.draft.view);
     this.reachability.heard(from, beat.unheard, now);

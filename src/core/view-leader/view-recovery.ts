@@ -62,6 +62,12 @@ export class ViewRecovery {
       .filter((id) => !this.heard.has(id) && !this.without.has(id));
   }
 
+  /** Names a server by its number and address if the newest view has it, and by its id. */
+  nameOf(id: string): string {
+    const known = Array.from(this.newest?.members.values() ?? []).find((one) => one.id === id);
+    return known ? `server ${known.ordinal} (${known.address}, id ${id})` : `server ${id}`;
+  }
+
   /** Returns the view once no server is missing; all servers in it have yet to register. */
   result(atMs: number): View | null {
     const { newest } = this;

@@ -31,6 +31,8 @@ export class WriteFloors {
   private waitingMs = new Map<LogId, number>();
   private revision = -1;
   private readonly degradeAfterMs: number;
+  /** Time for which writes wait for a server that is down before anything else is done. */
+  readonly waitMs: number;
 
   constructor(
     private readonly draft: NextView,
@@ -38,6 +40,7 @@ export class WriteFloors {
     { replaceAfterMs, degradeAfterMs }: FloorSettings,
   ) {
     this.degradeAfterMs = degradeAfterMs ?? Math.min(WRITES_WAIT_MS, replaceAfterMs);
+    this.waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
   }
 
   /**
@@ -47,7 +50,7 @@ export class WriteFloors {
   overdue(now: number, downForMs: (server: Ordinal) => number): Ordinal[] {
     const { draft } = this;
     if (this.revision !== draft.revision) this.look();
-    const waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
+    const { waitMs } = this;
     this.waitingMs = new Map(this.short.map((log) => [log, this.waitingMs.get(log) ?? now]));
     // A short pause of another replica must not end the patience with a reboot.
     return this.short
@@ -58,7 +61,7 @@ export class WriteFloors {
 
   /** Time until `overdue` returns a server that has been down for `downMs`, or Infinity. */
   overdueInMs(server: Ordinal, downMs: number, now: number): number {
-    const waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
+    const { waitMs } = this;
     let firstMs = Infinity;
     for (const [log, sinceMs] of this.waitingMs) {
       const row = this.draft.row(log);

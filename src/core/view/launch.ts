@@ -6,6 +6,8 @@ export interface Launch {
   readonly dataDir: string;
   /** Its other options, as `--name` or `--name=value`. None if a service manager starts it. */
   readonly options: readonly string[];
+  /** Host name of its machine. */
+  readonly host?: string | undefined;
 }
 
 /** Most options, and most bytes of one option or of the path. */
@@ -16,7 +18,8 @@ export const SOME_LEADER = '--leader=ADDRESS';
 /** Returns the advice for a server that has stopped. */
 export function howToStart(launch: Launch | undefined): string {
   if (launch === undefined) return 'start it again, with the data directory that it had';
-  if (launch.options.length > 0) return `start it again on its machine: ${startCommand(launch)}`;
+  const where = launch.host === undefined ? 'its machine' : shellLine([launch.host]);
+  if (launch.options.length > 0) return `start it again on ${where}: ${startCommand(launch)}`;
   return `start its service or container again, with the data in ${shellLine([launch.dataDir])}`;
 }
 

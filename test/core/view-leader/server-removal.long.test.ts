@@ -288,7 +288,7 @@ describe('servers that vanish together', () => {
     for (const server of [2, 3]) harness.alive.delete(server);
     harness.pass(10_000);
     const { warnings } = harness.leader.status(harness.now);
-    expect(warnings.join()).toMatch(/`kvs-client server remove 2`.*vanished at once/);
+    expect(warnings.join()).toMatch(/`kvs-client server remove 2`.*servers vanished/);
     expect(harness.state(2)).toBe(MemberState.Up);
     expect(harness.operator.remove('id 2', false)).toMatchObject({ ok: true, lost: 0 });
     harness.pass(100);

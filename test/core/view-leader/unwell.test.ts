@@ -61,7 +61,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /2 of 3 servers vanished at once, and no other server misses them/,
+    /2 of 3 servers vanished, and no other server misses them/,
     /nothing is changed until they are back/,
   ],
   'no server is left': [

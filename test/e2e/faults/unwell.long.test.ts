@@ -72,13 +72,13 @@ test('addresses that are of no use, and what is there instead', async () => {
       /^UNAVAILABLE: .*connection refused at 127.*; start the process there/,
     ],
     [{ addresses: 'nowhere.invalid' }, /the name in nowhere.invalid:7400 was not found; correct/],
-    [{ addresses: web }, new RegExp(`${web} is not a kvs process; .*the port of --listen`)],
+    [{ addresses: web }, new RegExp(`${web} is the HTTP port of a kvs view leader; .* is ${leader}`)],
     [{ gateways: leader }, new RegExp(`${leader} is a view leader, not a server; name it with`)],
     [{ addresses: leader, gateways: leader }, /^$/, 'get'],
     // Known too late to be told at the connection.
     [
       { addresses: leader, gateways: web },
-      new RegExp(`^UNAVAILABLE: .*${web} is not a kvs process`),
+      new RegExp(`^UNAVAILABLE: .*${web} is the HTTP port of a kvs view leader`),
       'get',
     ],
     [
@@ -92,7 +92,7 @@ test('addresses that are of no use, and what is there instead', async () => {
   for (const [at, [, pattern]] of rows.entries()) expect(told[at]).toMatch(pattern);
   expect(await status('--leader', nothing)).toMatch(/connection refused at 127.*start the process/);
   expect(await status('--leader', 'nowhere.invalid')).toMatch(/the name in .* was not found/);
-  expect(await status('--leader', web)).toMatch(/is not a kvs process/);
+  expect(await status('--leader', web)).toMatch(/is the HTTP port of a kvs view leader/);
   expect(await status('--server', leader)).toMatch(/is a view leader, not a/);
 });
 

@@ -32,7 +32,7 @@ export interface JsonGatewayOptions {
   readonly acceptsHost: (host: string) => boolean;
   /** See `EtcdSettings.jsonCalls`. */
   readonly mostCalls: number;
-  readonly signpost: Signpost;
+  readonly signpost?: Signpost;
 }
 
 /** Returns etcd's JSON gateway: `/version`, the probes, and each gRPC method below `/v3/`. */
@@ -58,7 +58,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     if (method === undefined) {
       const why =
         "Not Found: this port serves gRPC, and etcd's /v3/…, /version, /health, /livez and /readyz";
-      return refuse(stream, head, 404, status.NOT_FOUND, `${why}; ${options.signpost.at('gRPC')}`);
+      return refuse(stream, head, 404, status.NOT_FOUND, [why, options.signpost?.at('gRPC') ?? []].flat().join('; '));
     }
     if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
     codecs ??= import('./codec.js');
