@@ -74,7 +74,9 @@ export function main(argv: string[]): Promise<number> {
       ),
     )
     .addOption(
-      setting('--http <host[:port]>', 'address for health checks and metrics').default('127.0.0.1:0'),
+      setting('--http <host[:port]>', 'address for health checks and metrics').default(
+        '127.0.0.1:0',
+      ),
     )
     .addOption(
       setting(

@@ -56,7 +56,9 @@ export function changeLine(change: ViewChangeStatus): string {
   const replicas = `${count(replicasMoved)} of ${plural(replicasPlanned, 'replica')} handed over`;
   return [
     `${cancelled ? 'going back' : phase} ${bar(share)} `,
-    hasRecords ? `${records} sent${percent}, ${size(change.bytesMoved)}, ${replicas}` : replicas + percent,
+    hasRecords
+      ? `${records} sent${percent}, ${size(change.bytesMoved)}, ${replicas}`
+      : replicas + percent,
     `, ${(change.elapsedMs / 1000).toFixed(1)} s`,
     secondsLeft < 0 ? '' : `, ${secondsLeft.toFixed(0)} s left`,
     waits,

@@ -7,7 +7,14 @@ import { POLICIES } from '../core/placement/place.js';
 import { SPREADS } from '../core/view-leader/shard-commands.js';
 import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
-import { formatAddress, isLoopback, isWildcard, LEADER_HTTP_PORT, LEADER_PORT, parseAddress } from '../transport/address.js';
+import {
+  formatAddress,
+  isLoopback,
+  isWildcard,
+  LEADER_HTTP_PORT,
+  LEADER_PORT,
+  parseAddress,
+} from '../transport/address.js';
 import {
   auditOptions,
   commandToOpen,
@@ -47,7 +54,10 @@ export function main(argv: string[]): Promise<number> {
   const replicas = wholeNumber(1, LIMITS.replicas);
   const program = daemonProgram('kvs-viewleader', 'The view leader of a kvs cluster.')
     .addOption(
-      setting('--listen <host[:port]>', `address for servers and clients; default: as --advertise, or ${USUAL_LISTEN}`),
+      setting(
+        '--listen <host[:port]>',
+        `address for servers and clients; default: as --advertise, or ${USUAL_LISTEN}`,
+      ),
     )
     .addOption(
       setting('--http <host[:port]>', 'address for the console, health checks and metrics').default(
@@ -224,7 +234,8 @@ export function main(argv: string[]): Promise<number> {
       const { externalHost, listenFor } = await import('../transport/this-machine.js');
       const isDefault = program.opts()['listen'] === undefined;
       const { advertise } = chosen;
-      const listen = isDefault && advertise ? await listenFor(advertise, LEADER_PORT) : chosen.listen;
+      const listen =
+        isDefault && advertise ? await listenFor(advertise, LEADER_PORT) : chosen.listen;
       const leader = await startViewLeader({ ...chosen, listen, log });
       const how = `servers and clients reach this view leader with --leader ${leader.advertised}`;
       if (isLoopback(parseAddress(leader.listen, 0)[0])) {

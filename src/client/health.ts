@@ -81,7 +81,9 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
       isUnreachable: false,
       isSilent: silent.has(member.ordinal),
     })),
-    underReplicated: bucketsIn(logs.filter((row) => row.replicas.filter((one) => !isGone(one)).length < wanted(row))),
+    underReplicated: bucketsIn(
+      logs.filter((row) => row.replicas.filter((one) => !isGone(one)).length < wanted(row)),
+    ),
     // A primary needs all of its replica set, and only the view leader can change that.
     unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
     stalled: 0,
@@ -168,7 +170,10 @@ export function isCounted({ answer, leaderProblem }: HealthFindings): boolean {
 }
 
 /** Describes the copies that the buckets of a pool have, and those that they should have. */
-export function copiesText({ copies, replicaCount, poolReplicas }: GetStatusResponse, pool = 0): string {
+export function copiesText(
+  { copies, replicaCount, poolReplicas }: GetStatusResponse,
+  pool = 0,
+): string {
   const wanted = [replicaCount, ...poolReplicas][pool] ?? 0;
   const { least = wanted, most = wanted } = copies[pool] ?? {};
   const range = `${least < most ? `${least} to ` : ''}${plural(most, 'replica')} each`;
@@ -176,7 +181,10 @@ export function copiesText({ copies, replicaCount, poolReplicas }: GetStatusResp
 }
 
 /** Returns a function for the names of machines in output. */
-export function machinesOf({ members, leaders }: Pick<GetStatusResponse, 'members' | 'leaders'>): (machine: string) => string {
+export function machinesOf({
+  members,
+  leaders,
+}: Pick<GetStatusResponse, 'members' | 'leaders'>): (machine: string) => string {
   const servers = members.flatMap(({ member }) => member ?? []);
   const alone = leaders.filter(({ machine }) => !servers.some((one) => one.machine === machine));
   return machineNames([...servers, ...alone]);

@@ -78,7 +78,13 @@ export class ViewSource extends ViewCache {
       checkMs: CHECK_MS,
       ...(resolve !== undefined && { resolve }),
     });
-    const contacts = new Contacts(leaders, this.gateways, finder, timeoutMs, credentials.name !== '');
+    const contacts = new Contacts(
+      leaders,
+      this.gateways,
+      finder,
+      timeoutMs,
+      credentials.name !== '',
+    );
     this.contacts = contacts;
     this.identity = new ClusterIdentity(this, contacts, (address) => this.requests.from(address));
     this.requests = new ViewRequests(this, contacts, this.identity);

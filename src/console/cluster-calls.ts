@@ -126,7 +126,11 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
   };
 }
 
-function serverRows(status: MemberStatus, hasSizes: boolean, nameOf: (machine: string) => string): ServerRow[] {
+function serverRows(
+  status: MemberStatus,
+  hasSizes: boolean,
+  nameOf: (machine: string) => string,
+): ServerRow[] {
   const { member, buckets, primaries, records, bytes, recordsToGet, recordsGot } = status;
   if (member === undefined) return [];
   const { ordinal, id, address, zone, drained } = member;

@@ -56,7 +56,8 @@ export class AddressChecks {
     }
     let message = await this.problem(request, leader, deadline);
     // That process may have died a moment ago, or the view leader cannot connect to it.
-    if (hearsOther()) message ??= `another process still sends the heartbeats of server ${known!.ordinal}`;
+    if (hearsOther())
+      message ??= `another process still sends the heartbeats of server ${known!.ordinal}`;
     return message === null ? null : { code: ADDRESS_REFUSED, message };
   }
 

@@ -5,7 +5,7 @@ import { performance } from 'node:perf_hooks';
 import { sizeText } from '../core/common/size-text.js';
 import { Shares } from '../core/common/shares.js';
 import type { FailureDomains } from '../core/view/failure-domains.js';
-import { protocolOf, type View } from '../core/view/view.js';
+import { isUp, protocolOf, type View } from '../core/view/view.js';
 import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
@@ -98,8 +98,6 @@ const STOP_MS = 1000;
 /** The view takes a few MiB. The rest is reserved for the changes that failures require. */
 const MIN_FREE_BYTES = 16 * 1024 * 1024;
 
-const SERVERS = "etcd's API and the unary calls are at the servers, which `kvs-client members` lists";
-
 /** Starts a view leader. Resolves when it serves or stands by. Throws typed errors. */
 export async function startViewLeader(options: ViewLeaderOptions): Promise<RunningViewLeader> {
   const { log, standalone } = options;
@@ -133,7 +131,14 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     onProbe: (probe) => gate.elected!.onProbe(probe),
   };
   const deferringGuard = standbyGuard(guard, roles);
-  const signpost = new Signpost('view leader', SERVERS);
+  const signpost = new Signpost('view leader', () => {
+    // With certificates, the caller may be a stranger.
+    const [server] =
+      guard.tls === null
+        ? Array.from(gate.view.members.values()).filter(({ ordinal }) => isUp(gate.view, ordinal))
+        : [];
+    return `the servers have etcd's API and the other gRPC services${server ? `, for example at ${server.address}` : ''}`;
+  });
   const listener = new Listener(['kvs.v1.LeaderService'], {
     signpost,
     gateway: withoutPages(signpost),

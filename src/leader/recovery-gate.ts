@@ -71,7 +71,8 @@ export class RecoveryGate {
     if (recovery === null || elected?.election.isRecovering !== true) return;
     const brought = view === undefined ? null : viewFromWire(view);
     const problem = recovery.offer({ id, clusterId, view: brought });
-    if (problem !== '') this.warn(`${recovery.nameOf(id)} cannot help to recover the view: ${problem}`);
+    if (problem !== '')
+      this.warn(`${recovery.nameOf(id)} cannot help to recover the view: ${problem}`);
     const missing = recovery.missing();
     if (missing !== null && missing.length > 0) {
       this.waitsFor =

@@ -28,7 +28,8 @@ export function shardService(
   return {
     listShards: whenReady((driver, _call, done) => {
       const { policy } = driver.view.parameters;
-      if (policy === 'shards') done(null, shardsOf(driver.view, driver.status().members, driver.machine));
+      if (policy === 'shards')
+        done(null, shardsOf(driver.view, driver.status().members, driver.machine));
       else done(preconditionError('NO_SHARDS', `the policy is ${policy}, which has no shards`));
     }),
     addShardMember: whenReady((driver, call, done) => {

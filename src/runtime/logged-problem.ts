@@ -99,7 +99,9 @@ export class ProblemList {
     const urgent = new Set<number>();
     for (const [key, problem] of this.all) {
       if (keys.includes(key)) continue;
-      const successors = recent.filter((at) => !this.all.has(keys[at]!) || beganMs(at) > problem.beganMs);
+      const successors = recent.filter(
+        (at) => !this.all.has(keys[at]!) || beganMs(at) > problem.beganMs,
+      );
       if (problem.isSerious) for (const at of successors) urgent.add(at);
       if (successors.length > 0) problem.supersede();
       else problem.resolve();

@@ -26,7 +26,7 @@ import {
   type RegisterRequest,
   type RegisterResponse,
 } from '../wire/gen/kvs/v1/leader.js';
-import { IS_A_SERVER } from './leader-relay.js';
+import { notLeaderText } from './leader-relay.js';
 
 /** Time without an answer after which the next attempt begins: the first, and the longest, ms. */
 const CALL_MS = { least: 300, most: 2000 } as const;
@@ -223,13 +223,7 @@ export class LeaderLink {
     const { peers, isShared } = this.finder;
     // The list of addresses may name servers, too, as that of clients does, but not only servers.
     if (peers.length > 0 && peers.every(({ answer }) => answer?.relayed === true)) {
-      const active = peers[0]!.answer!.active;
-      const where = active === '' ? '' : `: --leader ${active}`;
-      return new CallError(STATUS.FAILED_PRECONDITION, IS_A_SERVER + where, NOT_LEADER);
-    }
-    if (peers.length > 0 && peers.every(({ failure }) => isHttpPort(failure?.details ?? ''))) {
-      const what = `--leader ${this.addresses.join(',')} names no port for servers`;
-      const why = `${what}: ${peers[0]!.failure!.details}`;
+      const why = notLeaderText(peers[0]!.answer!.active);
       return new CallError(STATUS.FAILED_PRECONDITION, why, NOT_LEADER);
     }
     const reasons = peers.map(({ answer, failure }) => {
@@ -244,7 +238,15 @@ export class LeaderLink {
       : new CallError(STATUS.UNKNOWN, details);
   }
 
-  private onFailure(error: CallError, failures: number): void {
+  private onFailure(failure: CallError, failures: number): void {
+    const isWrongPort = this.addresses.length === 1 && isHttpPort(failure.details);
+    const error = isWrongPort
+      ? new CallError(
+          STATUS.FAILED_PRECONDITION,
+          `correct --leader: ${failure.details}`,
+          NOT_LEADER,
+        )
+      : failure;
     const code = error.refusal || UNNAMED;
     if (isFinal(error) && (!this.registered || ENDING_REFUSALS.includes(code))) {
       this.endAttempts();
@@ -267,7 +269,8 @@ export class LeaderLink {
     } else if (code !== TOO_EARLY) {
       const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
       const effect = this.members > 0 ? '; until it is back, no server can fail over or join' : '';
-      const hint = code === UNNAMED && !this.registered ? listenHint(this.addresses, this.credentials) : '';
+      const hint =
+        code === UNNAMED && !this.registered ? listenHint(this.addresses, this.credentials) : '';
       absence.report('info', what + hint);
       absence.report('warn', what + effect + hint, WARN_MS);
     }

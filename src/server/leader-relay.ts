@@ -32,21 +32,23 @@ export const RELAYED: Resource = {
 };
 /** A forwarded call ends this long before its deadline, so that the caller learns the outcome. */
 const ANSWER_MS = 100;
-export const IS_A_SERVER = 'this is a server; name its view leader';
 
 /**
  * The view leader's service as offered by every server, which forwards the call and returns the
  * answer. A client that reaches any server can therefore change the view or read its status. The
  * view leader learns for which user and which cluster the call is. `leader` returns a refusal while
  * there is no view leader to call. `calls` is given the open calls to the view leader, and `open`
- * counts them by user.
+ * counts them by user. `addresses`: the server's `--leader`.
  */
 export function leaderRelay(
   leader: () => Channel | Partial<ServiceError> | null,
   clusterId: () => string,
   calls: () => Set<Cancellable> | undefined = () => undefined,
   open = new Shares(RELAYED),
+  addresses = '',
 ): UntypedServiceImplementation {
+  const notLeader = (): Partial<ServiceError> =>
+    preconditionError(NOT_LEADER, notLeaderText(addresses));
   const relay: UntypedServiceImplementation = {};
   for (const [name, method] of Object.entries(LeaderServiceService)) {
     if (method.requestStream || method.responseStream) {
@@ -82,9 +84,9 @@ export function leaderRelay(
   return relay;
 }
 
-/** Returns a server's refusal of a call that only a view leader serves. */
-export function notLeader(): Partial<ServiceError> {
-  return preconditionError(NOT_LEADER, IS_A_SERVER);
+/** Returns why a server refuses a call that only a view leader serves. `leader`: '' if unknown. */
+export function notLeaderText(leader: string): string {
+  return `this is a server; name its view leader${leader && `: --leader ${leader}`}`;
 }
 
 /** Passes a refusal on. Any other failure gets the code that states whether the call was sent. */

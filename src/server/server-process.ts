@@ -163,7 +163,7 @@ export class ServerProcess {
       (what, level = 'warn') => shownWith(log, 'warn')[level](what),
       this.audit?.refuse,
     );
-    const signpost = new Signpost('server', `its view leader is at ${leaders.join(', ')}`);
+    const signpost = new Signpost('server', () => `its view leader is at ${leaders.join(', ')}`);
     this.signpost = signpost;
     this.listener = new Listener(SERVICES, {
       signpost,
@@ -220,14 +220,18 @@ export class ServerProcess {
     const { bound, advertised } = this.own;
     const { log, howToOpen } = this.options;
     this.signpost.grpc = advertised;
-    const [isLocal, seemsLocal] = [bound, advertised].map((one) => isLoopback(parseAddress(one, 0)[0]));
+    const [isLocal, seemsLocal] = [bound, advertised].map((one) =>
+      isLoopback(parseAddress(one, 0)[0]),
+    );
     if (isLocal && !seemsLocal) {
       const what = `this server advertises ${advertised}, but listens only on ${bound}`;
       log.warn(`${what}; unless a proxy connects the two, start kvs-server without --listen`);
       return;
     }
     const where = seemsLocal ? ['on this machine only', howToOpen ?? []].flat().join('; ') : '';
-    log.info(`clients and other servers reach this server at ${advertised}${where && `, ${where}`}`);
+    log.info(
+      `clients and other servers reach this server at ${advertised}${where && `, ${where}`}`,
+    );
   }
 
   /** Returns whether clients should use this server. */
@@ -516,6 +520,7 @@ export class ServerProcess {
       () => this.inbound.clusterId,
       () => this.link?.relayed,
       this.relayed,
+      this.leaders.join(','),
     );
     listener.addService(LeaderServiceService, relay);
     this.etcd = new EtcdServer(this.options.etcd ?? ETCD_DEFAULTS, {

@@ -56,7 +56,10 @@ async function start(options: ServerOptions): Promise<RunningServer> {
   const directory = resolve(options.dataDir);
   if (clusterId === '') options.log.info(`${directory} has no data: this is the new server ${id}`);
   else
-    options.log.info({ id }, `server ${ordinal} of cluster ${clusterId} starts with the data in ${directory}`);
+    options.log.info(
+      { id },
+      `server ${ordinal} of cluster ${clusterId} starts with the data in ${directory}`,
+    );
   if (SIZES_SEED !== null)
     options.log.warn(
       `KVS_TEST_SIZES is ${SIZES_SEED}: caches and files have tiny sizes, for tests`,

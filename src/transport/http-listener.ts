@@ -200,7 +200,8 @@ export class HttpListener {
     const where = this.pages.signpost?.at('HTTP') ?? 'this is the HTTP port of kvs';
     const refusal = this.guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
     if (refusal !== null) say(sender.role === Role.Unknown ? 401 : 403, `${refusal.details}\n`);
-    else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, `only GET: ${where}\n`);
+    else if (request.method !== 'GET' && request.method !== 'HEAD')
+      say(405, `only GET: ${where}\n`);
     else if (path === '/livez') say(200, 'alive\n');
     else if (path === '/readyz' || path === '/healthz') {
       const { obstacles, limits } = this.pages.readiness(this.guard.seesAll(sender));
@@ -212,7 +213,8 @@ export class HttpListener {
         (text) => say(200, text),
         () => say(500, 'the metrics could not be gathered\n'),
       );
-    } else say(404, `try /livez, /readyz or /metrics; the console is at / of a view leader; ${where}\n`);
+    } else
+      say(404, `try /livez, /readyz or /metrics; the console is at / of a view leader; ${where}\n`);
   }
 
   /** Resolves to the actual address. With '' there is no port, and the result is ''. */

@@ -8,10 +8,10 @@ export class Signpost {
   /** The actual address of the HTTP port; '' if there is none. */
   http = '';
 
-  /** `elsewhere`: where the other kind of daemon is. */
+  /** `elsewhere` says where the other kind of daemon is. */
   constructor(
     private readonly daemon: 'view leader' | 'server',
-    private readonly elsewhere: string,
+    private readonly elsewhere: () => string,
   ) {}
 
   /** Returns `http` with a host to which a client can connect. */
@@ -29,7 +29,7 @@ export class Signpost {
       port === 'HTTP'
         ? grpc && `its port for clients is ${grpc}`
         : http && `${pages} and metrics are at ${this.httpAddress} on its machine`;
-    return [`this is the ${port} port of a kvs ${daemon}`, other, elsewhere]
+    return [`this is the ${port} port of a kvs ${daemon}`, other, elsewhere()]
       .filter((part) => part !== '')
       .join('; ');
   }

@@ -170,7 +170,8 @@ test.each([
     eventually(async () => {
       const now = await truth();
       expect(await rows(cluster, 'members')).toMatchObject(now.servers());
-      if (policy === 'shards') expect(await rows(cluster, 'shards list')).toMatchObject(now.shards());
+      if (policy === 'shards')
+        expect(await rows(cluster, 'shards list')).toMatchObject(now.shards());
       expect(await rows(cluster, 'rebalance status')).toMatchObject([{ phase }]);
       expect(await rows(cluster, 'status')).toMatchObject([now.status()]);
       await also(now);
@@ -221,5 +222,6 @@ test.each([
   expect(await rows(cluster, 'status')).toMatchObject([
     { servers_up: 0, records: null, copies: [{ least: 0, most: 0 }], unavailable: BUCKETS },
   ]);
-  for (const member of await rows(cluster, 'members')) expect(member).toMatchObject({ records: null });
+  for (const member of await rows(cluster, 'members'))
+    expect(member).toMatchObject({ records: null });
 });

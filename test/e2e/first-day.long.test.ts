@@ -54,7 +54,9 @@ class Machines {
   constructor() {
     afterTest(() => this.islands.remove());
     for (const name of NAMES) {
-      const lines = NAMES.map((one) => `${one === name ? '127.0.1.1' : this.address(one)} ${one}\n`);
+      const lines = NAMES.map(
+        (one) => `${one === name ? '127.0.1.1' : this.address(one)} ${one}\n`,
+      );
       mkdirSync(join(this.folder, name));
       writeFileSync(join(this.folder, name, 'hosts'), ['127.0.0.1 localhost\n', ...lines].join(''));
     }
@@ -98,7 +100,7 @@ class Machines {
     await client('rebalance wait --servers 3');
     await client('set greeting hello');
     await client('setr alice 90 bob 110');
-    expect(await client('get bob')).toBe('110\n');
+    expect(await client('get bob')).toBe('110');
     const members = await client('members -o wide');
     for (const name of NAMES.slice(0, 3)) expect(members).toContain(` ${this.address(name)}:`);
     expect(members).toContain(' host-a+host-b+host-c ');
@@ -163,7 +165,7 @@ testIfPossible('the commands of the page work, and servers follow new addresses'
   }
   let last = '';
   for (const [name = '', line = ''] of linesOf(1)) last = await machines.run(name, line);
-  expect(last).toBe('hello\n');
+  expect(last).toBe('hello');
 
   const client = (line: string) => machines.run('laptop', `kvs-client --leader host-a ${line}`);
   for (const name of ['host-b', 'host-c']) {

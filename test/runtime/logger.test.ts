@@ -106,7 +106,10 @@ test('a problem that gets worse does not seem resolved', () => {
 
 test('a problem that ends just after a worse one began is not resolved', () => {
   const problems = new ProblemList(makeLogger('warn', 'text', 'test'));
-  const [few, none] = [['warn', 'too few replicas'], ['error', 'no replica', 3000]] as const;
+  const [few, none] = [
+    ['warn', 'too few replicas'],
+    ['error', 'no replica', 3000],
+  ] as const;
   for (const symptoms of [[few], [few, none], [none]]) {
     problems.update(symptoms);
     jest.advanceTimersByTime(1000);

@@ -29,7 +29,10 @@ async function listLeaders(session: Session): Promise<void> {
   const nameOf = machinesOf({ members: status?.members ?? [], leaders });
   if (output.json) {
     for (const one of leaders) {
-      await output.result({ ...leaderFields(one), machine: nameOf(one.machine), store: storeFields(store) }, '');
+      await output.result(
+        { ...leaderFields(one), machine: nameOf(one.machine), store: storeFields(store) },
+        '',
+      );
     }
     return;
   }

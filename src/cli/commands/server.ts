@@ -228,7 +228,11 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
 }
 
 /** Describes the data that is lost, or would be lost, with the server. */
-function lossLines(removed: Removed, { dryRun }: RemoveOptions, numberOf: (id: string) => string): string[] {
+function lossLines(
+  removed: Removed,
+  { dryRun }: RemoveOptions,
+  numberOf: (id: string) => string,
+): string[] {
   const { bucketsLost, older, mayHaveCausalWrites } = removed;
   if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];
   const [goes, is] = dryRun ? ['would go', 'would be'] : ['go', 'are'];

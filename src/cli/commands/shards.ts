@@ -71,7 +71,10 @@ async function list(session: Session): Promise<void> {
       countText(one.records, one.uncounted),
       one.members.map(({ ordinal }) => ordinal).join(' '),
     ]);
-    await output.result({}, output.table(['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'], cells));
+    await output.result(
+      {},
+      output.table(['SHARD', 'SERVERS', 'IN SYNC', 'KEYS', 'MEMBERS'], cells),
+    );
   });
 }
 
@@ -111,7 +114,10 @@ async function addMember(session: Session, shard: number, name: string): Promise
   const { id, who } = await serverNamed(session, name);
   await session.withClient(async (client) => {
     const { epoch } = await client.admin.shards.addServer(shard, id);
-    await session.output.result({ shard, id, epoch }, `${who} joins shard ${shard}, epoch ${epoch}`);
+    await session.output.result(
+      { shard, id, epoch },
+      `${who} joins shard ${shard}, epoch ${epoch}`,
+    );
   });
 }
 

@@ -67,7 +67,10 @@ export async function showStatus(session: Session): Promise<void> {
       writable: trial?.writable ?? 0,
       view_change: change === undefined ? null : changeFields(change),
       backup_age_seconds: answer.backupMs > 0 ? Math.floor(backupAgeMs / 1000) : null,
-      leaders: answer.leaders.map((one) => ({ ...leaderFields(one), machine: machinesOf(answer)(one.machine) })),
+      leaders: answer.leaders.map((one) => ({
+        ...leaderFields(one),
+        machine: machinesOf(answer)(one.machine),
+      })),
       store: storeFields(answer.store),
       upgrade: upgradeFields(answer.upgrade),
       brake: answer.brake,

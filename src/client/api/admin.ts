@@ -254,7 +254,10 @@ export interface Shard {
   /** Its number, from 1 on. */
   readonly shard: number;
   /** Its servers: see `ServerStatus`. */
-  readonly members: readonly (Pick<ServerStatus, 'id' | 'ordinal' | 'address' | 'state' | 'records'> & {
+  readonly members: readonly (Pick<
+    ServerStatus,
+    'id' | 'ordinal' | 'address' | 'state' | 'records'
+  > & {
     /** True if it is up, and is an in-sync replica of all buckets of the shard and of no others. */
     readonly isInSync: boolean;
   })[];

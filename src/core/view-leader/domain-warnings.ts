@@ -40,7 +40,9 @@ export function domainWarnings(view: View, leaders: readonly FailureDomains[]): 
   const kinds = (['zone', 'machine'] as const).filter((kind) =>
     kind === 'zone' ? hasZones : hasMachines,
   );
-  const [leader] = kinds.toReversed().flatMap((kind) => leaderWarning(view, kind, leaders, holders));
+  const [leader] = kinds
+    .toReversed()
+    .flatMap((kind) => leaderWarning(view, kind, leaders, holders));
   return [...kinds.flatMap((kind) => copyWarnings(view, kind)), ...(leader ? [leader] : [])];
 }
 

@@ -230,7 +230,9 @@ export class FailureDetector {
     const earlier = count(down) - count(lately);
     const all = present + earlier;
     const what =
-      all === 1 ? 'the only server with data vanished' : `${vanished + earlier} of ${all} servers vanished`;
+      all === 1
+        ? 'the only server with data vanished'
+        : `${vanished + earlier} of ${all} servers vanished`;
     const why = vanished < present ? ', and no other server misses them' : '';
     const brake =
       `${what}${why}: the cause is a stop, a lack of CPU time, or a view leader that is cut off; ` +

@@ -67,11 +67,15 @@ export class OperatorCommands {
     const { ordinal, drained } = member;
     const others = draft.candidates().filter((other) => other.ordinal !== ordinal);
     if (!undo && !others.some((other) => this.leader.isLive(other.ordinal))) {
-      return cannot('NO_SERVERS', `no other server is up that could take what server ${ordinal} holds`);
+      return cannot(
+        'NO_SERVERS',
+        `no other server is up that could take what server ${ordinal} holds`,
+      );
     }
     const refusal = undo
       ? null
-      : (this.shardObjection(member) ?? this.tooFewToWrite(others.length, `without server ${ordinal}`));
+      : (this.shardObjection(member) ??
+        this.tooFewToWrite(others.length, `without server ${ordinal}`));
     if (refusal !== null) return refusal;
     if (drained === undo) {
       const what = undo ? `server ${ordinal} is no longer drained` : `server ${ordinal} is drained`;
@@ -207,5 +211,8 @@ export class OperatorCommands {
 }
 
 function wasRemoved({ ordinal }: Member): OperatorRefusal {
-  return cannot('SERVER_IS_GIVEN_UP', `server ${ordinal} was removed for good; nothing was changed`);
+  return cannot(
+    'SERVER_IS_GIVEN_UP',
+    `server ${ordinal} was removed for good; nothing was changed`,
+  );
 }

@@ -169,7 +169,8 @@ export function riskOf(account: Account): string {
   const mostOfOne = (isAffected: (row: LogRow) => boolean): number => {
     const buckets = new Map<Ordinal, number>();
     for (const row of rows.filter(isAffected)) {
-      for (const one of row.replicas) buckets.set(one, (buckets.get(one) ?? 0) + row.buckets.length);
+      for (const one of row.replicas)
+        buckets.set(one, (buckets.get(one) ?? 0) + row.buckets.length);
     }
     return Math.max(0, ...buckets.values());
   };

@@ -225,7 +225,7 @@ function slowServers({ members, rows }: View, { isShortOfCpu }: StatusInputs): s
     const hint =
       cpuAdvice([member.ordinal], isShortOfCpu) ??
       'check its disk, CPU and network; if it is only far away, and writes should wait for it: ' +
-      '`kvs-client settings set slow-after=off`';
+        '`kvs-client settings set slow-after=off`';
     return [`${describeSlow(member, slowness)}; ${effect}; ${end}; ${hint}`];
   });
 }

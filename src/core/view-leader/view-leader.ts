@@ -477,7 +477,8 @@ export class ViewLeader {
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat, now);
     if (beat.wallMs > 0) {
-      const mayBeLate = this.detector.hasJustResumed || this.detector.strain.isShortOfCpu(from, now);
+      const mayBeLate =
+        this.detector.hasJustResumed || this.detector.strain.isShortOfCpu(from, now);
       this.skews.note(from, beat.wallMs - now - this.wallOffsetMs, now, mayBeLate);
     }
     for (const count of beat.census) this.census.set(count.bucket, count);

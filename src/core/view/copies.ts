@@ -20,7 +20,8 @@ export function shardOfBucket({ parameters }: View, bucket: BucketId): number {
  */
 export function copiesWanted(view: View): (row: LogRow) => number {
   const { policy, replicaCount, bucketCount } = view.parameters;
-  if (policy === 'shards') return ({ target }) => Math.max(target.length, Math.min(2, replicaCount));
+  if (policy === 'shards')
+    return ({ target }) => Math.max(target.length, Math.min(2, replicaCount));
   const pools = poolsOf(view);
   return ({ buckets: [first = 0] }) => pools[Math.floor(first / bucketCount)]?.replicaCount ?? 0;
 }

@@ -72,7 +72,10 @@ test('addresses that are of no use, and what is there instead', async () => {
       /^UNAVAILABLE: .*connection refused at 127.*; start the process there/,
     ],
     [{ addresses: 'nowhere.invalid' }, /the name in nowhere.invalid:7400 was not found; correct/],
-    [{ addresses: web }, new RegExp(`${web} is the HTTP port of a kvs view leader; .* is ${leader}`)],
+    [
+      { addresses: web },
+      new RegExp(`${web} is the HTTP port of a kvs view leader; .* is ${leader}`),
+    ],
     [{ gateways: leader }, new RegExp(`${leader} is a view leader, not a server; name it with`)],
     [{ addresses: leader, gateways: leader }, /^$/, 'get'],
     // Known too late to be told at the connection.

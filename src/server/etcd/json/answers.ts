@@ -1,6 +1,5 @@
 import { STATUS_CODES } from 'node:http';
 
-
 /** The HTTP status of each gRPC status, by its number (google/rpc/code.proto). */
 const HTTP_STATUS = [
   200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401,

@@ -58,7 +58,13 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     if (method === undefined) {
       const why =
         "Not Found: this port serves gRPC, and etcd's /v3/…, /version, /health, /livez and /readyz";
-      return refuse(stream, head, 404, status.NOT_FOUND, [why, options.signpost?.at('gRPC') ?? []].flat().join('; '));
+      return refuse(
+        stream,
+        head,
+        404,
+        status.NOT_FOUND,
+        [why, options.signpost?.at('gRPC') ?? []].flat().join('; '),
+      );
     }
     if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
     codecs ??= import('./codec.js');
