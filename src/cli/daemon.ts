@@ -151,13 +151,19 @@ export function daemonProgram(name: string, description: string): Command {
 
 /**
  * Returns the advice for a daemon that only its own machine reaches: the command with which it was
- * started, and what it lacks. Of an option that is given twice, the last one counts.
+ * started, with another address for `flag`.
  */
-export function commandToOpen(program: Command, argv: readonly string[], address: string): string {
+export function commandToOpen(
+  program: Command,
+  argv: readonly string[],
+  flag: string,
+  address: string,
+): string {
+  const kept = argv.filter((word, at) => word.split('=')[0] !== flag && argv[at - 1] !== flag);
   const { certsDir, insecure } = guardOptions(program.opts());
   const more = certsDir === undefined && !insecure ? ['--insecure'] : [];
   const where = certsDir === undefined ? ' of a network that you trust' : '';
-  const command = commandText(program.name(), ...argv, address, ...more);
+  const command = commandText(program.name(), ...kept, flag, address, ...more);
   return `for other machines${where}, start it as ${command}`;
 }
 

@@ -222,8 +222,8 @@ export function main(argv: string[]): Promise<number> {
     start: async (settings, log) => {
       const { externalHost } = await import('../transport/this-machine.js');
       const isChosen = !('listen' in settings || 'advertise' in settings);
-      const advertise = `--advertise=${externalHost(hostname())}`;
-      const howToOpen = isChosen ? commandToOpen(program, argv, advertise) : undefined;
+      const host = externalHost(hostname());
+      const howToOpen = isChosen ? commandToOpen(program, argv, '--advertise', host) : undefined;
       const server =
         'dev' in settings
           ? await startDev(settings, log)

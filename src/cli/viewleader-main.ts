@@ -242,7 +242,7 @@ export function main(argv: string[]): Promise<number> {
         const [, port] = parseAddress(leader.listen, 0);
         // Standbys need an address to connect to.
         const host = chosen.viewStore.includes('://') ? externalHost(hostname()) : '0.0.0.0';
-        const open = commandToOpen(program, argv, `--listen=${formatAddress(host, port)}`);
+        const open = commandToOpen(program, argv, '--listen', formatAddress(host, port));
         log.info(`${how}, on this machine only; ${open}`);
       } else log.info(how);
       return leader;

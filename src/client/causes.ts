@@ -2,7 +2,6 @@ import type { Result } from '../core/common/operation.js';
 import { Code } from '../core/common/codes.js';
 import { isUp, type View } from '../core/view/view.js';
 import { leaderCommand } from '../transport/address.js';
-import { isHttpPort } from '../transport/signpost.js';
 
 /** Most servers that a message names. */
 const NAMED = 3;
@@ -78,7 +77,7 @@ const ROWS: readonly Row[] = [
 
 /** `details`: error text of a call to `address`. `hasTls`: the client uses TLS. */
 export function causeOf(details: string, address: string, hasTls = false): Cause {
-  if (isHttpPort(details)) {
+  if (details.startsWith('this is the HTTP port of a kvs ')) {
     const [what = '', ...ports] = details.replace('this', () => address).split('; ');
     return { what, hint: `correct the address: ${ports.join('; ')}` };
   }

@@ -90,8 +90,8 @@ export class AddressChecks {
     if (typeof found !== 'string') {
       if (found.start === start) return null;
       return (
-        `at ${address} the view leader finds server ${numberOf(found.id, members)}, not this one: give each server ` +
-        'an address of its own (--advertise)'
+        `at ${address} the view leader finds server ${numberOf(found.id, members)}, not this ` +
+        'one: give each server an address of its own (--advertise)'
       );
     }
     // A later attempt of this member may have registered meanwhile.
@@ -127,7 +127,7 @@ function mixedWith(others: readonly Member[], address: string): string | null {
   if (other === undefined) return null;
   const what = `server ${other.ordinal} is registered at ${other.address}, this one at ${address}`;
   const wrong = isLocal ? 'this one' : `server ${other.ordinal}`;
-  const remedy = `start ${wrong} with an address that they reach (--advertise), as the start of its log shows`;
+  const remedy = `start ${wrong} with an address that they reach (--advertise), as its log shows`;
   return `${what}: other machines cannot reach a loopback address; ${remedy}`;
 }
 

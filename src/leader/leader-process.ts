@@ -137,7 +137,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       guard.tls === null
         ? Array.from(gate.view.members.values()).filter(({ ordinal }) => isUp(gate.view, ordinal))
         : [];
-    return `the servers have etcd's API and the other gRPC services${server ? `, for example at ${server.address}` : ''}`;
+    const example = server ? `, for example at ${server.address}` : '';
+    return `the servers have etcd's API and the other gRPC services${example}`;
   });
   const listener = new Listener(['kvs.v1.LeaderService'], {
     signpost,

@@ -75,8 +75,9 @@ export class RecoveryGate {
       this.warn(`${recovery.nameOf(id)} cannot help to recover the view: ${problem}`);
     const missing = recovery.missing();
     if (missing !== null && missing.length > 0) {
+      const names = missing.map((one) => recovery.nameOf(one)).join(', ');
       this.waitsFor =
-        `the view leader recovers its view and waits for ${missing.map((one) => recovery.nameOf(one)).join(', ')}; ` +
+        `the view leader recovers its view and waits for ${names}; ` +
         'if one is gone for good, start it with --recover-without ID';
     }
     const result = recovery.result(Date.now());

@@ -15,7 +15,6 @@ import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
 import type { Call, Cancellable, Channel } from '../transport/grpc/channel.js';
 import { GrpcJsChannel } from '../transport/grpc/grpc-js-channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
-import { isHttpPort } from '../transport/signpost.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';
 import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
@@ -226,6 +225,10 @@ export class LeaderLink {
       const why = notLeaderText(peers[0]!.answer!.active);
       return new CallError(STATUS.FAILED_PRECONDITION, why, NOT_LEADER);
     }
+    const [first] = peers;
+    if (first?.failure && peers.every(({ failure }) => failure?.refusal === NOT_LEADER)) {
+      return first.failure;
+    }
     const reasons = peers.map(({ answer, failure }) => {
       if (failure !== null) return failure.reason;
       if (answer === null || answer.role === 'active') return 'no answer in time';
@@ -238,15 +241,7 @@ export class LeaderLink {
       : new CallError(STATUS.UNKNOWN, details);
   }
 
-  private onFailure(failure: CallError, failures: number): void {
-    const isWrongPort = this.addresses.length === 1 && isHttpPort(failure.details);
-    const error = isWrongPort
-      ? new CallError(
-          STATUS.FAILED_PRECONDITION,
-          `correct --leader: ${failure.details}`,
-          NOT_LEADER,
-        )
-      : failure;
+  private onFailure(error: CallError, failures: number): void {
     const code = error.refusal || UNNAMED;
     if (isFinal(error) && (!this.registered || ENDING_REFUSALS.includes(code))) {
       this.endAttempts();
@@ -360,7 +355,8 @@ function mostPauseMs(members: number): number {
 }
 
 /** True for a refusal that waiting does not change. */
-function isFinal({ status }: CallError): boolean {
+function isFinal({ status, refusal }: CallError): boolean {
+  if (refusal === NOT_LEADER) return true;
   return status === STATUS.FAILED_PRECONDITION || status === STATUS.INVALID_ARGUMENT;
 }
 

@@ -10,6 +10,7 @@ import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 
 import { formatAddress, parseAddress } from './address.js';
+import { refusalError } from './grpc-errors.js';
 import { STATUS } from './grpc/call-error.js';
 import { statusBlock } from './grpc/status-fields.js';
 import type { HeaderFields } from './http2/hpack.js';
@@ -122,8 +123,8 @@ export class HttpListener {
   ): void {
     const { signpost } = this.pages;
     if (signpost !== undefined && rawPacket?.toString('latin1', 0, 4) === 'PRI ') {
-      const details = signpost.at('HTTP');
-      const answer = statusBlock({ code: STATUS.UNIMPLEMENTED, details }, true);
+      const refusal = refusalError(STATUS.UNIMPLEMENTED, 'NOT_LEADER', signpost.at('HTTP'));
+      const answer = statusBlock(refusal, true);
       socket.removeAllListeners('data');
       const connection = new ServerConnection(socket, (one) => refuse(one, answer), this.memory);
       connection.memory.assign(STRANGERS);

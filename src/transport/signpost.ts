@@ -34,8 +34,3 @@ export class Signpost {
       .join('; ');
   }
 }
-
-/** True if the text of a failed call is the answer of an HTTP port. */
-export function isHttpPort(details: string): boolean {
-  return details.startsWith('this is the HTTP port of a kvs ');
-}

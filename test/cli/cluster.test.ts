@@ -171,7 +171,7 @@ describe('status', () => {
       'tried        all buckets take reads and writes',
       'records      1,500',
       'last backup  none',
-      'view change  moving █████··············· 1 of 4 replicas (25 %), 700 of 3,000 records, 2.0 KiB, 1.5 s, 5 s left',
+      'view change  moving █████··············· 700 of 3,000 records sent (23 %), 2.0 KiB, 1 of 4 replicas handed over, 1.5 s, 5 s left',
       'warning      one bucket has fewer copies than wanted',
       '',
     ]);

@@ -211,13 +211,14 @@ function viewLine(view: View): string {
 
 function viewScreen(output: Output, view: View, rows: readonly MemberRow[]): string {
   const { bucketCount, minInSync, policy } = view.parameters;
+  const copies = policy === 'shards' ? 'one on each server of a shard' : replicasOf(view);
   const lines = [
     `cluster  ${view.clusterId}`,
     `epoch    ${view.epoch}`,
     `reason   ${view.reason}`,
     `at       ${new Date(view.atMs).toISOString()}`,
     `policy   ${policy}, ${plural(bucketCount, 'bucket')} in ${plural(view.logs.size, 'log')}`,
-    `copies   ${policy === 'shards' ? 'one on each server of a shard' : replicasOf(view)}, of which a write needs ${minInSync}`,
+    `copies   ${copies}, of which a write needs ${minInSync}`,
     ...poolsOf(view)
       .slice(1)
       .map(

@@ -209,7 +209,8 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
     };
     if (preview !== undefined) {
       const held = `${who} has ${plural(buckets, 'replica')}`;
-      const accept = `to accept that: \`kvs-client server remove ${numberOf(id)} --accept-data-loss\``;
+      const command = `kvs-client server remove ${numberOf(id)} --accept-data-loss`;
+      const accept = `to accept that: \`${command}\``;
       const next = bucketsLost + older.length > 0 ? [session.advice(accept)] : [];
       await showPreview(session, preview, fields, [
         held,

@@ -263,7 +263,7 @@ export interface Shard {
   })[];
   /** Number of keys in its buckets, wherever they are during a move. */
   readonly records: number;
-  /** Buckets that `records` lacks, because no server has reported them since the view leader started. */
+  /** Buckets that `records` lacks, because no server has reported them to this view leader. */
   readonly uncounted: number;
 }
 

@@ -137,8 +137,9 @@ function leaderWarning(
   const mate = holders.find((holder) => holder[kind] === name);
   if (name === '' || others.length > 0 || mate === undefined) return [];
   const who = leaders.length === 1 ? 'the only view leader' : 'all live view leaders';
+  const where = named(view, kind, new Set([name]));
   return [
-    `the loss of ${named(view, kind, new Set([name]))} stops reads and writes, because it has ${who} ` +
+    `the loss of ${where} stops reads and writes, because it has ${who} ` +
       `and server ${mate.ordinal}; give the view leader a ${kind} of its own, or run a standby ` +
       `in another place: see docs/production.md`,
   ];

@@ -139,7 +139,7 @@ function tooFewServers({ view, short, isUp }: Account): string {
   );
 }
 
-/** Warns of shards that do not survive the death of a server, unless as few copies were asked for. */
+/** Warns of shards that one death stops, unless as few copies were asked for. */
 function smallShards({ view, observed }: Account): string {
   const { policy, shardCount, replicaCount, minInSync } = view.parameters;
   if (policy !== 'shards' || view.logs.size === 0) return '';
@@ -152,7 +152,7 @@ function smallShards({ view, observed }: Account): string {
   const who = small.length > 1 ? `shards ${numbers} each have` : `shard ${numbers} has`;
   const effect =
     least === 1
-      ? 'one server: its death stops the reads and writes of its shard, and its disk has the only copy'
+      ? 'one server: its death stops its shard, and its disk has the only copy'
       : `${least} servers: the death of one stops the writes of its shard ${waitText(observed)}`;
   const fewer = commandText('kvs-client settings set', `min-in-sync=${least - 1}`);
   return sentence(
@@ -178,7 +178,8 @@ export function riskOf(account: Account): string {
   if (alone > 0) return `the death of one server can make ${alone} buckets unavailable`;
   const tight = mostOfOne(({ replicas, floor }) => replicas.length === floor);
   if (tight === 0) return '';
-  return `the death of one server can stop the writes of ${tight} buckets ${waitText(account.observed)}`;
+  const wait = waitText(account.observed);
+  return `the death of one server can stop the writes of ${tight} buckets ${wait}`;
 }
 
 function waitText({ writesWaitMs }: Account['observed']): string {

@@ -244,8 +244,9 @@ export class Reachability {
     const rows = failing.length === 0 ? [] : draft.rows();
     const servers = failing.map(({ ordinal, address }) => {
       const { why, hasBadCertificate } = this.contactOf(ordinal, now);
-      const ofCpu = /refused/i.test(why) ? null : cpuAdvice([ordinal], isShort);
-      const remedy = hasBadCertificate ? RENEW : (ofCpu ?? REMEDY);
+      const ofCpu = cpuAdvice([ordinal], isShort);
+      const usual = ofCpu === null ? REMEDY : `${ofCpu}; otherwise ${REMEDY}`;
+      const remedy = hasBadCertificate ? RENEW : usual;
       const who = `server ${ordinal}`;
       const only = bucketsIn(rows.filter(({ replicas }) => replicas.join() === String(ordinal)));
       const alone =

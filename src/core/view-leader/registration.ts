@@ -98,9 +98,10 @@ export function refusalOf(
   }
   const isForgotten = !known && request.clusterId !== '' && mayHaveForgotten({ members });
   if (stageOf(known) === 'removed' || isForgotten) {
+    const who = known ? `server ${known.ordinal}` : 'this server';
     return cannot(
       GIVEN_UP,
-      `${known ? `server ${known.ordinal}` : 'this server'} was removed and cannot come back; its data is kept; to join ` +
+      `${who} was removed and cannot come back; its data is kept; to join ` +
         'again, as a new server, it takes another data directory',
     );
   }

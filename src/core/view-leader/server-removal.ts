@@ -257,7 +257,8 @@ export class ServerRemoval {
       }
       // It needs no lease of others, so two servers would serve the same bucket (V2).
       if (!dryRun && report.heard.includes(ordinal)) {
-        const what = `server ${ordinal} does not reach the view leader, but server ${other.ordinal} hears it`;
+        const witness = `server ${other.ordinal} hears it`;
+        const what = `server ${ordinal} does not reach the view leader, but ${witness}`;
         const hint = 'make sure that its process has ended, and try again in a few seconds';
         return cannot('SERVER_IS_UP', `${what}; nothing was changed; ${hint}`);
       }

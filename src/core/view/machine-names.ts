@@ -11,7 +11,8 @@ interface Process {
 
 /**
  * Returns a function for the name of a machine in output. A machine without `--machine` is
- * identified by its boot id, which people do not know, so it goes by the host names of its processes.
+ * identified by its boot id, which people do not know, so it goes by the host names of its
+ * processes.
  */
 export function machineNames(processes: Iterable<Process>): (machine: string) => string {
   const hosts = new Map<string, Set<string>>();

@@ -202,7 +202,7 @@ describe('while the disk of a server is full', () => {
     harness.full.add(2);
     harness.pass(1000);
     const warnings = harness.leader.status(harness.now).warnings.join();
-    expect(warnings).toContain('the disk of server id 2 is nearly full');
+    expect(warnings).toContain('the disk of server 2 is nearly full');
     expect(warnings).toContain('free up disk space, or delete records');
   });
 });

@@ -42,7 +42,7 @@ describe('a server whose port refuses connections', () => {
     expect(holds(harness, 2)).toBe(false);
     expect(harness.view.rows.every(({ replicas }) => replicas.length >= 2)).toBe(true);
     expect(warningsOf(harness)).toMatch(
-      /server 2 \(id 2\) sends heartbeats, but cannot be reached at host:2 \(connection refused\)/,
+      /server 2 sends heartbeats, but cannot be reached at host:2 \(connection refused\)/,
     );
     const { epoch } = harness.view;
     harness.pass(10_000);
@@ -106,7 +106,7 @@ describe('a server whose port refuses connections', () => {
     harness.pass(8000);
     expect(harness.view.rows).toEqual(rows);
     expect(warningsOf(harness)).toMatch(
-      /cannot connect to server 2 \(id 2\) at host:2 .* the only in-sync copy of \d+ of 32 buckets/,
+      /cannot connect to server 2 at host:2 .* the only in-sync copy of \d+ of 32 buckets/,
     );
   });
 

@@ -58,7 +58,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     const refused = harness.operator.remove('id 1', false);
     expect(refused).toMatchObject({ ok: false, code: 'DATA_LOSS' });
     expect(refused.ok ? '' : refused.message).toMatch(
-      /32 buckets would resume from the copy on server id 2, which may be older \(at least 3200 records\)/,
+      /32 buckets would resume from the copy on server 2, which may be older \(at least 3200 records\)/,
     );
     harness.pass(50);
     expect(harness.view).toBe(before);
@@ -170,7 +170,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     harness.pass(50);
     const refused = harness.operator.remove('id 1', true);
     expect(refused).toMatchObject({ ok: false, code: 'SERVER_IS_UP' });
-    expect(refused.ok ? '' : refused.message).toMatch(/server id 3 hears it.*process has ended/);
+    expect(refused.ok ? '' : refused.message).toMatch(/server 3 hears it.*process has ended/);
   });
 
   test('continues from all copies that are equal', () => {
@@ -200,7 +200,7 @@ describe('a server that started again and was not compared with others', () => {
     harness.pass(100);
     const refused = harness.operator.remove('id 3', false);
     expect(refused).toMatchObject({ ok: false, code: 'DATA_LOSS' });
-    expect(refused.ok ? '' : refused.message).toMatch(/32 buckets would resume.*server id 1/);
+    expect(refused.ok ? '' : refused.message).toMatch(/32 buckets would resume.*server 1/);
     harness.pass(100);
     expect(harness.view.rows.every(({ replicas }) => replicas.length === 2)).toBe(true);
     expect(harness.operator.remove('id 3', true)).toMatchObject({ ok: true, lost: 0 });

@@ -81,7 +81,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(5000);
       return harness;
     },
-    /server 2 \(id 2\) sends heartbeats, but cannot be reached at host:2/,
+    /server 2 sends heartbeats, but cannot be reached at host:2/,
     /check its --advertise and --listen, and firewalls/,
   ],
   'a link between two servers is cut': [
@@ -103,7 +103,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       harness.pass(500);
       return harness;
     },
-    /the disk of server id 2 is nearly full: its 32 buckets take only deletes/,
+    /the disk of server 2 is nearly full: its 32 buckets take only deletes/,
     /free up disk space, or delete records/,
   ],
   'a server waits to compare its log': [
@@ -151,7 +151,7 @@ test('a log without progress is named while its primary reports it, and changes 
     warnings: [
       `4 buckets of the primary, server ${primary}, commit no writes: buckets 0-2, 7 have made ` +
         `no progress for 12 s; it waits for server ${awaited.join(', ')}; ` +
-        'check their logs, disks and network',
+        'check their logs, CPU, disks and network',
     ],
   });
   harness.stalls.delete(primary);
