@@ -161,20 +161,19 @@ function rebalanceScreen(
     ...(left === '' ? [] : [`time left ${left}`]),
     ...warnings.map(([name = '', text]) => `${name.padEnd(9)} ${text}`),
   ];
-  // The counts of the servers are those of the former change until the next one is planned.
-  if (change.phase === 'idle' || change.phase === 'waiting') {
-    const { lastMove } = answer;
-    return [...lines, ...(lastMove ? [`last      ${movedLine(lastMove)}`] : [])].join('\n');
-  }
+  // Until the next change is planned, the counts of the servers are those of the former one.
+  const isOver = change.phase === 'idle' || change.phase === 'waiting';
+  if (isOver && answer.lastMove) lines.push(`last      ${movedLine(answer.lastMove)}`);
+  const now = (figure: number): number => (isOver ? 0 : figure);
   const head = ['SERVER', 'ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];
   const cells = rows.map((row) => [
     String(row.member?.ordinal ?? ''),
     row.member?.id ?? '',
-    count(row.recordsToSend),
-    count(row.recordsSent),
-    size(row.bytesSent),
-    count(row.recordsToGet),
-    count(row.recordsGot),
+    count(now(row.recordsToSend)),
+    count(now(row.recordsSent)),
+    size(now(row.bytesSent)),
+    count(now(row.recordsToGet)),
+    count(now(row.recordsGot)),
   ]);
   return [...lines, output.table(head, cells, ['ID'])].join('\n');
 }

@@ -66,7 +66,7 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
   await writeAll(client, 'during');
   await readAll(client, 'during');
   const id = deaf.ports?.id ?? '';
-  await isWarned(cluster, new RegExp(`${id}.* cannot be reached at ${relay.address}`));
+  await isWarned(cluster, new RegExp(`server 4 .*cannot be reached at ${relay.address}`));
   await says(deaf, /^503 not ready: the view leader has this server as down/);
   const { stdout } = await cluster.client(['members', '-o', 'wide']);
   expect(stdout.toString()).toMatch(new RegExp(`${id} .*unreachable`));
@@ -107,12 +107,13 @@ test('of two servers with one address, the second is refused while the first liv
   await cluster.settled(2);
   const [first] = cluster.servers;
   const address = first!.listen;
-  const id = first!.ports!.id;
+  const { members } = await cluster.status();
+  const { ordinal } = members.find(({ member }) => member?.address === address)!.member!;
   const added = cluster.addServer(['--listen', '127.0.0.2:0', '--advertise', address]);
   added.catch(() => undefined);
   const second = cluster.servers.at(-1)!;
   await waitFor('the server to say so', 15_000, () =>
-    logOf(second).includes(`at ${address} the view leader finds server ${id}, not this one`),
+    logOf(second).includes(`at ${address} the view leader finds server ${ordinal}, not this one`),
   );
   expect((await cluster.status()).members).toHaveLength(2);
   await second.kill();
