@@ -107,8 +107,9 @@ test('of two servers with one address, the second is refused while the first liv
   await cluster.settled(2);
   const [first] = cluster.servers;
   const address = first!.listen;
-  const { members } = await cluster.status();
-  const { ordinal } = members.find(({ member }) => member?.address === address)!.member!;
+  const id = first!.ports!.id;
+  const status = await cluster.status();
+  const { ordinal } = status.members.find(({ member }) => member?.address === address)!.member!;
   const added = cluster.addServer(['--listen', '127.0.0.2:0', '--advertise', address]);
   added.catch(() => undefined);
   const second = cluster.servers.at(-1)!;
