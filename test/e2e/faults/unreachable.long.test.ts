@@ -133,7 +133,7 @@ test('of two servers with one address, the second is refused while the first liv
 
 test.each([
   ['a cluster of two', 2, ['--replicas', '2']],
-  ['a shard of two', 4, ['--policy', 'shards', '--shards', '2']],
+  ['a shard of two', 4, ['--policy', 'shards', '--shards', '2', '--replicas', '2']],
 ])('%s continues when one server is dead permanently (D2)', async (_name, servers, options) => {
   // The test awaits the replacement, which takes 5 minutes by default.
   const patience = ['--replace-after', '3s'];
