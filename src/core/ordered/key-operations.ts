@@ -15,7 +15,7 @@ import {
 import type { DedupResult } from '../protocol/messages.js';
 import type { HostWith } from '../protocol/server-context.js';
 import type { FormerVersions } from './former-versions.js';
-import type { Leases } from './leases/leases.js';
+import type { LeaseQueries } from './leases/lease-queries.js';
 import type { OrderedLog } from './ordered-log.js';
 import { RESERVED } from './read-sets.js';
 import { type Former, keyWithin, newestRow, valueRow } from './rows.js';
@@ -34,7 +34,7 @@ export class KeyOperations {
     private readonly log: OrderedLog,
     private readonly host: HostWith<'requests' | 'parking'>,
     private readonly former: FormerVersions,
-    private readonly leases: Pick<Leases, 'timeLeft' | 'awaitsExpired'>,
+    private readonly leases: Pick<LeaseQueries, 'timeLeft' | 'awaitsExpired'>,
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {

@@ -132,12 +132,12 @@ export class OrderedSpaces implements SpaceWriter {
     );
     const { newest, former, counts } = this;
     const readings = new Readings(this, host, this.reader, { newest, former, counts });
-    this.keys = new KeyOperations(this, log, host, this.former, this.leases);
+    this.keys = new KeyOperations(this, log, host, this.former, this.leases.queries);
     const { history } = this;
     this.reads = new RangeReads(this, log, host, readings, { newest, former, counts, history });
     this.transactions = new OrderedTransactions(this, log, host, this.reads, this.leases);
     this.restores = new Restores(this, log, host, (space) => {
-      this.leases.suspend(space);
+      this.leases.tables.suspend(space);
       this.counts.forget();
       // Routes the waiting watchers again, which refuses those of this namespace.
       this.feed.end();
@@ -204,22 +204,22 @@ export class OrderedSpaces implements SpaceWriter {
         this.feed.watch(request, operation, space, ordered);
         break;
       case 'grant':
-        this.leases.grant(request, operation, space, ordered.lease, ordered.ttlMs);
+        this.leases.grants.grant(request, operation, space, ordered.lease, ordered.ttlMs);
         break;
       case 'renew':
         if (!this.log.passes(Gate.Lease, request, operation)) return;
-        this.leases.renew(request, operation, space, ordered.leases);
+        this.leases.grants.renew(request, operation, space, ordered.leases);
         break;
       case 'revoke':
-        this.leases.revoke(request, operation, space, ordered.lease);
+        this.leases.endings.revoke(request, operation, space, ordered.lease);
         break;
       case 'leases':
         if (!this.log.passes(Gate.Lease, request, operation)) return;
-        this.leases.list(request, operation, space, ordered.after);
+        this.leases.queries.list(request, operation, space, ordered.after);
         break;
       case 'timeToLive':
         if (!this.log.passes(Gate.Lease, request, operation)) return;
-        this.leases.timeToLive(request, operation, space, ordered);
+        this.leases.queries.timeToLive(request, operation, space, ordered);
         break;
       case 'compact':
         this.compact(request, operation, space, ordered.revision);
@@ -241,7 +241,7 @@ export class OrderedSpaces implements SpaceWriter {
     { range, options }: Extract<OrderedRequest, { type: 'read' }>,
   ): boolean {
     if (options.revision > 0 || this.restores.isUnderWay(space)) return false;
-    return this.leases.awaitsExpired(request, operation, space, () => [range]);
+    return this.leases.queries.awaitsExpired(request, operation, space, () => [range]);
   }
 
   /** Call when the entry is committed, before its waiting requests are answered. */
@@ -300,18 +300,18 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   get quiet(): boolean {
-    return !this.feed.isWatched && this.log.spaces.length === 0 && !this.leases.any;
+    return !this.feed.isWatched && this.log.spaces.length === 0 && !this.leases.tables.any;
   }
 
   get hasLeases(): boolean {
-    return this.leases.any;
+    return this.leases.tables.any;
   }
 
   tick(): void {
     this.feed.tick();
     this.rows.tick();
     this.former.tick();
-    this.leases.dropDeleted();
+    this.leases.tables.dropDeleted();
     this.forgetDeleted();
     if (!this.log.mayAct) return;
     // Damage stops only one kind of work in one namespace.
@@ -347,7 +347,7 @@ export class OrderedSpaces implements SpaceWriter {
 
   end(): void {
     this.feed.end();
-    this.leases.end();
+    this.leases.tables.end();
     this.restores.end();
     this.sweeps.end();
     this.leftovers.end();
@@ -364,7 +364,7 @@ export class OrderedSpaces implements SpaceWriter {
   awaitsLockEnd(request: number, operation: Operation, lock: Key, bucket: number): boolean {
     const space = { bucket, prefix: lock.slice(0, SPACE_BYTES) };
     if (this.restores.isUnderWay(space)) return false;
-    return this.leases.awaitsExpired(request, operation, space, lock.slice(SPACE_BYTES));
+    return this.leases.queries.awaitsExpired(request, operation, space, lock.slice(SPACE_BYTES));
   }
 
   /** True while the newest logged state has the key of the lock: see `lockOf`. */
@@ -454,7 +454,7 @@ export class OrderedSpaces implements SpaceWriter {
 
   onFree(space: Space): void {
     // Ends of leases come first, because requests may follow each other without a pause.
-    this.leases.onFree(space);
+    this.leases.endings.onFree(space);
     this.host.parking.retry(this.log.id, [space.prefix, rangeQueueOf(space)]);
   }
 
@@ -585,7 +585,7 @@ export class OrderedSpaces implements SpaceWriter {
     const { prefix } = space;
     const entry = this.log.logRows(operation, prefix, stored, answer.revision);
     this.rows.onLogged(entry, space, stored);
-    if (stored.length > 1) this.leases.onWritten(space, stored);
+    if (stored.length > 1) this.leases.tables.onWritten(space, stored);
     if (change !== null) {
       const { revision } = this.rows.stateOf(space, false);
       assert(revision === change.revision, 'each logged transaction raises the revision by one');

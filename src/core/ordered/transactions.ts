@@ -98,7 +98,7 @@ export class OrderedTransactions {
     const hasBegun = this.fetched?.request === request || spaces.readSets.has(space, request);
     const { under } = transaction;
     const ranges = () => unionOf(rangesOf(transaction).concat(under ? only(under.key) : []));
-    if (!hasBegun && this.leases.awaitsExpired(request, operation, space, ranges)) return;
+    if (!hasBegun && this.leases.queries.awaitsExpired(request, operation, space, ranges)) return;
     if (under !== undefined && this.refusesIfLockLost(request, operation, space, under)) {
       spaces.release(space, request);
       return;
@@ -135,7 +135,8 @@ export class OrderedTransactions {
     }
     const newest = spaces.rows.stateOf(space, false).revision;
     assert(revision === newest, 'a write is judged against the newest logged state');
-    for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
+    for (const grant of evaluation.grants)
+      this.leases.grants.provide(space, grant, operation.identity);
     const answer = this.answerOf(space, evaluation);
     const { versions } = evaluation;
     let entry: Entry;
@@ -145,7 +146,7 @@ export class OrderedTransactions {
     else entry = spaces.logRows(operation, space, [], answerAt(revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
     this.reportRanges(operation, steps, changed);
-    if (evaluation.grants.length > 0) this.leases.keepPace(space, evaluation.grants.length);
+    if (evaluation.grants.length > 0) this.leases.endings.keepPace(space, evaluation.grants.length);
   }
 
   /** Answers a retry of a logged transaction: what it read is still in the history (D4). */
@@ -196,7 +197,7 @@ export class OrderedTransactions {
       const lease = step.type === 'add' ? (changed.get(step.key)?.lease ?? 0) : 0;
       if (lease === 0) continue;
       const { ttlMs = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
-      leases.push({ lease, ttlMs, remainingMs: this.leases.timeLeft(space, lease) });
+      leases.push({ lease, ttlMs, remainingMs: this.leases.queries.timeLeft(space, lease) });
     }
     return { succeeded, results, leases };
   }
@@ -247,9 +248,11 @@ export class OrderedTransactions {
   ): boolean {
     if (refusal !== null) {
       // As in etcd, the first step that fails decides.
-      const ended = steps.map(leaseNeededBy).find((one) => one && !this.leases.isThere(space, one));
+      const ended = steps
+        .map(leaseNeededBy)
+        .find((one) => one && !this.leases.tables.isThere(space, one));
       const state = this.spaces.rows.stateOf(space, operation.kind !== OperationKind.OrderedWrite);
-      if (ended !== undefined) this.leases.refuse(request, operation, space, ended);
+      if (ended !== undefined) this.leases.queries.refuse(request, operation, space, ended);
       else if (unreadable === 0) this.refuse(request, operation, space, refusal);
       else if (unreadable > state.revision || readableFrom(state, unreadable) > unreadable) {
         this.refuse(request, operation, space, refusalAt(unreadable, state));
@@ -268,11 +271,15 @@ export class OrderedTransactions {
       const grant = grants.find((one) => one.lease === named);
       const lease = step.type === 'put' ? step.lease : (grant?.lease ?? 0);
       if (lease === 0) continue;
-      if (grant && this.leases.isSwept(space, lease)) {
+      if (grant && this.leases.tables.isSwept(space, lease)) {
         return this.awaitsSweep(request, operation, space);
       }
-      if (grant ? this.leases.isEnding(space, lease) : !this.leases.isThere(space, lease)) {
-        this.leases.refuse(request, operation, space, lease);
+      if (
+        grant
+          ? this.leases.tables.isEnding(space, lease)
+          : !this.leases.tables.isThere(space, lease)
+      ) {
+        this.leases.queries.refuse(request, operation, space, lease);
         return true;
       }
       const row = this.spaces.rows.leaseOf(space, lease);
@@ -282,12 +289,12 @@ export class OrderedTransactions {
         this.host.requests.refuse(request, this.log.id, Code.NotAllowed, forbidden);
         return true;
       }
-      if (row?.endsWithKeys === true && this.leases.mayHoldHidden(space, lease, false)) {
+      if (row?.endsWithKeys === true && this.leases.tables.mayHoldHidden(space, lease, false)) {
         return this.awaitsSweep(request, operation, space);
       }
     }
     if (loggedBytes(versions, deleted) <= LIMITS.orderedBytes) {
-      return grants.length > 0 && this.leases.refusesNew(request, operation);
+      return grants.length > 0 && this.leases.grants.refusesNew(request, operation);
     }
     this.host.requests.refuse(request, this.log.id, Code.TooLarge, CHANGES_TOO_MUCH);
     return true;

@@ -2,22 +2,15 @@ import { Code } from '../../common/codes.js';
 import type { Key } from '../../common/ids.js';
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
-import type { Damage } from '../../protocol/integrity.js';
 import type { HostWith } from '../../protocol/server-context.js';
 import { hasLostToken, mayChange, type Users } from '../../view/access.js';
 import type { OrderedLog } from '../ordered-log.js';
+import type { RangeReader } from '../range-reader.js';
 import type { LeaseRow } from '../rows.js';
 import type { SpaceWriter } from '../space-writer.js';
 import { keysShownBy } from '../transaction-writes.js';
+import { walkHeld } from './held-keys.js';
 import type { Revoker } from './lease-timers.js';
-
-/** See `Leases.walkHeld`. */
-type WalkKeys = (
-  space: Space,
-  lease: LeaseId,
-  visit: (keys: readonly Key[]) => boolean,
-  done: (damage?: Damage) => void,
-) => void;
 
 /** For each lease whose keys were read for a request: true if its user may use the lease. */
 interface Verdicts {
@@ -54,7 +47,7 @@ export class LeaseAccess {
     private readonly spaces: Pick<SpaceWriter, 'rows'>,
     private readonly log: Pick<OrderedLog, 'id'>,
     private readonly host: HostWith<'requests' | 'integrity'>,
-    private readonly walkKeys: WalkKeys,
+    private readonly reader: RangeReader,
   ) {}
 
   /**
@@ -123,7 +116,7 @@ export class LeaseAccess {
     let isAllowed = this.spaces.rows.leaseOf(space, lease)?.owner === identity;
     const visit = (keys: readonly Key[]): boolean =>
       (isAllowed = this.mayDelete(identity, space, keys));
-    this.walkKeys(space, lease, visit, (damage) => {
+    walkHeld(this.reader, space, lease, visit, (damage) => {
       if (damage) return host.integrity.onDamaged(damage, request, operation, this.log.id);
       byLease.set(lease, isAllowed);
       this.read(operation, space, unread, verdicts);

@@ -1,5 +1,5 @@
 import { StorageServer } from '../../../core/server/storage-server.js';
-import { Leases } from '../../../core/ordered/leases/leases.js';
+import { LeaseQueries } from '../../../core/ordered/leases/lease-queries.js';
 import { SleepDetector } from '../../../core/common/sleep-detector.js';
 import { sleepServer } from '../faults/clock-faults.js';
 import { wrap, wrapGetter } from './patch.js';
@@ -17,7 +17,7 @@ export const CLOCKS: readonly Sabotage[] = [
     name: 'overdue-keys-served',
     breaks: 'TTL: an ordered namespace answers before it has deleted what has expired',
     stops: true,
-    install: () => wrap(Leases.prototype, 'awaitsExpired', () => false),
+    install: () => wrap(LeaseQueries.prototype, 'awaitsExpired', () => false),
   },
   {
     name: 'sleep-unnoticed',

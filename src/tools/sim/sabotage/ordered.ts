@@ -4,6 +4,9 @@ import { ChangeFeed } from '../../../core/ordered/change-feed.js';
 import { Cohort } from '../../../core/watches/cohort.js';
 import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
+import { LeaseEndings } from '../../../core/ordered/leases/lease-endings.js';
+import { LeaseGrants } from '../../../core/ordered/leases/lease-grants.js';
+import { LeaseTables } from '../../../core/ordered/leases/lease-tables.js';
 import { LeaseTimers } from '../../../core/ordered/leases/lease-timers.js';
 import { Leases } from '../../../core/ordered/leases/leases.js';
 import { OrderedSpaces } from '../../../core/ordered/ordered-spaces.js';
@@ -51,7 +54,7 @@ function tearTransactions(): Undo {
 function reviveLeases(): Undo {
   const ended: EntryWrite[] = [];
   const primaries = new WeakSet<Leases>();
-  const undoFinish = wrap(Leases.prototype, 'finish', (original, self, args) => {
+  const undoFinish = wrap(LeaseEndings.prototype, 'finish', (original, self, args) => {
     const [space, , lease] = args;
     const { ttlMs = 0 } = self['spaces'].rows.leaseOf(space, lease) ?? {};
     ended.push({ key: leaseRow(lease), value: packLease({ ...ENDED_LEASE, ttlMs }) });
@@ -60,7 +63,7 @@ function reviveLeases(): Undo {
   const undoTick = wrap(Leases.prototype, 'tick', (original, self, [space]) => {
     if (!primaries.has(self)) {
       primaries.add(self);
-      const spaces = self['spaces'];
+      const spaces = self.tables['spaces'];
       const gone = ended.splice(0).filter(({ key }) => spaces.rows.newest(space, key) === null);
       spaces.logRows(null, space, gone, answerAt(spaces.rows.stateOf(space, false).revision));
     }
@@ -200,9 +203,9 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: a new primary takes the leases of the former one to be over',
     ordered: CLIENTS,
     install: () =>
-      wrap(Leases.prototype, 'start', (original, self, [space, lease, ttlMs]) => {
+      wrap(LeaseTables.prototype, 'start', (original, self, [space, lease, ttlMs]) => {
         const name = leaseRow(lease);
-        const isOwn = self['tableOf'](space).timers.has(lease);
+        const isOwn = self.of(space).timers.has(lease);
         const isOld = !isOwn && self['spaces'].rows.committed(space, name) !== null;
         return original(space, lease, isOld ? 0 : ttlMs);
       }),
@@ -213,7 +216,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     settings: stormy(({ server }) => ({ server: { ...server, leaseCheckpointMs: 1 } })),
     install: () =>
-      wrap(Leases.prototype, 'logLeases', (original, self, [space, leases]) => {
+      wrap(LeaseGrants.prototype, 'logLeases', (original, self, [space, leases]) => {
         const { rows } = self['spaces'];
         const first = leases.filter(([lease]) => rows.leaseOf(space, lease)?.endMs === 0);
         return original(space, first);
@@ -230,9 +233,9 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: a renewal is confirmed, and the time to live continues as before',
     ordered: CLIENTS,
     install: () =>
-      wrap(Leases.prototype, 'start', (original, self, args) => {
+      wrap(LeaseTables.prototype, 'start', (original, self, args) => {
         const [space, lease] = args;
-        const { timers } = self['tableOf'](space);
+        const { timers } = self.of(space);
         return timers.has(lease) ? undefined : original(...args);
       }),
   },
@@ -241,7 +244,7 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: only one key of an ended lease is deleted',
     ordered: CLIENTS,
     install: () =>
-      wrap(Leases.prototype, 'finish', (original, _, [space, table, lease, keys]) =>
+      wrap(LeaseEndings.prototype, 'finish', (original, _, [space, table, lease, keys]) =>
         original(space, table, lease, keys.slice(0, 1)),
       ),
   },
@@ -249,7 +252,7 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'lost-lease-accepted',
     breaks: 'L1: a key is written under a lease that has ended',
     ordered: CLIENTS,
-    install: () => wrap(Leases.prototype, 'isThere', () => true),
+    install: () => wrap(LeaseTables.prototype, 'isThere', () => true),
   },
   {
     name: 'lost-lock-accepted',
@@ -339,7 +342,7 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: the key that an add creates ends before its time to live',
     ordered: CLIENTS,
     install: () =>
-      wrap(Leases.prototype, 'provide', (original, _, [space, grant, owner]) =>
+      wrap(LeaseGrants.prototype, 'provide', (original, _, [space, grant, owner]) =>
         original(space, { ...grant, ttlMs: 1 }, owner),
       ),
   },

@@ -1,6 +1,6 @@
 import type { Operation } from '../../../core/common/operation.js';
 import { LeaseAccess } from '../../../core/ordered/leases/lease-access.js';
-import { Leases } from '../../../core/ordered/leases/leases.js';
+import { LeaseEndings } from '../../../core/ordered/leases/lease-endings.js';
 import { OperationRouter } from '../../../core/server/operation-router.js';
 import { Revocations } from '../../../core/server/revocations.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
@@ -13,7 +13,7 @@ function revokeUnchecked(): Undo {
   const undoArrival = wrap(LeaseAccess.prototype, 'admitted', (original, _, args) =>
     args[1].ordered?.type === 'revoke' ? args[3] : original(...args),
   );
-  const undoEnd = wrap(Leases.prototype, 'finish', (original, _, args) =>
+  const undoEnd = wrap(LeaseEndings.prototype, 'finish', (original, _, args) =>
     during(
       wrap(LeaseAccess.prototype, 'mayDelete', () => true),
       () => original(...args),
