@@ -85,7 +85,14 @@ const log =
   logLevel === 'silent'
     ? SILENT
     : (await import('../runtime/make-logger.js')).makeLogger(logLevel, 'text', 'kvs');
-const options = { ...SERVER_OPTIONS, ...sizes, ...place, memoryBytes, countsStops: true, log };
+const options = {
+  ...SERVER_OPTIONS,
+  ...sizes,
+  ...place,
+  memoryBytes,
+  leasesUseWallClock: true,
+  log,
+};
 const store = await startStandalone(options, fence);
 void store.failed.then(fail);
 

@@ -79,8 +79,8 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly ifDamaged?: 'auto' | 'refuse' | 'replace' | 'salvage';
   /** See `LogSettings.checksPath`. */
   readonly checksLogPath?: boolean;
-  /** See `ServerSettings.countsStops`. */
-  readonly countsStops?: boolean;
+  /** See `ServerSettings.leasesUseWallClock`. */
+  readonly leasesUseWallClock?: boolean;
   /** Factor of at most 1 for the sizes of files and buffers, on a small disk. Default: 1. */
   readonly diskScale?: number;
   /** Absent: clients are not limited. */
@@ -394,9 +394,9 @@ export class ServerProcess {
     );
     const digestEveryMs = sized('scrubMs', this.options.scrubIntervalMs);
     const { cacheBytes } = divideMemory(sized('caches', this.options.memoryBytes));
-    const { countsStops = false } = this.options;
+    const { leasesUseWallClock = false } = this.options;
     const bounds = boundsFor(this.options.memoryBytes);
-    const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, bounds, countsStops };
+    const own = { heartbeatIntervalMs, digestEveryMs, cacheBytes, bounds, leasesUseWallClock };
     const settings = { ...DEFAULT_SERVER_SETTINGS, ...own };
     const { storage, fail } = this;
     const driver: Driver = new Driver(

@@ -200,8 +200,14 @@ export class Node implements Outbox {
     cluster.starts += 1;
     const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const { bounds, cacheBytes, countsStops, viewWaitMs } = cluster;
-    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds, cacheBytes, countsStops, viewWaitMs };
+    const { bounds, cacheBytes, leasesUseWallClock, viewWaitMs } = cluster;
+    const settings = {
+      ...DEFAULT_SERVER_SETTINGS,
+      bounds,
+      cacheBytes,
+      leasesUseWallClock,
+      viewWaitMs,
+    };
     const wallMs = cluster.wallOf(ordinal) - now;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -402,7 +408,7 @@ export class Cluster {
   private nextWrite = 1;
 
   /** For the servers that start from now on. */
-  countsStops = false;
+  leasesUseWallClock = false;
   /** The same. There is no view leader to wait for, unless a test plays its part. */
   viewWaitMs = 0;
 

@@ -37,9 +37,9 @@ export interface ServerSettings {
   readonly leaseCheckpointMs: number;
   /**
    * True if leases also count the time in which the server is stopped, by the wall clock. The store
-   * of `open` runs only while it has users, and they read the same clock.
+   * of `open` runs only while processes are attached, and they read the same clock.
    */
-  readonly countsStops: boolean;
+  readonly leasesUseWallClock: boolean;
   /** See `HOLD_MS`. */
   readonly holdMs: number;
   /** Learners that a server catches up at a time, and pages that it fetches at a time. */
@@ -68,7 +68,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   gossipPaceMs: 10,
   intentAgeMs: 500,
   leaseCheckpointMs: 5000,
-  countsStops: false,
+  leasesUseWallClock: false,
   holdMs: HOLD_MS,
   transfersAtOnce: 8,
   chunkBytes: 64 * 1024,

@@ -191,7 +191,7 @@ function drawAll(random: Prng): Settings {
       gossipPaceMs: random.fork('gossip pace').pick([3, 10]),
       intentAgeMs: random.pick([50, 200, 500]),
       leaseCheckpointMs: random.fork('lease checkpoints').pick([10, 100, 5000]),
-      countsStops: false,
+      leasesUseWallClock: false,
       holdMs: random.fork('holds').pick([100, 1000]),
       transfersAtOnce: random.pick([1, 4, 16]),
       chunkBytes: random.pick([1, 64, 4096]),

@@ -344,9 +344,9 @@ describe('a lease whose namespace gets another log', () => {
 });
 
 /** Stops server 1 for `ms`. Returns the keys that the first read after its start finds. */
-function keysAfterStop(cluster: Cluster, ms: number, countsStops = true): unknown {
+function keysAfterStop(cluster: Cluster, ms: number, leasesUseWallClock = true): unknown {
   cluster.now += ms;
-  cluster.countsStops = countsStops;
+  cluster.leasesUseWallClock = leasesUseWallClock;
   cluster.restart(1, cluster.starts + 1);
   cluster.register();
   const request = cluster.submit(1, asked(read()));

@@ -19,7 +19,7 @@ export function withDeadline(row: LeaseRow, wallMs: number, leftMs = row.ttlMs):
 
 /** A cluster ignores the deadline of a lease that the store of `open` has left. */
 export function endsByWall(row: LeaseRow, { settings }: Environment): boolean {
-  return row.hasDeadline && (row.endsWithKeys || settings.countsStops);
+  return row.hasDeadline && (row.endsWithKeys || settings.leasesUseWallClock);
 }
 
 /** Returns the time that a stored lease has left. Joining logs may set their clock back. */

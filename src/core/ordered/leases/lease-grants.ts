@@ -64,7 +64,7 @@ export class LeaseGrants {
     }
     if (this.refusesNew(request, operation)) return;
     const { identity: owner } = operation;
-    const { countsStops: hasDeadline } = this.host.settings;
+    const { leasesUseWallClock: hasDeadline } = this.host.settings;
     const row = { ...ENDED_LEASE, ttlMs, owner, endsWithKeys: false, hasDeadline };
     const entry = this.create(operation, space, lease, row);
     this.log.awaits(entry.sequence, request, operation, 'written');
@@ -211,7 +211,7 @@ export class LeaseGrants {
     const cleared = new Map<LeaseId, LeaseRow>();
     for (const lease of leases) {
       const row =
-        unlogged.has(lease) && !this.host.settings.countsStops
+        unlogged.has(lease) && !this.host.settings.leasesUseWallClock
           ? null
           : this.spaces.rows.leaseOf(space, lease);
       if (row !== null && row.endMs > 0) {
@@ -246,8 +246,8 @@ export class LeaseGrants {
       unlogged.delete(lease);
       const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
       if (row === null || leftMs <= 0) continue;
-      // With `countsStops`, the lease is from a backup or from another kind of server.
-      const timed = settings.countsStops
+      // With `leasesUseWallClock`, the lease is from a backup or from another kind of server.
+      const timed = settings.leasesUseWallClock
         ? withDeadline(row, wallMs, leftMs)
         : withCheckpoint(this.log, row, leftMs);
       changed.push([lease, timed]);

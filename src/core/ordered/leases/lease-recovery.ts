@@ -97,7 +97,7 @@ export class LeaseRecovery {
     // The next renewal removes the deadline.
     if (row.hasDeadline) return;
     // At once, so that primaries that fail in quick succession do not prolong the lease.
-    if (!hasCheckpoint(this.log, row) || settings.countsStops) unlogged.start(lease, 0, now);
+    if (!hasCheckpoint(this.log, row) || settings.leasesUseWallClock) unlogged.start(lease, 0, now);
   }
 
   /** Runs a step of the end of a lease. One that needs a lost row must not hold up the others. */
