@@ -345,6 +345,12 @@ export class OrderedSpaces implements SpaceWriter {
     }
   }
 
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    this.rows.verify();
+    this.leases.verify();
+  }
+
   end(): void {
     this.feed.end();
     this.leases.tables.end();

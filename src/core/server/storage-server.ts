@@ -371,7 +371,7 @@ export class StorageServer implements Environment {
     this.replicas.verify();
     this.causal.verify();
     this.integrity.repair.verify();
-    for (const { serving } of this.replicas.primaries) serving.ordered.rows.verify();
+    for (const { serving } of this.replicas.primaries) serving.ordered.verify();
   }
 
   /** True if this server would answer a read of the bucket now. For checkers. */

@@ -1,3 +1,4 @@
+import { assert } from '../../common/assert.js';
 import type { Key, Sequence } from '../../common/ids.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
 import type { LogHostWith } from '../../replication/replication-context.js';
@@ -72,4 +73,25 @@ export interface LeaseTable {
   readonly unloaded: Set<LeaseId>;
   /** Leases whose end has met a lost row, with that damage. They stay until they are removed. */
   readonly stuck: Map<LeaseId, unknown>;
+}
+
+/** See `StorageServer.verify`. It reads no row, because that could change a cache or throw. */
+export function verifyTable(table: LeaseTable): void {
+  const { timers, expiry, ending, isLoaded, stoppedAfter, removed } = table;
+  assert(table.isActive, 'a suspended table of leases is not used');
+  table.unlogged.verify();
+  timers.verify((lease, { ttlMs, period }) => {
+    const hasDeadline = expiry.deadlines.get(lease) !== undefined;
+    assert(ttlMs === 0 || !hasDeadline, 'a lease expires by only one clock');
+    assert(
+      period < Infinity || ending.has(lease),
+      'a lease is due some time, or its keys are read',
+    );
+  });
+  assert(ending.size <= ENDED_AT_ONCE, 'the keys of a bounded number of leases are read');
+  for (const { sequence, found } of ending.values()) {
+    assert(found === null || sequence === Infinity, 'the keys for one end are read once');
+  }
+  assert(table.owed < ENDED_AT_ONCE, 'the ends of leases keep pace with the grants');
+  assert(!isLoaded || (stoppedAfter === null && removed === null), 'leases are loaded once');
 }

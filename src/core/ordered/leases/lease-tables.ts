@@ -38,6 +38,10 @@ export class LeaseTables {
     );
   }
 
+  get all(): Iterable<LeaseTable> {
+    return this.byPrefix.values();
+  }
+
   /** Returns the table of a namespace, if it has one. */
   get(prefix: Key): LeaseTable | undefined {
     return this.byPrefix.get(prefix);

@@ -1,3 +1,4 @@
+import { assert } from '../../common/assert.js';
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId } from '../../common/ordered.js';
 import { Shares } from '../../common/shares.js';
@@ -7,6 +8,8 @@ import type { Users } from '../../view/access.js';
 const PERIOD_MS = 32;
 /** The period of due leases that requests wait for. It comes before all others. */
 const AWAITED = -Infinity;
+/** `verify` skips larger sets of timers, because tests call it every 16 steps. */
+const MOST_VERIFIED = 256;
 
 /** The request that revoked a lease, and the users of the view in which it did. */
 export interface Revoker {
@@ -114,6 +117,27 @@ export class LeaseTimers {
   /** Gives the shares back. Call when the timers are not used any more. */
   release(): void {
     for (const [lease, timer] of this.timers) this.remove(lease, timer);
+  }
+
+  /** See `StorageServer.verify`. `verifyTimer` asserts the caller's invariants of each timer. */
+  verify(verifyTimer?: (lease: LeaseId, timer: Timer) => void): void {
+    const { timers, schedules } = this;
+    if (timers.size > MOST_VERIFIED) return;
+    for (const [lease, timer] of timers) {
+      const { ttlMs, period, revoker, owner } = timer;
+      const { periods, first = 0 } = schedules.get(owner) ?? {};
+      const isFound = periods?.get(period)?.has(lease) === true;
+      assert(isFound && (period >= first || period === AWAITED), 'every timer is in a schedule');
+      assert(revoker === null || ttlMs === 0, 'the timer of a revoked lease does not run');
+      verifyTimer?.(lease, timer);
+    }
+    let scheduled = 0;
+    for (const { periods } of schedules.values()) {
+      for (const leases of periods.values()) scheduled += leases.size;
+    }
+    assert(scheduled === timers.size, 'only timers are scheduled, and each once');
+    for (const lease of this.unindexed)
+      assert(this.isOver(lease), 'a running lease is not overdue');
   }
 
   private remove(lease: LeaseId, { period, owner }: Timer): Schedule {

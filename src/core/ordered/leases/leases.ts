@@ -33,7 +33,7 @@ import { LeaseEndings } from './lease-endings.js';
 import { LeaseGrants } from './lease-grants.js';
 import { LeaseQueries } from './lease-queries.js';
 import { LeaseRecovery } from './lease-recovery.js';
-import type { LeaseHost } from './lease-table.js';
+import { type LeaseHost, verifyTable } from './lease-table.js';
 import { LeaseTables } from './lease-tables.js';
 
 /**
@@ -82,5 +82,10 @@ export class Leases {
     if (table === undefined) return;
     table.expiry.onCommitted();
     this.endings.onCommitted(table);
+  }
+
+  /** See `StorageServer.verify`. */
+  verify(): void {
+    for (const table of this.tables.all) verifyTable(table);
   }
 }
