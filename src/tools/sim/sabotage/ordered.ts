@@ -6,6 +6,7 @@ import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
 import { LeaseEndings } from '../../../core/ordered/leases/lease-endings.js';
 import { LeaseGrants } from '../../../core/ordered/leases/lease-grants.js';
+import { LeaseRecovery } from '../../../core/ordered/leases/lease-recovery.js';
 import { LeaseTables } from '../../../core/ordered/leases/lease-tables.js';
 import { LeaseTimers } from '../../../core/ordered/leases/lease-timers.js';
 import { Leases } from '../../../core/ordered/leases/leases.js';
@@ -203,11 +204,12 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: a new primary takes the leases of the former one to be over',
     ordered: CLIENTS,
     install: () =>
-      wrap(LeaseTables.prototype, 'start', (original, self, [space, lease, ttlMs]) => {
-        const name = leaseRow(lease);
-        const isOwn = self.of(space).timers.has(lease);
-        const isOld = !isOwn && self['spaces'].rows.committed(space, name) !== null;
-        return original(space, lease, isOld ? 0 : ttlMs);
+      wrap(LeaseRecovery.prototype, 'resume', (original, _, args) => {
+        const [{ timers }, lease] = args;
+        const isOwn = timers.has(lease);
+        original(...args);
+        const timer = timers.get(lease);
+        if (!isOwn && timer !== undefined) timers.start(lease, 0, -Infinity, timer.owner);
       }),
   },
   {
