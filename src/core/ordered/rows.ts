@@ -237,7 +237,7 @@ export interface LeaseRow {
   readonly ttlMs: number;
   /** The deadline, or else a checkpoint, which is 0 while renewals are not logged. */
   readonly endMs: number;
-  /** True if it ends by the wall clock: the time to live of a key, and with `leasesUseWallClock` all. */
+  /** True if it expires by the wall clock: that of a key, and with `leasesUseWallClock` all. */
   readonly hasDeadline: boolean;
   /** `LogRow.founded` at the checkpoint. */
   readonly founded: Epoch;
