@@ -136,8 +136,6 @@ export interface Requests {
   forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
   /** True until a request of a client or of another server is answered. */
   isOpen(request: number): boolean;
-  /** Returns the refusal of a request that lost its permission while it was open, or null. */
-  revocationOf(request: number): Result | null;
   /** Returns a request number, below 0, for an operation of this server; `done` gets its result. */
   expectResult(done: (result: Result) => void): number;
 }

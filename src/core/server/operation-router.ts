@@ -58,11 +58,6 @@ export class OperationRouter {
     if (operation.identity !== '') {
       // `Revocations` has answered it while it waited.
       if (request >= 0 && !host.requests.isOpen(request)) return;
-      const revocation = host.requests.revocationOf(request);
-      if (revocation !== null) {
-        host.requests.answer(request, revocation);
-        return;
-      }
       const why = accessObjection(operation, host.view);
       if (why !== null) {
         const { code, detail } = denialOf(operation, host.view, why);

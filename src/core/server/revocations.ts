@@ -19,37 +19,25 @@ import { namespaceNumbered, namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 import type { OpenOperations } from './open-operations.js';
 
-/** Time for which a write waits for its outcome after its permission was revoked, ms. */
-const OUTCOME_MS = 500;
 const NO_BYTES = new Uint8Array(0);
 
-interface Revocation {
-  readonly refusal: Result;
-  readonly untilMs: number;
-}
-
 /**
- * Ends the open requests that lose their permission (S2). The router checks a request each time it
- * is routed, and permissions change only with the view. So checking all open requests when a view
- * is adopted covers every place where a request can wait, without code in that place. Every answer
- * passes through `delivered`.
+ * Keeps data from the open requests that lose their permission (S2). Permissions change only with
+ * the view. So checking all open requests when a view is adopted covers every place where a request
+ * can wait, without code in that place. Every answer passes through `delivered`.
  */
 export class Revocations {
-  private readonly revoked = new Map<number, Revocation>();
+  /** The open writes that have lost their permission, with their refusals. */
+  private readonly revoked = new Map<number, Result>();
 
   constructor(
     private readonly host: HostWith<'requests'>,
     private readonly open: OpenOperations,
   ) {}
 
-  /** Returns the refusal of a request that lost its permission while it was open, or null. */
-  revocationOf(request: number): Result | null {
-    return this.revoked.size === 0 ? null : (this.revoked.get(request)?.refusal ?? null);
-  }
-
   /**
    * Call when a view is adopted, before anything is answered under it. Refuses reads at once. A
-   * write may be logged already, so it is refused only where it would continue.
+   * write may complete, so only its answer is restricted.
    */
   onView(before: Users): void {
     const { host } = this;
@@ -59,14 +47,7 @@ export class Revocations {
       const refusal = this.refusalOf(operation, before);
       if (refusal === null) continue;
       if (!isWrite(operation)) host.requests.answer(request, refusal);
-      else this.revoked.set(request, { refusal, untilMs: host.now + OUTCOME_MS });
-    }
-  }
-
-  /** Ends the revoked writes whose outcome is still unknown. */
-  tick(): void {
-    for (const [request, { refusal, untilMs }] of this.revoked) {
-      if (this.host.now >= untilMs) this.host.requests.answer(request, unknownAfter(refusal));
+      else this.revoked.set(request, refusal);
     }
   }
 
@@ -75,11 +56,11 @@ export class Revocations {
    * withholds data, because a server that forwarded the request may have a newer view.
    */
   delivered(request: number, result: Result): Result {
-    const refusal = this.revocationOf(request);
-    if (refusal !== null) {
+    const refusal = this.revoked.size === 0 ? undefined : this.revoked.get(request);
+    if (refusal !== undefined) {
       this.revoked.delete(request);
       if (CODES[result.code].noEffect) return refusal;
-      // An acknowledgement only reports an effect that was allowed when it happened.
+      // An acknowledgement only reports an effect that was allowed when it was accepted.
       if (result.code !== Code.Ok || hasValues(result)) return unknownAfter(refusal);
     }
     if (result.ordered === null && result.records.length === 0) return result;

@@ -69,7 +69,6 @@ export class ServerRequests implements Requests {
       const code = isWrite(this.open.get(request)!) ? Code.OutcomeUnknown : Code.Unavailable;
       this.refuse(request, NO_LOG, code, 'the operation did not end within its timeout');
     }
-    this.revocations.tick();
   }
 
   route(request: number, operation: Operation): void {
@@ -134,10 +133,6 @@ export class ServerRequests implements Requests {
 
   isOpen(request: number): boolean {
     return this.open.get(request) !== undefined;
-  }
-
-  revocationOf(request: number): Result | null {
-    return this.revocations.revocationOf(request);
   }
 
   expectResult(done: (result: Result) => void): number {

@@ -33,10 +33,6 @@ const SILENCE_MS = 5000;
 /** Most groups of one Forget entry, and how long it waits for more, ms. */
 const FORGET = { most: 64, afterMs: 100 } as const;
 const WAITED = 'its time ended in the queue of a key or log; no key was changed; allow more time';
-const ANSWERED: Refusal = {
-  code: Code.Unavailable,
-  detail: 'its request was revoked or timed out before the commit; no key was changed; try again',
-};
 /** Stands in a decision for a member that has left, and so gets no result. */
 const DEPARTED = { ...NO_REQUEST, home: 0, writes: 0, deleted: 0 };
 
@@ -219,22 +215,10 @@ export class Coordinator {
 
   /** Returns why a transaction cannot take effect although all have agreed; null if it can. */
   private objection({ requests }: Transaction): Refusal | null {
-    const revocation = this.revocationOf(requests);
-    if (revocation !== null) return revocation;
     if (!this.primary.writable) return TOO_FEW;
     // The decision is the moment at which the transaction takes effect, so the lock counts now.
     const isLost = requests.some(({ operation }) => this.serving.hasLost(operation));
     return isLost ? { code: Code.LockLost, detail: LOCK_LOST } : null;
-  }
-
-  private revocationOf(requests: Transaction['requests']): Refusal | null {
-    for (const { request, operation } of requests) {
-      const revocation = this.host.requests.revocationOf(request);
-      if (revocation !== null) return revocation;
-      // `Revocations` knows only open requests, and answers a revoked one while this log stands.
-      if (operation.identity !== '' && !this.host.requests.isOpen(request)) return ANSWERED;
-    }
-    return null;
   }
 
   /** Answers a participant that holds an intent and has not received the decision. */
@@ -377,10 +361,8 @@ export class Coordinator {
     while (rest.length > 0) this.decide(this.groupOf(rest.splice(0, LIMITS.groupWrites)));
   }
 
-  private reasonToEnd({ group, requests, deadlineMs, parts }: Transaction): Refusal | null {
+  private reasonToEnd({ group, deadlineMs, parts }: Transaction): Refusal | null {
     const { now, view } = this.host;
-    const revocation = this.revocationOf(requests);
-    if (revocation !== null) return revocation;
     const isWaiting = group?.isWaiting ?? true;
     if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
       const detail = isWaiting ? WAITED : 'a participant did not vote in time';

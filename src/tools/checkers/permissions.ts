@@ -1,4 +1,4 @@
-import { Code } from '../../core/common/codes.js';
+import { Code, CODES } from '../../core/common/codes.js';
 import type { Key, LogId } from '../../core/common/ids.js';
 import type { Operation, Result } from '../../core/common/operation.js';
 import { isRead, OperationKind, TRAITS } from '../../core/common/operation-kinds.js';
@@ -35,8 +35,9 @@ function may(users: Users, name: string, right: Right, key: Key): boolean {
 }
 
 /**
- * Checks S2 on what servers really log and answer: the user had the permission for each key, in the
- * view that the server had at that moment.
+ * Checks S2 on what servers really log and answer. A key is shown only with a permission in the
+ * server's present view. It is changed only with one in a view that the server had while the
+ * request was open, so a request that arrives after a revocation changes nothing.
  */
 export class PermissionChecker {
   readonly violations: Violation[] = [];
@@ -71,14 +72,20 @@ export class PermissionChecker {
   }
 }
 
+/** One arrival of a write at a server process. */
+interface Attempt {
+  readonly operation: Operation;
+  /** The permissions from its arrival to its answer. It may have been accepted with any of them. */
+  moments: Users[];
+}
+
 /** What one server process did for users. */
 export class ServerPermissions {
-  /** The users that sent each numbered write to this process. */
-  private readonly senders = new Map<string, string[]>();
-  /** Unanswered writes, for causal records, which do not name their request. */
-  private readonly open = new Map<number, Operation>();
-  /** The permissions since the last batch ended. Its entries are judged by its end. */
-  private lately: Users[] = [];
+  /** The attempts of each numbered write, and those to revoke each lease. */
+  private readonly attempts = new Map<string, Attempt[]>();
+  /** Unanswered writes, for causal records and deleted ranges, which do not name their request. */
+  private readonly open = new Map<number, Attempt>();
+  private seen: Users | null = null;
 
   constructor(
     private readonly checker: PermissionChecker,
@@ -88,7 +95,9 @@ export class ServerPermissions {
 
   /** Call before each input. */
   look(): void {
-    if (this.lately.at(-1) !== this.users()) this.lately.push(this.users());
+    const users = this.users();
+    if (users !== this.seen) for (const { moments } of this.open.values()) moments.push(users);
+    this.seen = users;
   }
 
   /** `led`: the logs of its primaries. Their newest entries may leave with a later batch. */
@@ -96,18 +105,26 @@ export class ServerPermissions {
     for (const { id, prepared, commitPoint, last } of led) {
       this.emitted(id, prepared.range(commitPoint + 1, last));
     }
-    this.lately = [this.users()];
   }
 
   submitted(request: number, operation: Operation): void {
     if (isRead(operation.kind)) return;
-    this.open.set(request, operation);
-    const name = nameOf(operation);
-    this.senders.set(name, [...(this.senders.get(name) ?? []), operation.identity]);
+    const attempt = { operation, moments: [this.users()] };
+    this.open.set(request, attempt);
+    const { ordered } = operation;
+    const revoked = ordered?.type === 'revoke' ? [`lease ${ordered.lease}`] : [];
+    for (const name of [nameOf(operation), ...revoked]) {
+      this.attempts.set(name, [...(this.attempts.get(name) ?? []), attempt]);
+    }
   }
 
   answered(request: number, operation: Operation, result: Result): void {
+    this.look();
+    const attempt = this.open.get(request);
     this.open.delete(request);
+    // A refused attempt must not excuse a retry. See `afterUncertainty` for the exception.
+    const isRefused = CODES[result.code].noEffect && result.code !== Code.WrongNamespace;
+    if (attempt !== undefined && isRefused) attempt.moments = [];
     const { identity } = operation;
     if (identity === '' || result.code !== Code.Ok) return;
     const key = revealedBy(operation, result).find((one) => {
@@ -128,32 +145,42 @@ export class ServerPermissions {
    */
   emitted(log: LogId, entries: readonly Entry[]): void {
     const { checker } = this;
-    this.look();
     for (const entry of entries) {
       if (entry.client === '' && membersOf(entry).length === 0) continue;
       if (!checker.isNew(`${log} ${entry.ballot} ${entry.sequence}`)) continue;
       for (const [name, keys] of checker.changedBy(entry)) {
-        this.judge(this.senders.get(name) ?? [], keys);
+        this.judge(this.attempts.get(name) ?? [], keys);
       }
     }
   }
 
-  deleted({ cause, user, keys, isSwept = false }: IndirectDeletion): void {
-    if (cause !== 'ExpireLease' && !isSwept) this.judge([user], keys, [this.users()]);
+  deleted({ cause, user, keys, lease, isSwept = false }: IndirectDeletion): void {
+    if (cause === 'ExpireLease' || isSwept) return;
+    const all = cause === 'RevokeLease' ? this.attempts.get(`lease ${lease}`) : this.open.values();
+    const own = Array.from(all ?? []).filter(({ operation }) => operation.identity === user);
+    this.judge(own, keys, [user]);
   }
 
   private onCausal({ key, writer, clock, origin }: CausalRecord): void {
     if (writer !== this.server || !this.checker.isNew(`${key} ${clock} ${origin}`)) return;
-    const writes = Array.from(this.open.values()).filter((one) => one.key === key);
-    const senders = writes.map(({ identity }) => identity);
-    this.judge(senders, [key], [this.users()]);
+    const writes = Array.from(this.open.values()).filter(({ operation }) => operation.key === key);
+    this.judge(writes, [key]);
   }
 
-  /** One of the senders must have had the permission for all keys at one of the moments. */
-  private judge(senders: readonly string[], keys: readonly Key[], moments = this.lately): void {
-    const forbidden = senders.flatMap((name) =>
-      moments.map((users) => keys.find((key) => !may(users, name, Right.Write, key))),
-    );
+  /** One of the senders must have the permission for all keys, or have had it in an attempt. */
+  private judge(
+    attempts: readonly Attempt[],
+    keys: readonly Key[],
+    senders = attempts.map(({ operation }) => operation.identity),
+  ): void {
+    const forbiddenTo = (name: string, users: Users): Key | undefined =>
+      keys.find((key) => !may(users, name, Right.Write, key));
+    const forbidden = [
+      ...senders.map((name) => forbiddenTo(name, this.users())),
+      ...attempts.flatMap(({ operation, moments }) =>
+        moments.map((users) => forbiddenTo(operation.identity, users)),
+      ),
+    ];
     const [key] = forbidden;
     if (key === undefined || forbidden.includes(undefined)) return;
     const what = `server ${this.server} changed a key for ${senders[0]} without permission`;

@@ -108,7 +108,7 @@ describe.each([2, 20])('a lease with %d keys', (length) => {
   test.each([
     ['permission', {}],
     ['token', USERS],
-  ])('the %s for a revocation is checked again when the keys are deleted', (_, users) => {
+  ])('an accepted revoke completes although its user loses the %s', (_, users) => {
     const cluster = leased(keys, withSmallPages([]));
     setUsers(cluster, USERS, [{ hash: 'ab', expiresMs: 0 }]);
     const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
@@ -119,10 +119,21 @@ describe.each([2, 20])('a lease with %d keys', (length) => {
     node.machine.durable({ type: 'adopt', view }, cluster.now, node);
     cluster.pass(200);
     expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
-    expect(keysOf(ask(cluster, '', read()))).toEqual(keys);
-    setUsers(cluster, USERS);
-    expect(ask(cluster, 'ann', { type: 'revoke', lease })?.code).toBe(Ok);
     expect(keysOf(ask(cluster, '', read()))).toEqual([]);
+  });
+
+  test('an accepted revoke deletes nothing if a foreign key has joined the lease', () => {
+    const cluster = leased(keys, withSmallPages([]));
+    // Ann may write all committed keys, and no prefix of hers covers the lease.
+    ask(cluster, 'ann', transaction([put('b', '1', lease)]));
+    cluster.lost = ({ message }) => message.type === 'prepareAck';
+    cluster.submit(1, asked(transaction([put('foreign', '1', lease)])));
+    const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
+    cluster.pass(40);
+    cluster.lost = () => false;
+    cluster.pass(1000);
+    expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
+    expect(keysOf(ask(cluster, '', read()))).toEqual([...keys, 'b', 'foreign']);
   });
 });
 

@@ -23,8 +23,7 @@ import {
   transaction,
 } from '../ordered/namespace.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
-import { as, both, setUsers, viewWithUsers } from '../users.js';
-import { rowOf, viewOf } from '../views.js';
+import { as, both, setUsers } from '../users.js';
 
 const ANN = { ann: [...both(0, ''), ...both(FIRST_ORDERED, '')] };
 const { NotAllowed, Ok, OutcomeUnknown, Unavailable } = Code;
@@ -72,7 +71,7 @@ describe.each([1, 2, 3])('at server %d', (at) => {
     expect(text(cluster.run(2, cluster.get('b')))).toBe('x');
   });
 
-  test.each([0, 200])('a setr is aborted if its last vote comes %d ms later', (lateMs) => {
+  test.each([0, 600])('an accepted setr commits %d ms later, and the next is refused', (lateMs) => {
     const cluster = two();
     setUsers(cluster, ANN);
     const votes: typeof cluster.packets = [];
@@ -83,59 +82,41 @@ describe.each([1, 2, 3])('at server %d', (at) => {
     cluster.lost = () => false;
     cluster.packets.push(...votes);
     cluster.settle();
-    expect(cluster.results.get(request)?.code).toBe(NotAllowed);
-    expect(cluster.run(1, cluster.getr(['a', 'b']))).toMatchObject({ code: Ok, records: [] });
+    expect(cluster.results.get(request)?.code).toBe(Ok);
+    const later = cluster.setr([write('c'), write('d')]);
+    expect(cluster.run(at, as('ann', later))?.code).toBe(NotAllowed);
+    const { records = [] } = cluster.run(1, cluster.getr(['a', 'b', 'c', 'd'])) ?? {};
+    expect(records.map(({ key }) => key).toSorted()).toEqual(['a', 'b']);
   });
 });
 
-test.each([
-  ['permission', {}],
-  ['token', ANN],
-])('a setr whose %s was revoked does not commit after its log has stood', (_, users) => {
-  const cluster = two();
-  setUsers(cluster, ANN, [{ hash: 'ab', expiresMs: 0 }]);
-  cluster.lost = ({ message }) => message.type === 'vote';
-  const request = open(cluster, 1, cluster.setr([write('a'), write('b')]));
-  // In a new epoch the primary has no ticks until its earlier entries are committed.
-  cluster.lost = ({ to }) => to === 1;
-  cluster.run(1, cluster.set('g', ''));
-  const view = viewWithUsers(cluster, users);
-  const { rows, logs } = viewOf(view.epoch, [rowOf(view.epoch, [1, 3, 2]), view.rows[1]!], []);
-  cluster.adopt({ ...view, rows, logs });
-  cluster.pass(600);
-  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
-  cluster.lost = () => false;
-  cluster.pass(2000);
-  expect(cluster.run(1, cluster.getr(['a', 'b']))).toMatchObject({ code: Ok, records: [] });
-});
-
-test('a write that waits is refused when a token of its user is revoked', () => {
+test('a revoked token ends a read that waits, and a write that waits completes', () => {
   const cluster = two();
   setUsers(cluster, ANN, [{ hash: 'ab', expiresMs: 0 }]);
   resolving(cluster, [write('a'), write('b')]);
-  const request = open(cluster, 2, cluster.set('b', 'late'));
+  const requests = [cluster.get('b'), cluster.set('b', 'late')].map((one) => open(cluster, 2, one));
+  const codes = (): unknown[] => requests.map((one) => cluster.results.get(one)?.code);
   setUsers(cluster, ANN);
-  expect(cluster.results.get(request)?.code).toBe(Unavailable);
+  expect(codes()).toEqual([Unavailable, undefined]);
+  cluster.lost = () => false;
+  cluster.pass(2000);
+  expect(codes()).toEqual([Unavailable, Ok]);
 });
 
-test('a write does not continue after it was answered because of a revoked token', () => {
+test('a transaction that completes after its token was revoked shows no value', () => {
   const cluster = ordered();
   setUsers(cluster, ANN, [{ hash: 'ab', expiresMs: 0 }]);
   cluster.lost = ({ message }) => message.type === 'prepareAck';
-  cluster.submit(1, asked(transaction([put('a', '1')])));
+  cluster.submit(1, asked(transaction([put('a', 'secret')])));
   const request = open(cluster, 1, asked(transaction([{ type: 'delete', range: ALL }])));
   setUsers(cluster, ANN);
-  cluster.pass(600);
-  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
   cluster.lost = () => false;
   cluster.pass(2000);
-  expect(keysOf(answerOf(cluster, 1, asked(read())))).toEqual(['a']);
+  expect(cluster.results.get(request)).toMatchObject({ code: OutcomeUnknown, ordered: null });
+  expect(keysOf(answerOf(cluster, 1, asked(read())))).toEqual([]);
 });
 
-test.each([
-  [100, Ok],
-  [600, OutcomeUnknown],
-])('a logged write that waits for %d ms is not refused, and shows no value', (ms, code) => {
+test.each([100, 600])('a logged write that waits for %d ms completes, and shows no value', (ms) => {
   const cluster = threeServers();
   setUsers(cluster, ANN);
   cluster.lost = ({ message }) => message.type === 'prepareAck';
@@ -146,7 +127,7 @@ test.each([
   cluster.pass(ms);
   cluster.lost = () => false;
   cluster.pass(2000);
-  expect(cluster.results.get(set!)?.code).toBe(code);
+  expect(cluster.results.get(set!)?.code).toBe(Ok);
   expect(cluster.results.get(add!)).toMatchObject({ code: OutcomeUnknown, value: null });
   expect(text(cluster.run(1, cluster.get('n')))).toBe('7');
 });

@@ -3,14 +3,13 @@ import type { Key } from '../../common/ids.js';
 import type { Operation } from '../../common/operation.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
 import type { HostWith } from '../../protocol/server-context.js';
-import { hasLostToken, mayChange, type Users } from '../../view/access.js';
+import { mayChange, type Users } from '../../view/access.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { RangeReader } from '../range-reader.js';
 import type { LeaseRow } from '../rows.js';
 import type { SpaceWriter } from '../space-writer.js';
 import { keysShownBy } from '../transaction-writes.js';
 import { walkHeld } from './held-keys.js';
-import type { Revoker } from './lease-timers.js';
 
 /** For each lease whose keys were read for a request: true if its user may use the lease. */
 interface Verdicts {
@@ -83,14 +82,8 @@ export class LeaseAccess {
   }
 
   /** True if the user may delete these keys by revoking their lease. */
-  mayDelete(user: string, { prefix }: Space, keys: readonly Key[]): boolean {
-    return keys.every((key) => mayChange(this.host.view.users, user, prefix + key));
-  }
-
-  /** Like `mayDelete`, at the end of a lease. That may come after its request was answered. */
-  mayEnd({ operation: { identity }, users }: Revoker, space: Space, keys: readonly Key[]): boolean {
-    if (hasLostToken(users, this.host.view.users, identity)) return false;
-    return this.mayDelete(identity, space, keys);
+  mayDelete(users: Users, user: string, { prefix }: Space, keys: readonly Key[]): boolean {
+    return keys.every((key) => mayChange(users, user, prefix + key));
   }
 
   /** Returns null if the row of the lease does not decide it. */
@@ -98,7 +91,7 @@ export class LeaseAccess {
     const row = this.spaces.rows.leaseOf(space, lease);
     if (row === null) return true;
     if (row.keys === 0) return row.owner === user;
-    if (this.mayDelete(user, space, [row.start])) return true;
+    if (this.mayDelete(this.host.view.users, user, space, [row.start])) return true;
     return keysShownBy(row) === null ? null : false;
   }
 
@@ -115,7 +108,7 @@ export class LeaseAccess {
     const { identity } = operation;
     let isAllowed = this.spaces.rows.leaseOf(space, lease)?.owner === identity;
     const visit = (keys: readonly Key[]): boolean =>
-      (isAllowed = this.mayDelete(identity, space, keys));
+      (isAllowed = this.mayDelete(verdicts.users, identity, space, keys));
     walkHeld(this.reader, space, lease, visit, (damage) => {
       if (damage) return host.integrity.onDamaged(damage, request, operation, this.log.id);
       byLease.set(lease, isAllowed);

@@ -22,7 +22,7 @@ import {
   type LeaseTable,
 } from './lease-table.js';
 import type { LeaseTables } from './lease-tables.js';
-import type { LeaseTimers } from './lease-timers.js';
+import type { LeaseTimers, Revoker } from './lease-timers.js';
 
 /** The end of a lease lists at most this many times `deletedAtOnce` keys: see `RangeTombstone`. */
 const LISTED = 4;
@@ -154,12 +154,9 @@ export class LeaseEndings {
   private readKeys(table: LeaseTable, lease: LeaseId, ending: Ending): void {
     const { space, timers } = table;
     const { revoker = null } = timers.get(lease) ?? {};
-    const user = revoker?.operation.identity;
-    const mayDelete = (some: readonly Key[]): boolean =>
-      revoker === null || this.access.mayEnd(revoker, space, some);
-    const isChecked = mayDelete([this.spaces.rows.leaseOf(space, lease)?.start ?? '']);
-    const { users } = this.host.view;
-    const found: FoundKeys = { keys: [], isAll: true, isAllowed: true, user, users };
+    const { start = '' } = this.spaces.rows.leaseOf(space, lease) ?? {};
+    const isChecked = this.mayDelete(revoker, space, [start]);
+    const found: FoundKeys = { keys: [], isAll: true, isAllowed: true, revoker };
     let heldBytes = 0;
     const visit = (page: readonly Key[]): boolean => {
       for (const key of page) {
@@ -167,7 +164,7 @@ export class LeaseEndings {
         found.isAll &&= !this.isLarge({ keys: found.keys.length + 1, heldBytes });
         if (found.isAll) found.keys.push(key);
       }
-      found.isAllowed &&= isChecked || mayDelete(page);
+      found.isAllowed &&= isChecked || this.mayDelete(revoker, space, page);
       return found.isAll || (found.isAllowed && !isChecked);
     };
     ending.sequence = Infinity;
@@ -181,12 +178,14 @@ export class LeaseEndings {
 
   private endWith(table: LeaseTable, lease: LeaseId, found: FoundKeys): void {
     const { space, timers } = table;
-    const { keys, isAll, isAllowed, user, users } = found;
+    const { keys, isAll, isAllowed } = found;
     const { start = '' } = this.spaces.rows.leaseOf(space, lease) ?? {};
     const ranges = () => (isAll ? keys.map(only) : [rangeWith(start)]);
     if (this.spaces.readSets.isReserved(space, 0, ranges)) return;
+    const { revoker } = timers.get(lease)!;
     const isChecked =
-      timers.get(lease)!.revoker?.operation.identity === user && this.host.view.users === users;
+      revoker?.operation.identity === found.revoker?.operation.identity &&
+      revoker?.users === found.revoker?.users;
     // Also if the end meets damage.
     this.endLater(table, lease);
     if (isAll) this.finish(space, timers, lease, keys);
@@ -205,8 +204,7 @@ export class LeaseEndings {
     const modified = rows.stateOf(space, false).revision + 1;
     const held = keys.filter((key) => this.isHeld(space, lease, key));
     const { revoker = null } = timers.get(lease) ?? {};
-    // The keys or the permissions may have changed since the lease was revoked.
-    if (revoker !== null && !this.access.mayEnd(revoker, space, held)) {
+    if (!this.mayDelete(revoker, space, held)) {
       this.keep(space, timers, lease);
       return;
     }
@@ -238,6 +236,12 @@ export class LeaseEndings {
     const end = [{ key: leaseRow(lease), value: null }];
     spaces.writeWithRanges(operation, space, deleted, { ...large, ...cause }, {}, end);
     this.onEnded(space, lease, deleted, cause);
+  }
+
+  /** `LeaseAccess.admitted` has not seen the keys that were uncommitted, or joined meanwhile. */
+  private mayDelete(revoker: Revoker | null, space: Space, keys: readonly Key[]): boolean {
+    if (revoker === null) return true;
+    return this.access.mayDelete(revoker.users, revoker.operation.identity, space, keys);
   }
 
   private isHeld(space: Space, lease: LeaseId, key: Key): boolean {

@@ -2,9 +2,8 @@ import { assert } from '../../common/assert.js';
 import type { Key, Sequence } from '../../common/ids.js';
 import type { LeaseId, Space } from '../../common/ordered.js';
 import type { LogHostWith } from '../../replication/replication-context.js';
-import type { Users } from '../../view/access.js';
 import type { KeyExpiry } from './key-expiry.js';
-import type { LeaseTimers } from './lease-timers.js';
+import type { LeaseTimers, Revoker } from './lease-timers.js';
 import type { OverdueLeases } from './overdue-leases.js';
 
 /** Leases that end in one step, and leases whose keys are read for their end at one time. */
@@ -24,11 +23,10 @@ export interface FoundKeys {
   /** All keys of the lease, or else the first ones. */
   readonly keys: Key[];
   isAll: boolean;
-  /** False if `user` may not delete one of the keys. */
+  /** False if `revoker` may not delete one of the keys. */
   isAllowed: boolean;
-  /** Undefined if the lease has expired. */
-  readonly user: string | undefined;
-  readonly users: Users;
+  /** The revoker when the read began. Null if the lease has expired. */
+  readonly revoker: Revoker | null;
 }
 
 /**

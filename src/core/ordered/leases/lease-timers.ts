@@ -11,7 +11,7 @@ const AWAITED = -Infinity;
 /** `verify` skips larger sets of timers, because tests call it every 16 steps. */
 const MOST_VERIFIED = 256;
 
-/** The request that revoked a lease, and the users of the view in which it did. */
+/** The request that revoked a lease, and the permissions with which it was accepted (S2). */
 export interface Revoker {
   readonly operation: Operation;
   readonly users: Users;

@@ -1,12 +1,11 @@
-import type { Operation } from '../../../core/common/operation.js';
+import { isWrite, keysOf } from '../../../core/common/operation.js';
 import { LeaseAccess } from '../../../core/ordered/leases/lease-access.js';
 import { LeaseEndings } from '../../../core/ordered/leases/lease-endings.js';
 import { OperationRouter } from '../../../core/server/operation-router.js';
 import { Revocations } from '../../../core/server/revocations.js';
-import { Coordinator } from '../../../core/transactions/coordinator.js';
-import { twoReplicas } from '../settings.js';
+import { accessObjection } from '../../../core/view/access.js';
 import { during, together, type Undo, wrap } from './patch.js';
-import { contended, type Sabotage } from './sabotage.js';
+import type { Sabotage } from './sabotage.js';
 
 /** Skips both checks of a revocation: when it arrives, and when the keys are deleted. */
 function revokeUnchecked(): Undo {
@@ -22,12 +21,14 @@ function revokeUnchecked(): Undo {
   return together(undoArrival, undoEnd);
 }
 
-/** Routes a request without its user from the second time on. */
-function checkOnArrival(): Undo {
-  const routed = new WeakSet<Operation>();
-  return wrap(OperationRouter.prototype, 'route', (original, _, [request, operation]) => {
-    if (routed.has(operation)) return original(request, { ...operation, identity: '' });
-    routed.add(operation);
+/** Routes a write without its user, if that user was allowed to write these keys before. */
+function cachePermissions(): Undo {
+  const allowed = new Set<string>();
+  return wrap(OperationRouter.prototype, 'route', (original, self, [request, operation]) => {
+    const name = JSON.stringify([operation.identity, keysOf(operation)]);
+    if (!isWrite(operation) || operation.ordered !== null) return original(request, operation);
+    if (accessObjection(operation, self['host'].view) === null) allowed.add(name);
+    else if (allowed.has(name)) return original(request, { ...operation, identity: '' });
     return original(request, operation);
   });
 }
@@ -35,12 +36,10 @@ function checkOnArrival(): Undo {
 /** Sabotages of the moment at which permissions are checked, and of the keys that count. */
 export const PERMISSIONS: readonly Sabotage[] = [
   {
-    name: 'permission-on-arrival',
-    breaks: 'S2: a write that waited takes effect without a permission',
+    name: 'permission-cached',
+    breaks: 'S2: a write that arrives after a revocation takes effect',
     users: true,
-    // Writes often wait for the locks of transactions, and get them a moment later.
-    settings: (drawn) => ({ ...contended(drawn), chaosMs: 15_000 }),
-    install: checkOnArrival,
+    install: cachePermissions,
   },
   {
     name: 'watch-keeps-permission',
@@ -51,20 +50,6 @@ export const PERMISSIONS: readonly Sabotage[] = [
       wrap(Revocations.prototype, 'refusalOf', (original, _, args) =>
         args[0].ordered?.type === 'follow' ? null : original(...args),
       ),
-  },
-  {
-    name: 'commit-keeps-permission',
-    breaks: 'S2: a transaction commits although its permission was revoked during the vote',
-    users: true,
-    settings: (drawn) => ({
-      ...twoReplicas(drawn),
-      clients: 6,
-      thinkMs: 4,
-      faultEveryMs: 100_000,
-      view: { ...twoReplicas(drawn).view, bucketCount: 16 },
-      weather: { ...drawn.weather, maxDelayMs: 10 },
-    }),
-    install: () => wrap(Coordinator.prototype, 'revocationOf', () => null),
   },
   {
     name: 'lease-revoked-by-any-writer',
@@ -80,7 +65,7 @@ export const PERMISSIONS: readonly Sabotage[] = [
     ordered: 3,
     install: () =>
       wrap(Revocations.prototype, 'delivered', (original, self, args) =>
-        self.revocationOf(args[0]) === null ? args[1] : original(...args),
+        self['revoked'].has(args[0]) ? original(...args) : args[1],
       ),
   },
 ];
