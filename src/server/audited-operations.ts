@@ -181,6 +181,10 @@ class AuditedAnswers implements Answers {
     this.from = answers.from ?? audited;
   }
 
+  objection(operation: Operation): Result | null {
+    return this.answers.objection?.(operation) ?? null;
+  }
+
   answer(index: number, result: Result): void {
     this.audited.record(this.operations[index]!, result);
     this.answers.answer(this.ids[index]!, result);

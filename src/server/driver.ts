@@ -103,9 +103,9 @@ class Held {
   constructor(readonly group: number) {}
 }
 
-/** True if no caller waits for the result. Operations on whole logs also wait for `sortFor`. */
-function isOverdue({ kind, timeoutMs }: Operation, waitedMs: number): boolean {
-  return waitedMs > LEAST_WAIT_MS && waitedMs > timeoutMs && !isOfLog(kind);
+/** True if no caller waits for the result. */
+function isOverdue({ timeoutMs }: Operation, waitedMs: number): boolean {
+  return waitedMs > LEAST_WAIT_MS && waitedMs > timeoutMs;
 }
 
 /** Monotonic milliseconds. */
@@ -285,8 +285,13 @@ export class Driver implements Outbox {
           const { operations, ids, answers, arrivedMs } = next;
           while (next.at < operations.length) {
             const index = next.at++;
-            const request = this.nextRequest++;
             const operation = operations[index]!;
+            const objection = answers.objection?.(operation) ?? null;
+            if (objection !== null) {
+              answers.answer(ids[index]!, objection);
+              continue;
+            }
+            const request = this.nextRequest++;
             const isCounted = next.isCounted && operation.hops === 0;
             const served = new ServedRequest(operation, answers, ids[index]!, arrivedMs, isCounted);
             this.requests.set(request, served);

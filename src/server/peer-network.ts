@@ -1,6 +1,6 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../core/protocol/messages.js';
-import { isLongPoll, type Operation, type Result } from '../core/common/operation.js';
+import { keepsAlive, type Operation, type Result } from '../core/common/operation.js';
 import { hasLeft, isGivenUp, isUp, type View } from '../core/view/view.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -12,7 +12,7 @@ import { getOrAdd } from '../core/common/get-or-add.js';
 /** Interval at which streams that have forwarded nothing in the last one are closed, ms. */
 const UNUSED_MS = 30_000;
 
-/** Most streams of one user to one server, besides those for long polls. */
+/** Most streams of one user to one server, besides those for leases and watches. */
 const LANES = 4;
 /** Load from which a lane is avoided: 512 operations, or 512 KiB. */
 const FULL_LANE = 1 / 32;
@@ -141,8 +141,8 @@ export class PeerNetwork implements Network {
   private routeFor(from: object, to: Ordinal, operation: Operation): Route {
     const loadOf = (lane: number): number =>
       this.forwarders.get(nameOf(operation, lane))?.get(to)?.frames.load ?? 0;
-    if (isLongPoll(operation)) {
-      // They may be more than a stream holds, and have no order.
+    if (keepsAlive(operation)) {
+      // They pass a backlog, may be more than a stream holds, and have no order.
       let lane = LANES;
       while (loadOf(lane) >= 1) lane += 1;
       return { lane, open: 0 };

@@ -1,4 +1,10 @@
-import { type Lineage, type OrderedAnswer, type OrderedRequest, stepsIn } from './ordered.js';
+import {
+  type Lineage,
+  type OrderedAnswer,
+  type OrderedRequest,
+  type ReadOptions,
+  stepsIn,
+} from './ordered.js';
 import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
 import type { Ballot, BucketId, ClientId, Epoch, Key, LogId, Ordinal, Version } from './ids.js';
@@ -257,6 +263,18 @@ export function isLongPoll({ ordered }: Operation): boolean {
   return ordered !== null && 'waitMs' in ordered && ordered.waitMs > 0;
 }
 
+/** True for the requests of leases, watches and holds, which expire or fall behind if they wait. */
+export function keepsAlive({ ordered }: Operation): boolean {
+  if (ordered === null) return false;
+  if (ordered.type === 'read') return isHold(ordered.options);
+  return 'waitMs' in ordered || ordered.type === 'renew' || ordered.type === 'grant';
+}
+
+/** True for a read that only renews a hold of the history. */
+export function isHold({ keysOnly, holdsHistory }: ReadOptions): boolean {
+  return keysOnly && holdsHistory === true;
+}
+
 /** Keys that the operation names. */
 export function keysOf({ key, writes, reads }: Operation): readonly Key[] {
   if (writes === null && reads === null) return [key];
@@ -304,7 +322,8 @@ export class Result {
   readonly value: Uint8Array | null;
   /**
    * Version of the record: a revision in an ordered namespace, a clock in a causal one. A refusal
-   * names the version that caused it, such as the oldest revision left for `Code.Compacted`.
+   * names the version that caused it, such as the oldest revision left for `Code.Compacted`, or the
+   * number of a write that is below the floor of its client.
    */
   readonly version: Version;
   /** Version that a write replaced; 0 when there was none. */

@@ -22,6 +22,7 @@ export const RESOURCES = {
   clientIds: { name: 'client ids of a log', bound: 2 ** 18, share: 1 / 16 },
   prepared: { name: 'bytes of prepared transactions of a log', bound: 8 * MIB, share: 1 / 2 },
   votes: { name: 'bytes of waiting votes of a log', bound: 32 * MIB, share: 1 / 2 },
+  collected: { name: 'bytes that `getr` has collected', bound: 64 * MIB, share: 1 / 2 },
   pages: { name: 'pages of ordered keys being read in a log', bound: 32, share: 1 / 2 },
   leases: { name: 'leases of a server', bound: 2 ** 21, share: 1 / 2 },
 } as const satisfies Record<string, Resource>;

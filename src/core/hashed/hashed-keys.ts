@@ -32,7 +32,7 @@ import type { HashedLog } from './hashed-log.js';
 import { type HashedRecords, renewed } from './hashed-records.js';
 import { LogFeed } from './log-feed.js';
 import { Scans } from './scans.js';
-import { partResult, TOO_MUCH } from './snapshot-reads.js';
+import { partResult, TOO_MUCH, withoutValue } from './snapshot-reads.js';
 
 const EMPTY = new Uint8Array(0);
 
@@ -134,7 +134,7 @@ export class HashedKeys {
       host.requests.refuse(request, state.id, Code.TooLarge, TOO_MUCH);
       return;
     }
-    const records = stored.map(unstamped);
+    const records = stored.map(operation.keysOnly ? withoutValue : unstamped);
     const place = state.bucketOf(operation.key);
     const from = { epoch: host.view.epoch, bucket: place, server: host.self };
     host.requests.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));

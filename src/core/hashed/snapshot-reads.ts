@@ -1,9 +1,11 @@
 import type { HostWith } from '../protocol/server-context.js';
 import type { Key, LogId } from '../common/ids.js';
-import { Operation, Result, sizeOf, type StoredRecord } from '../common/operation.js';
+import { type Draft, Operation, Result, sizeOf, type StoredRecord } from '../common/operation.js';
 import { OperationKind } from '../common/operation-kinds.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
+import { Shares } from '../common/shares.js';
+import { Turns } from '../common/turns.js';
 import { logFor, NO_LOG } from '../view/log-layout.js';
 import type { View } from '../view/view.js';
 
@@ -14,13 +16,18 @@ interface Reading {
   /** Keys, grouped by log. */
   readonly groups: readonly (readonly Key[])[];
   readonly deadlineMs: number;
+  /** Number of complete collects, and of those that were begun or dropped. */
   collects: number;
-  /** The last complete collect, or null. */
+  attempt: number;
+  /** The last complete collect without its values, or null. */
   before: readonly Result[] | null;
   /** The current collect, by group. Null where an answer is missing. */
   readonly gathered: (Result | null)[];
   /** Bytes of the keys and values in the current collect. */
   bytes: number;
+  /** What is counted for its user: those bytes, or the most that it can have if `isReserved`. */
+  heldBytes: number;
+  isReserved: boolean;
 }
 
 const NO_BYTES = new Uint8Array(0);
@@ -34,12 +41,20 @@ const HOLD_MS = { least: 10, most: 160 } as const;
  * shared memory", §3). A key has changed if its version has; for absent keys the highest stamp of
  * `AbsentKeys` is compared. Each part waits for commits that lock one of its keys.
  *
+ * A small request can collect 3 MiB, so the values count for its user (R2). When that share is
+ * full, a read drops its values, and waits until it can reserve the most that it may need.
+ *
  * Parts are operations with request numbers below 0, which exist only inside this server.
  */
 export class SnapshotReads {
   private readonly readings = new Set<Reading>();
+  private readonly waiting = new Turns<Reading>(({ operation }) => operation.identity);
+  private readonly shares: Shares;
+  private isResuming = false;
 
-  constructor(private readonly host: HostWith<'requests'>) {}
+  constructor(private readonly host: HostWith<'requests'>) {
+    this.shares = Shares.of('collected', host.settings.bounds);
+  }
 
   /** Starts a read. Returns false if all keys are in one log, whose primary can answer alone. */
   start(request: number, operation: Operation): boolean {
@@ -47,16 +62,23 @@ export class SnapshotReads {
     if (groups.length < 2) return false;
     const deadlineMs = this.host.now + operation.timeoutMs;
     const gathered = groups.map(() => null);
-    const begun = { collects: 0, before: null, gathered, bytes: 0 };
+    const begun = {
+      collects: 0,
+      attempt: 0,
+      before: null,
+      gathered,
+      bytes: 0,
+      heldBytes: 0,
+      isReserved: false,
+    };
     const reading = { request, operation, groups, deadlineMs, ...begun };
     this.readings.add(reading);
     this.collect(reading);
     return true;
   }
 
-  /** Handles the answer to a part. Its read may have ended already. */
+  /** Handles the answer to a part of the current collect. */
   private onAnswer(reading: Reading, place: number, result: Result): void {
-    if (!this.readings.has(reading)) return;
     if (result.code !== Code.Ok) {
       this.end(reading, result);
       return;
@@ -64,12 +86,50 @@ export class SnapshotReads {
     reading.bytes += sizeOf(result.records);
     // What is too large for an answer is only compared.
     reading.gathered[place] = reading.bytes > LIMITS.getrBytes ? withoutValues(result) : result;
-    if (!isWhole(reading.gathered)) return;
-    if (this.undisturbed(reading)) this.finish(reading);
+    if (!isWhole(reading.gathered)) {
+      if (reading.isReserved || reading.before === null) return;
+      if (!this.shares.hasCapacity(reading.operation.identity)) this.postpone(reading);
+      else this.hold(reading, Math.min(reading.bytes, LIMITS.getrBytes));
+    } else if (this.undisturbed(reading)) this.finish(reading);
     else {
-      reading.before = reading.gathered.slice() as Result[];
-      this.collect(reading);
+      reading.before = reading.gathered.map(withoutValues);
+      reading.collects += 1;
+      if (reading.isReserved || this.shares.hasCapacity(reading.operation.identity))
+        this.collect(reading);
+      else this.postpone(reading);
+      this.resume();
     }
+  }
+
+  private hold(reading: Reading, bytes: number): void {
+    this.shares.add(reading.operation.identity, bytes - reading.heldBytes);
+    reading.heldBytes = bytes;
+  }
+
+  /** Drops the current collect. Later answers to it are ignored. */
+  private clear(reading: Reading): void {
+    reading.attempt += 1;
+    reading.bytes = 0;
+    reading.gathered.fill(null);
+    if (!reading.isReserved) this.hold(reading, 0);
+  }
+
+  private postpone(reading: Reading): void {
+    this.clear(reading);
+    this.waiting.add(reading);
+  }
+
+  /** Continues the postponed reads for which there is room. */
+  private resume(): void {
+    if (this.isResuming || this.waiting.isEmpty) return;
+    this.isResuming = true;
+    const hasRoom = (user: string): boolean => this.shares.hasCapacity(user);
+    for (let next; (next = this.waiting.take(hasRoom)) !== undefined;) {
+      next.isReserved = true;
+      this.hold(next, LIMITS.getrBytes);
+      this.collect(next);
+    }
+    this.isResuming = false;
   }
 
   /** Refuses overdue reads. */
@@ -77,9 +137,10 @@ export class SnapshotReads {
     for (const reading of this.readings) {
       if (this.host.now < reading.deadlineMs) continue;
       const why = 'a server that holds some of the keys did not answer, or they changed too often';
-      this.readings.delete(reading);
+      this.remove(reading);
       this.host.requests.refuse(reading.request, NO_LOG, Code.Unavailable, why);
     }
+    this.resume();
   }
 
   /** True when no key changed between the last two collects. */
@@ -91,20 +152,20 @@ export class SnapshotReads {
   }
 
   private collect(reading: Reading): void {
-    const { operation, groups, deadlineMs, gathered } = reading;
-    reading.collects += 1;
-    reading.bytes = 0;
-    gathered.fill(null);
+    this.clear(reading);
+    const { operation, groups, deadlineMs, collects, attempt } = reading;
     // Writes are delayed from the third collect on, after the first two did not agree.
-    const disturbed = reading.collects - 3;
-    const holdMs = disturbed < 0 ? 0 : Math.min(HOLD_MS.most, HOLD_MS.least * 2 ** disturbed);
-    const { collects } = reading;
+    const holdMs = collects < 2 ? 0 : Math.min(HOLD_MS.most, HOLD_MS.least * 2 ** (collects - 2));
     for (const [place, keys] of groups.entries()) {
       // Parts that are answered at once may have ended this collect, or the reading.
-      if (!this.readings.has(reading) || reading.collects !== collects) return;
-      const part = this.host.requests.expectResult((one) => this.onAnswer(reading, place, one));
-      const leftMs = Math.max(1, deadlineMs - this.host.now);
-      this.host.requests.route(part, partOf(operation, keys, holdMs, leftMs));
+      if (reading.attempt !== attempt) return;
+      const request = this.host.requests.expectResult((result) => {
+        if (reading.attempt === attempt) this.onAnswer(reading, place, result);
+      });
+      const part = partOf(operation, keys, holdMs, Math.max(1, deadlineMs - this.host.now));
+      // The first collect is only compared.
+      part.keysOnly = collects === 0;
+      this.host.requests.route(request, part);
     }
   }
 
@@ -113,8 +174,9 @@ export class SnapshotReads {
     const results = reading.gathered as readonly Result[];
     const records = results.flatMap((result) => result.records);
     if (reading.bytes > LIMITS.getrBytes) {
-      this.readings.delete(reading);
+      this.remove(reading);
       host.requests.refuse(reading.request, NO_LOG, Code.TooLarge, TOO_MUCH);
+      this.resume();
       return;
     }
     const result = Result.page(host, results[0]?.bucket ?? 0, records);
@@ -123,8 +185,16 @@ export class SnapshotReads {
   }
 
   private end(reading: Reading, result: Result): void {
-    this.readings.delete(reading);
+    this.remove(reading);
     this.host.requests.answer(reading.request, result);
+    this.resume();
+  }
+
+  private remove(reading: Reading): void {
+    this.readings.delete(reading);
+    this.waiting.delete(reading);
+    reading.isReserved = false;
+    this.clear(reading);
   }
 }
 
@@ -137,7 +207,7 @@ function partOf(
   keys: readonly Key[],
   holdMs: number,
   timeoutMs: number,
-): Operation {
+): Draft<Operation> {
   const { GetR } = OperationKind;
   const reads = { keys, holdMs };
   const operation = Operation.draft(GetR, keys[0] ?? '');
@@ -176,8 +246,11 @@ function agree(first: Result, second: Result, keys: readonly Key[]): boolean {
 }
 
 function withoutValues(part: Result): Result {
-  const records = part.records.map(({ key, version }) => ({ key, value: NO_BYTES, version }));
-  return partResult(records, part, part);
+  return partResult(part.records.map(withoutValue), part, part);
+}
+
+export function withoutValue({ key, version }: StoredRecord): StoredRecord {
+  return { key, value: NO_BYTES, version };
 }
 
 /** Makes the answer to a part: existing records, and a stamp to detect changes of absent keys. */

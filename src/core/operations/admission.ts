@@ -131,7 +131,7 @@ export class Admission implements Gates {
       serving.waits.add(stop.sequence, request, operation, stop.next);
     else if (stop.type === 'fetch') host.fetches.wait(request, operation, id, stop.rows);
     else if (stop.type === 'repeat') serving.answerAgain(request, operation, stop.first);
-    else host.requests.refuse(request, stop.at ?? id, stop.code, stop.why);
+    else host.requests.refuse(request, stop.at ?? id, stop.code, stop.why, stop.version);
     waiting.deleteOperation(request);
   }
 
@@ -219,7 +219,9 @@ export class Admission implements Gates {
       return refuse(Code.Invalid, 'this client id is reserved; use 16 random bytes');
     }
     const first = this.primary.state.dedup.lookup(client, clientSequence);
-    if (first === 'resolved') return refuse(Code.AlreadyResolved, RESOLVED);
+    if (first === 'resolved') {
+      return { ...refuse(Code.AlreadyResolved, RESOLVED), version: clientSequence };
+    }
     // An abort proves nothing here: it may stand in for a decision that was lost.
     if ((first === 'new' || !first.committed) && this.mayPrecedeLoss(operation)) {
       return refuse(Code.StaleEpoch, firstEpoch > 0 ? BEFORE_LOSS : SOON_AFTER_LOSS);

@@ -30,6 +30,8 @@ export interface Obstacle {
   readonly key: Key | undefined;
   /** `NO_LOG` if the obstacle is not in the log of the operation. */
   readonly at?: LogId;
+  /** For a refusal: see `Result.version`. */
+  readonly version?: number;
 }
 
 export function wait(why: string, key?: Key, code: Code = Code.Unavailable): Obstacle {

@@ -150,7 +150,8 @@ export function countStep(
   { isCounted, isFull }: Counter,
   done: (step: Counted | Damage) => void,
 ): void {
-  const untilMs = host.now + COUNT_STEP.ms;
+  // A step that outlasts its caller would be repeated from the beginning, without end.
+  const untilMs = host.now + Math.min(COUNT_STEP.ms, operation.timeoutMs / 2);
   let [count, read] = [0, 0];
   const last: AnsweredRecord[] = [];
   const page = (records: readonly StoredRecord[], key: Key): boolean => {

@@ -18,6 +18,8 @@ const OPERATION_BYTES = 1024;
 const PART_BYTES = 256;
 /** Memory of a watched range. Its keys count three times, because the index has copies. */
 const RANGE_BYTES = 1024;
+/** Renewals may exceed the share by this, so that a backlog of their user expires no lease. */
+const RENEWAL_BYTES = 4 * 1024 * 1024;
 /** An operation that stays open for this time, ms, was dropped, as after a damaged record. */
 const ABANDONED_MS = 2 * LIMITS.timeoutMs;
 
@@ -50,7 +52,8 @@ export class OpenOperations {
     assert(request > this.lastRequest, 'the numbers of requests rise');
     const shares = this.sharesOf(operation);
     const { identity } = operation;
-    if (!shares.hasCapacity(identity)) return shares.refusal(identity);
+    const spareBytes = operation.ordered?.type === 'renew' ? RENEWAL_BYTES : 0;
+    if (!shares.hasCapacity(identity, -spareBytes)) return shares.refusal(identity);
     const bytes = memoryOf(operation);
     // Reads add nothing to what waits for the disk.
     if (isDiskBehind && isWrite(operation)) {

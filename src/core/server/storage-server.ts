@@ -115,7 +115,7 @@ export class StorageServer implements Environment {
   private readonly segments = new SegmentLoader(this, this.heldLog);
   readonly stalls = new CommitStalls(this, this.parking);
   private readonly reporter: HeartbeatSender;
-  private readonly multiReads = new SnapshotReads(this);
+  private readonly multiReads: SnapshotReads;
   private readonly snapshots: LogSnapshots;
   private readonly early = new EarlyMessages(this);
   private readonly coldMessages = new ColdMessages(this, (from, message) =>
@@ -142,6 +142,7 @@ export class StorageServer implements Environment {
     this.incarnation = identity.incarnation;
     this.now = now;
     this.leaseTimers = Shares.of('leases', settings.bounds);
+    this.multiReads = new SnapshotReads(this);
     this.ticks = new TickSchedule(this);
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.

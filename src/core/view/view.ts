@@ -365,3 +365,10 @@ export function isAwaited(view: View, server: Ordinal): boolean {
     view.rows.some(({ replicas }) => replicas.includes(server) && replicas.some(isServed))
   );
 }
+
+/** Returns the advertised addresses of the servers that are up. */
+export function addressesUp(view: View | null): string[] {
+  if (view === null) return [];
+  const up = Array.from(view.members.values()).filter(({ ordinal }) => isUp(view, ordinal));
+  return up.map(({ address }) => address);
+}

@@ -1,4 +1,10 @@
-import { isLongPoll, isWrite, type Operation, sizeOf } from '../../core/common/operation.js';
+import {
+  isHold,
+  isLongPoll,
+  isWrite,
+  type Operation,
+  sizeOf,
+} from '../../core/common/operation.js';
 import { isOfBucket, OperationKind } from '../../core/common/operation-kinds.js';
 import { onlyKeyOf, putsOf } from '../../core/common/ordered.js';
 import { clock, type Timer } from '../../runtime/clock.js';
@@ -55,9 +61,8 @@ const loads = new Map<string, { bytes: number; delayMs: number }>();
 export function windowFor(connection: Connection, { kind, ordered }: Operation): WorkWindow {
   const isRange = ordered?.type === 'read' && onlyKeyOf(ordered.range) === null;
   // A hold of the history would end if its renewal waited for a slow client, as large reads do.
-  const isHold =
-    ordered?.type === 'read' && ordered.options.keysOnly && ordered.options.holdsHistory === true;
-  const name = isRange ? 'range' : isHold ? 'hold' : (ordered?.type ?? kind);
+  const isHeld = ordered?.type === 'read' && isHold(ordered.options);
+  const name = isRange ? 'range' : isHeld ? 'hold' : (ordered?.type ?? kind);
   let own = windows.get(connection);
   if (own === undefined) windows.set(connection, (own = new Map()));
   let window = own.get(name);

@@ -196,7 +196,7 @@ function drawAll(random: Prng): Settings {
       transfersAtOnce: random.pick([1, 4, 16]),
       chunkBytes: random.pick([1, 64, 4096]),
       digestEveryMs: random.pick([100, 1_000, 60_000]),
-      bounds: random.pick([{ operations: 24 * 1024, votes: 2048, pages: 2 }, {}]),
+      bounds: random.pick([{ operations: 24 * 1024, votes: 2048, pages: 2, collected: 1 }, {}]),
       sliceBytes: random.fork('slices').chance(0.2) ? 1 : 8 * 1024 * 1024,
       deletedAtOnce: random.fork('deletes').pick([1, 2, 1024]),
       windowBytes: random.fork('window').pick([1, 1000, 4 * 1024 * 1024]),

@@ -45,6 +45,8 @@ export interface Asker {
   readonly timeoutMs: number;
   /** True if the server holds the operation until a change. Only pings then show that it lives. */
   readonly isLongPoll?: boolean;
+  /** True if the caller has left. The operation is then not sent, and no callback is called. */
+  readonly isEnded?: boolean;
   /** Called for a long poll when a ping is late. The operation stays open. */
   onSilent?(address: string): void;
   onResult(result: Result, address: string): void;
@@ -81,6 +83,8 @@ export class ExchangeClient {
   failures = 0;
   /** When the last of them ended, monotonic ms. */
   failedMs = -Infinity;
+  /** When a late operation last succeeded, which shows a queue that moves. Its asker sets this. */
+  servedLateMs = -Infinity;
   /** True if each connection may lead to another server, as through a load balancer. */
   mayBeBalanced = false;
   /** When a server of the cluster last refused this client, which shows that it can be reached. */
@@ -108,7 +112,7 @@ export class ExchangeClient {
   private closed = false;
 
   constructor(
-    private readonly address: string,
+    readonly address: string,
     private readonly patience: Patience,
     private readonly credentials: Credentials = PLAIN,
     /** The cluster that the server must belong to (I1); '': any. */
@@ -346,6 +350,7 @@ export class ExchangeClient {
     let taken = 0;
     for (; taken < count && out.at < STREAM_LIMITS.frameBytes; taken += 1) {
       const asker = queue[taken]!;
+      if (asker.isEnded === true) continue;
       const id = this.nextId++;
       this.waiting.set(id, asker);
       this.waitingBytes += valueBytes(asker.operation);

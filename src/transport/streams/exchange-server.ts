@@ -5,7 +5,6 @@ import { status } from '@grpc/grpc-js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { type Operation, readdressed, refused, type Result } from '../../core/common/operation.js';
-import { isOfBucket, OperationKind } from '../../core/common/operation-kinds.js';
 import { WireError } from '../../wire/binary.js';
 import { readRequest } from '../../wire/exchange-codec.js';
 import { ProtobufWriter } from '../../wire/protobuf-writer.js';
@@ -13,22 +12,18 @@ import { writeResult } from '../../wire/result-codec.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { IS_OVER } from '../security/guard.js';
 import { Role, timeLeftOf, userOf } from '../security/identity.js';
-import { LARGE_BYTES, MOST_IN_FRAME } from './exchange-client.js';
+import { Batch } from './batch.js';
+import { LARGE_BYTES } from './exchange-client.js';
 import type { FrameCall } from './frame-call.js';
-import { Batch, type OperationSink } from './operation-sink.js';
+import type { OperationSink } from './operation-sink.js';
 import { Outflow } from './outflow.js';
-import { ScanQueue, withoutScans } from './scan-queue.js';
+import { MOST_BYTES, ScanQueue, withoutScans } from './scan-queue.js';
 import { Throttle } from './throttle.js';
 
 const OVERLOADED = refused(Code.Overloaded, NO_MEMORY);
 
 /** Most invalid operations that are refused one by one; with more, the stream is closed. */
 const MOST_REFUSED = 16;
-/** Further scans of a frame are refused, because each reads up to half a megabyte. */
-const SCANS_AT_ONCE = 64;
-/** Part of a scan that the request of a watcher counts for, so that a frame may be full of them. */
-const WATCH_WEIGHT = SCANS_AT_ONCE / MOST_IN_FRAME;
-const TOO_MANY_SCANS = refused(Code.Overloaded, `a message has more than ${SCANS_AT_ONCE} scans`);
 /** This number of answers leaves at once if it is at least half of the open operations. */
 const HALF = 32;
 /** This number of answers leaves at once in any case. */
@@ -41,11 +36,11 @@ const MANY = 128;
  * only `MANY` answers leave early, because the client would send its next writes in two groups, and
  * each group costs time on every server.
  *
- * If a client does not read, the server stops reading from it. Answers to its open operations may
- * fill its budget; beyond that it is cut off.
+ * If a client does not read, the server stops reading from it. Large answers wait or are read
+ * again later (`Batch`). If the others exceed its budget, the client is cut off.
  */
 export class ExchangeServer {
-  private open = true;
+  isOpen = true;
   private outstanding = 0;
   /** Bytes of the operations that are not answered. */
   private outstandingBytes = 0;
@@ -65,7 +60,7 @@ export class ExchangeServer {
   private readonly throttle: Throttle | null;
   /** Carry out frames that arrived when the client had used up its quota. */
   private readonly late: (() => void)[] = [];
-  private readonly scans: ScanQueue;
+  readonly scans: ScanQueue;
 
   constructor(
     private readonly call: FrameCall,
@@ -87,7 +82,7 @@ export class ExchangeServer {
     call.on('data', (frame: Buffer) => this.onFrame(frame));
     call.on('end', end);
     const close = (): void => {
-      this.open = false;
+      this.isOpen = false;
       this.frames = [];
       this.keep(-this.framesBytes);
       this.scans.close();
@@ -110,7 +105,7 @@ export class ExchangeServer {
 
   answer(id: number, result: Result): void {
     this.outstanding -= 1;
-    if (!this.open) return;
+    if (!this.isOpen) return;
     writeResult(this.out, result, id);
     if (this.out.at >= STREAM_LIMITS.frameBytes) {
       const frame = this.out.take();
@@ -131,29 +126,22 @@ export class ExchangeServer {
   }
 
   private onFrame(frame: Buffer): void {
-    if (!this.open) return;
+    if (!this.isOpen) return;
     const operations: Operation[] = [];
     const ids: number[] = [];
     let refusals = 0;
-    let scans = 0;
     try {
       readRequest(
         frame,
         userOf(this.call.sender),
         (operation, id) => {
-          const isScan = isOfBucket(operation.kind);
-          if (isScan) scans += operation.kind === OperationKind.Follow ? WATCH_WEIGHT : 1;
-          if (isScan && scans > SCANS_AT_ONCE) {
-            this.refuse(TOO_MANY_SCANS, id, operation);
-            return;
-          }
           operations.push(operation);
           ids.push(id);
         },
         (why, id) => {
           refusals += 1;
           if (refusals > MOST_REFUSED) throw new WireError(`${why.message}, as many others`);
-          this.refuse(refused(why.code, why.message), id, null);
+          this.refuse(refused(why.code, why.message), id);
         },
       );
     } catch (error) {
@@ -177,26 +165,26 @@ export class ExchangeServer {
       return;
     }
     this.outstandingBytes += bytes;
-    const batch = new Batch(ids.length, bytes, this);
     if (this.throttle?.isOn === true) {
-      this.late.push(() => this.submit(operations, ids, batch, frame.length));
+      this.late.push(() => this.submit(operations, ids, bytes, frame.length));
       this.call.pause(false);
-    } else this.submit(operations, ids, batch, frame.length);
+    } else this.submit(operations, ids, bytes, frame.length);
   }
 
   private submit(
     sent: readonly Operation[],
     ids: readonly number[],
-    batch: Batch,
+    bytes: number,
     frameBytes: number,
   ): void {
-    if (!this.open) {
-      this.giveBack(batch.bytes);
+    if (!this.isOpen) {
+      this.giveBack(bytes);
       return;
     }
     this.passing = true;
     const operations = endingWithin(sent, timeLeftOf(this.call.sender));
-    const toQueue = (scan: Operation, id: number): void => this.scans.add(scan, id, batch);
+    const batch = new Batch(operations, ids, bytes, this);
+    const toQueue = (scan: Operation, id: number): void => this.scans.add(scan, id, batch.reserved);
     const [others, otherIds] = withoutScans(operations, ids, toQueue);
     if (others.length > 0) this.sink.submit(others, otherIds, batch);
     if (others !== operations) this.scans.begin();
@@ -206,9 +194,9 @@ export class ExchangeServer {
     else if (this.throttle?.isOn === true) this.call.pause(false);
   }
 
-  /** Refuses one operation. The others of the frame are carried out. */
-  private refuse(why: Result, id: number, operation: Operation | null): void {
-    this.sink.onRefused?.(operation, why.code);
+  /** Refuses an operation that cannot be read. The others of the frame are carried out. */
+  private refuse(why: Result, id: number): void {
+    this.sink.onRefused?.(null, why.code);
     this.outstanding += 1;
     this.answer(id, why);
   }
@@ -224,7 +212,7 @@ export class ExchangeServer {
 
   private flush(): void {
     this.answered = 0;
-    while (this.open && this.mayWrite && this.framesBytes + this.out.at > 0) this.writeNext();
+    while (this.isOpen && this.mayWrite && this.framesBytes + this.out.at > 0) this.writeNext();
     this.scans.begin();
     this.resume();
   }
@@ -248,15 +236,15 @@ export class ExchangeServer {
   }
 
   private endWhenAnswered(): void {
-    if (!this.open || this.outstanding > 0) return;
+    if (!this.isOpen || this.outstanding > 0) return;
     this.flushAll();
-    this.open = false;
+    this.isOpen = false;
     this.call.end();
   }
 
   /** Writes all answers at once, regardless of the frames in flight. */
   private flushAll(): void {
-    while (this.open && this.framesBytes + this.out.at > 0) this.writeNext();
+    while (this.isOpen && this.framesBytes + this.out.at > 0) this.writeNext();
   }
 
   private resume(): void {
@@ -264,6 +252,10 @@ export class ExchangeServer {
     if (!(isSlowed || this.call.isPaused()) || this.isFull()) return;
     if (isSlowed) this.call.pause(false);
     else this.call.resume();
+  }
+
+  get isShort(): boolean {
+    return this.framesBytes > 0 && (this.unread > MOST_BYTES || !this.call.memory.hasSpare(0));
   }
 
   private get unread(): number {
@@ -278,8 +270,8 @@ export class ExchangeServer {
   }
 
   private cut(code: status, details: string): void {
-    if (!this.open) return;
-    this.open = false;
+    if (!this.isOpen) return;
+    this.isOpen = false;
     this.frames = [];
     this.call.emit('error', { code, details });
   }

@@ -5,6 +5,8 @@ import type { Operation, Result } from '../../core/common/operation.js';
 export interface Answers {
   /** The stream on which the answers leave. The operations of several streams take turns. */
   readonly from?: object;
+  /** Returns the answer with which an operation is given back instead of begun; otherwise null. */
+  objection?(operation: Operation): Result | null;
   answer(id: number, result: Result): void;
 }
 
@@ -15,19 +17,4 @@ export interface OperationSink {
   submit(operations: readonly Operation[], ids: readonly number[], answers: Answers): void;
   /** Counts an operation that was refused instead of submitted. Null: it could not be read. */
   onRefused?(operation: Operation | null, code: Code): void;
-}
-
-/** Operations of one frame. Their memory is counted until the last one is answered. */
-export class Batch implements Answers {
-  constructor(
-    private left: number,
-    readonly bytes: number,
-    readonly from: Answers & { giveBack(bytes: number): void },
-  ) {}
-
-  answer(id: number, result: Result): void {
-    this.left -= 1;
-    if (this.left === 0) this.from.giveBack(this.bytes);
-    this.from.answer(id, result);
-  }
 }

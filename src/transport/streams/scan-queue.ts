@@ -1,6 +1,12 @@
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { type Operation, refused, type Result } from '../../core/common/operation.js';
+import {
+  type Operation,
+  readdressed,
+  refused,
+  type Result,
+  sizeOf,
+} from '../../core/common/operation.js';
 import { isOfBucket, OperationKind } from '../../core/common/operation-kinds.js';
 import { SCAN_BYTES } from '../../core/records/scan-pages.js';
 import type { MemoryShare } from '../http2/memory.js';
@@ -9,12 +15,14 @@ import type { Answers, OperationSink } from './operation-sink.js';
 
 /** Memory that a scan may take until it is answered: a page that ends with the largest record. */
 const ANSWER_BYTES = SCAN_BYTES + LIMITS.keyBytes + LIMITS.valueBytes;
+/** Memory of a record in an answer, in addition to its key and value. */
+const RECORD_BYTES = 128;
 /** Most bytes of the scans under way of one stream, and of its answers that are not read. */
-const MOST_BYTES = 32 * 1024 * 1024;
+export const MOST_BYTES = 32 * 1024 * 1024;
 /** Interval at which a stream without any scan under way looks for memory, ms. */
 const LOOK_MS = 10;
 
-/** A scan that waits. `sinceMs`: when it arrived, monotonic ms. */
+/** An operation that waits. `sinceMs`: when it arrived, monotonic ms. */
 interface Waiting {
   readonly operation: Operation;
   readonly id: number;
@@ -24,11 +32,14 @@ interface Waiting {
 
 /**
  * The scans of one stream. A small request can cause a large answer, so memory for the answer is
- * counted before the scan begins, and scans wait while there is none.
+ * counted before the scan begins, and scans wait while there is none. So do other operations once
+ * their answers have filled the stream: see `Batch`.
  */
 export class ScanQueue {
   /** In the order of their arrival. */
   private readonly waiting = new Set<Waiting>();
+  /** Number of those that are no scans. */
+  postponed = 0;
   private underWay = 0;
   private isBeginning = false;
   private isClosed = false;
@@ -47,6 +58,13 @@ export class ScanQueue {
     else this.waiting.add(waiting);
   }
 
+  /** Takes an operation that arrived at `sinceMs`, and for whose answer there was no room. */
+  postpone(operation: Operation, id: number, answers: Answers, sinceMs: number): void {
+    this.waiting.add({ operation, id, answers, sinceMs });
+    if (!isOfBucket(operation.kind)) this.postponed += 1;
+    this.beginSoon();
+  }
+
   /**
    * Submits the request of a watcher without counting its answer, because most wait long.
    * If there is no room for the changes when they come, it is repeated as a scan.
@@ -58,10 +76,7 @@ export class ScanQueue {
       const hasCapacity =
         this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasCapacity(ANSWER_BYTES);
       if (isSmall || hasCapacity || this.isClosed) answers.answer(id, result);
-      else {
-        this.waiting.add(waiting);
-        this.beginSoon();
-      }
+      else this.postpone(operation, id, answers, waiting.sinceMs);
     };
     const { from } = answers;
     this.sink.submit([operation], [id], from === undefined ? { answer } : { from, answer });
@@ -73,13 +88,15 @@ export class ScanQueue {
     if (this.waiting.size === 0 || this.isBeginning) return;
     this.isBeginning = true;
     for (const first of this.waiting) {
-      const isLate = performance.now() - first.sinceMs >= first.operation.timeoutMs;
+      const leftMs = first.operation.timeoutMs - Math.floor(performance.now() - first.sinceMs);
+      const isLate = leftMs <= 0;
       if (!isLate && !this.takeCapacity()) break;
       this.waiting.delete(first);
+      if (!isOfBucket(first.operation.kind)) this.postponed -= 1;
       if (isLate) {
         this.sink.onRefused?.(first.operation, Code.Overloaded);
         first.answers.answer(first.id, refused(Code.Overloaded, NO_MEMORY));
-      } else this.submit(first);
+      } else this.submit(first, leftMs);
     }
     this.isBeginning = false;
     if (this.waiting.size > 0 && this.underWay === 0) this.beginSoon();
@@ -99,7 +116,8 @@ export class ScanQueue {
     return underWay === 0 ? memory.take(ANSWER_BYTES) : memory.takeSpare(ANSWER_BYTES);
   }
 
-  private submit({ operation, id, answers }: Waiting): void {
+  private submit({ operation: sent, id, answers }: Waiting, leftMs: number): void {
+    const operation = readdressed(sent, sent.bucketEpoch, leftMs, sent.hops);
     this.underWay += 1;
     const answer = (_: number, result: Result): void => {
       this.underWay -= 1;
@@ -138,4 +156,18 @@ export function withoutScans(
     }
   }
   return [others, otherIds];
+}
+
+function listBytes(list: Parameters<typeof sizeOf>[0]): number {
+  return sizeOf(list) + list.length * RECORD_BYTES;
+}
+
+/** Returns the memory of an answer. */
+export function answerBytes({ value, records, ordered }: Result): number {
+  let bytes = (value?.length ?? 0) + listBytes(records);
+  for (const { versions } of ordered?.results ?? []) bytes += listBytes(versions);
+  for (const { versions, previous = [] } of ordered?.changes ?? []) {
+    bytes += listBytes(versions) + listBytes(previous);
+  }
+  return bytes;
 }

@@ -4,7 +4,8 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import type { Operation, Result } from '../../../src/core/common/operation.js';
+import { LIMITS } from '../../../src/core/common/limits.js';
+import { Operation, Result } from '../../../src/core/common/operation.js';
 import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { type KeyRange, only, Relation } from '../../../src/core/common/ordered.js';
 import {
@@ -13,6 +14,7 @@ import {
   RESOURCES,
   Shares,
 } from '../../../src/core/common/shares.js';
+import { SnapshotReads } from '../../../src/core/hashed/snapshot-reads.js';
 import { Leases } from '../../../src/core/ordered/leases/leases.js';
 import type { Heartbeat } from '../../../src/core/protocol/messages.js';
 import { DEDUP_AGE_MS } from '../../../src/core/protocol/request-results.js';
@@ -119,6 +121,39 @@ const FILLS: Record<ResourceName, () => void> = {
     cluster.settle();
     expect(cluster.results.get(waiting)).toMatchObject(OK);
     expect(cluster.run(1, as('eve', cluster.get('b')))).toMatchObject(OK);
+  },
+
+  collected() {
+    const parts: (() => void)[] = [];
+    const answered: number[] = [];
+    const callbacks: ((result: Result) => void)[] = [];
+    const requests = {
+      expectResult: (done: (result: Result) => void) => callbacks.push(done) - 1,
+      route: (part: number, { key, keysOnly }: Operation) => {
+        const value = new Uint8Array(keysOnly ? 0 : MIB);
+        const result = Result.of({ code: Code.Ok, records: [{ key, value, version: 1 }] });
+        // This server has `a`, and answers it at once.
+        if (key === 'a') callbacks[part]!(result);
+        else parts.push(() => callbacks[part]!(result));
+      },
+      answer: (request: number) => answered.push(request),
+    };
+    const host = { now: 0, view: viewOfTwo(), settings: { bounds: {} }, requests };
+    const reads = new SnapshotReads(host as never);
+    const getr = (identity: string): Operation => {
+      const fields = { identity, reads: { keys: ['a', 'b'], holdMs: 0 }, timeoutMs: 1000 };
+      return Operation.of({ kind: OperationKind.GetR, key: 'a', ...fields });
+    };
+    for (let request = 1; request <= 200; request += 1) reads.start(request, getr('eve'));
+    reads.start(0, getr('ann'));
+    let mostBytes = 0;
+    for (const answer of parts) {
+      answer();
+      mostBytes = Math.max(mostBytes, reads['shares'].heldBy('eve'));
+    }
+    expect([answered.length, reads['shares'].total]).toEqual([201, 0]);
+    expect(answered.indexOf(0)).toBeLessThan(50);
+    expect(mostBytes).toBeLessThan(RESOURCES.collected.bound / 2 + LIMITS.getrBytes);
   },
 
   watches() {
@@ -263,6 +298,17 @@ describe.each(Object.keys(RESOURCES) as ResourceName[])('the resource %s', (name
     expect(all.replaceAll(' \\*', '')).toContain(row);
     expect(usual.includes(row)).toBe(usual.includes(`| ${title} |`));
   });
+});
+
+test('a renewal is served although the operations of its user have used up their share', () => {
+  const cluster = clusterWith({ operations: MIB });
+  cluster.run(1, as('eve', asked({ type: 'grant', lease: 7, ttlMs: 60_000 })));
+  cluster.node(2).stuck = true;
+  expect(fill(cluster, (at) => cluster.set(`k${at}`, 'x'))).toMatchObject({
+    code: Code.Overloaded,
+  });
+  const renewal = cluster.submit(1, as('eve', asked({ type: 'renew', leases: [7] })));
+  expect(cluster.results.get(renewal)).toMatchObject(OK);
 });
 
 test('without certificates the clients may use a whole bound', () => {

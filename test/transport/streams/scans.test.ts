@@ -9,6 +9,7 @@ import { OperationKind } from '../../../src/core/common/operation-kinds.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { TRUSTED } from '../../../src/transport/security/identity.js';
 import { ExchangeServer } from '../../../src/transport/streams/exchange-server.js';
+import type { Answers } from '../../../src/transport/streams/operation-sink.js';
 import { beginRequest, writeOperation } from '../../../src/wire/exchange-codec.js';
 import { readResponse } from '../../../src/wire/result-codec.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
@@ -16,10 +17,11 @@ import { get, resultOf, sinkOf, until } from '../support.js';
 
 const scan = Operation.of({ kind: OperationKind.ScanLog, key: '', limit: 10, timeoutMs: 1000 });
 
-function frameOf(operations: readonly Operation[]): Buffer {
+function frameOf(operations: readonly Operation[], timeoutMs = 1000): Buffer {
   const out = new ProtobufWriter();
   beginRequest(out, '', 0);
-  for (const [index, one] of operations.entries()) writeOperation(out, one, index + 1, 0, 1000);
+  for (const [index, one] of operations.entries())
+    writeOperation(out, one, index + 1, 0, timeoutMs);
   return out.take();
 }
 
@@ -43,13 +45,47 @@ function streamOf(
   return { call, codes };
 }
 
-test('only the scans beyond the limit of a frame are refused', async () => {
+test('a frame may be full of scans', async () => {
   const { call, codes } = streamOf((_, answer) => answer(resultOf(1)));
-  const scans = Array.from({ length: 70 }, () => scan);
-  call.push(frameOf([get('before'), ...scans, get('after')]));
-  await until(() => codes.size === 72);
-  const refused = Array.from(codes).flatMap(([id, code]) => (code === Code.Ok ? [] : [id]));
-  expect(refused.toSorted((a, b) => a - b)).toEqual([66, 67, 68, 69, 70, 71]);
+  call.push(frameOf([get('before'), ...Array.from({ length: 254 }, () => scan), get('after')]));
+  await until(() => codes.size === 256);
+  expect(new Set(codes.values())).toEqual(new Set([Code.Ok]));
+});
+
+test('large answers that exceed the limit of the stream are read again, and all arrive', async () => {
+  const memory = new Memory();
+  const large = resultOf(1, Buffer.alloc(2 ** 20));
+  let peakBytes = 0;
+  const { call, codes } = streamOf((_, answer) => {
+    answer(large);
+    peakBytes = Math.max(peakBytes, memory.used);
+  }, memory);
+  call.push(
+    frameOf(
+      Array.from({ length: 200 }, () => get('large')),
+      60_000,
+    ),
+  );
+  await until(() => codes.size === 200);
+  expect(new Set(codes.values())).toEqual(new Set([Code.Ok]));
+  expect([peakBytes < 40 * 2 ** 20, memory.used]).toEqual([true, 0]);
+});
+
+test('no operation begins after its client has left', async () => {
+  let batch: Answers | undefined;
+  const call = new Duplex({ objectMode: true, read: () => undefined });
+  Object.assign(call, {
+    memory: new Memory().share(() => undefined),
+    sender: TRUSTED,
+    quota: null,
+  });
+  const submit = (_operations: unknown, _ids: unknown, answers: Answers) => void (batch = answers);
+  const server = new ExchangeServer(call as never, { alone: false, submit });
+  call.push(frameOf([get('k')]));
+  await until(() => batch !== undefined);
+  expect(batch!.objection!(get('k'))).toBeNull();
+  call.emit('cancelled');
+  expect([server.isOpen, batch!.objection!(get('k'))?.code]).toEqual([false, Code.Unavailable]);
 });
 
 test('scans begin when there is memory for their answers, and others do not wait for them', async () => {
