@@ -7,7 +7,6 @@ import {
   isWrite,
   type Operation,
   type Result,
-  stamped,
 } from '../core/common/operation.js';
 import { isOfBucket } from '../core/common/operation-kinds.js';
 import {
@@ -37,7 +36,7 @@ export interface KeyScope {
 export interface OrderedCall {
   /** Counts the calls of a client by one. */
   readonly number: number;
-  readonly operation: Operation;
+  readonly operation: Draft<Operation>;
   /** Null for a call that no other call waits for, and that waits for none. */
   place: CallPlace | null;
 }
@@ -76,8 +75,8 @@ export class CallPlace {
   streak = Infinity;
   hasFailed = false;
   /**
-   * True if the cluster has not answered this call or an earlier one in time. Then later calls get
-   * no new timeout, so that in an outage they fail together.
+   * True if the cluster has not answered this call or an earlier one in time. Then its end is no
+   * progress for later calls, so that in an outage they fail together.
    */
   hasStalled = false;
   /** Causal keys: the clock and the context of the last earlier write that succeeded. */
@@ -181,6 +180,11 @@ export class CallOrder<Call extends OrderedCall> {
     place.state = State.Waiting;
     if (place.blockers === 0) this.advance(place);
     return true;
+  }
+
+  /** Call when a call leaves the backlog. Later ones may now be pipelined behind it. */
+  onSent({ followers }: CallPlace): void {
+    for (const follower of followers ?? NONE) this.advance(follower);
   }
 
   /** Turns the place of a call that has ended into that of a task, which repeats the call. */
@@ -342,25 +346,24 @@ export class CallOrder<Call extends OrderedCall> {
 }
 
 /**
- * Returns the operation of a call that `CallSender.begin` gets. `isUnsure`: an earlier attempt may
- * have taken effect.
+ * Prepares the operation of a call that `CallSender.begin` gets, and returns its least clock.
+ * `isUnsure`: an earlier attempt may have taken effect.
  *
  * A causal write needs a later clock than the writes before it. An attempt with an earlier one was
  * refused, so the write can take a new clock. A causal read names the write that it must see.
  */
-export function operationBehind(
+export function putBehind(
   { operation, place }: OrderedCall,
   before: readonly OrderedCall[],
   isUnsure: boolean,
-): { readonly operation: Operation; readonly leastClock: number } {
+): number {
   const leastClock = Math.max(place!.clock, before[0]?.operation.stamp?.clock ?? 0);
   const { stamp, context } = operation;
-  const isKept = isUnsure && stamp !== null && stamp.clock > leastClock;
-  const draft: Draft<Operation> = stamped(operation, isKept ? stamp : null);
-  draft.after = before.length === 0 ? null : before.map((one) => one.operation.clientSequence);
+  if (!isUnsure || (stamp?.clock ?? 0) <= leastClock) operation.stamp = null;
+  operation.after = before.length === 0 ? null : before.map((one) => one.operation.clientSequence);
   const seen = isWrite(operation) ? null : place!.context;
-  if (context !== null && seen !== null) draft.context = bothOf(context, seen);
-  return { operation: draft, leastClock };
+  if (context !== null && seen !== null) operation.context = bothOf(context, seen);
+  return leastClock;
 }
 
 /** Begins a place whose earlier ones are cleared. */

@@ -1,6 +1,7 @@
 import process from 'node:process';
 
 import { Code } from '../core/common/codes.js';
+import { LIMITS } from '../core/common/limits.js';
 import { DEFAULT_NAMESPACE } from '../core/view/namespace.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { parseUrl } from '../transport/address.js';
@@ -99,8 +100,8 @@ export async function connect(
     throw withCaller(error);
   }
   const router = new Router(views, views.gateways, credentials);
-  const isPatient = options.timeoutMs === undefined;
-  const connection = new Connection(views, router, timeoutMs, options.callOrder, isPatient);
+  const { timeoutMs: mostMs = LIMITS.timeoutMs } = options;
+  const connection = new Connection(views, router, timeoutMs, options.callOrder, mostMs);
   connection.events.failsFast = options.failFast === true;
   if (lazy === true) void connection.events.connect();
   return new Client(connection, namespace) as unknown as KvsClient;

@@ -1,7 +1,7 @@
 import { tracingChannel } from 'node:diagnostics_channel';
 
 import { Code } from '../core/common/codes.js';
-import type { BucketId, Epoch, Ordinal } from '../core/common/ids.js';
+import type { BucketId, ClientId, Epoch, Ordinal } from '../core/common/ids.js';
 import { type Operation, refused, type Result } from '../core/common/operation.js';
 import { objection } from '../core/view/validate-operation.js';
 import { NO_VIEW } from '../core/view/view.js';
@@ -11,9 +11,11 @@ import { KvsError } from '../runtime/kvs-error.js';
 import type { CallOptions } from './api/calls.js';
 import type { TracedCall } from './api/client.js';
 import type { Origin } from './api/entries.js';
+import type { ResultReceiver } from './call.js';
 import { ConnectionEvents } from './connection-events.js';
-import { failsFast, type ResultReceiver, type Router } from './router.js';
+import { failsFast, type Router } from './router.js';
 import { abortedError, closedError, onAbort } from './signals.js';
+import { type Timed, Timeout } from './timeout.js';
 import type { ViewSource } from './view-source.js';
 
 const CALLS = tracingChannel<unknown, TracedCall>('kvs:call');
@@ -45,15 +47,24 @@ export class Connection {
     /** The default timeout of calls. */
     readonly timeoutMs: number,
     /** False if calls do not wait for earlier ones on their keys (D8). */
-    readonly keepsOrder = true,
-    /** True if the user has set no default timeout: see `ResultReceiver.isPatient`. */
-    readonly isPatient = false,
+    private readonly keepsOrder = true,
+    /** The most time of a call whose servers make progress: see `Timeout`. */
+    readonly mostMs = timeoutMs,
   ) {
     this.events = new ConnectionEvents(views, router);
     views.watch((view) => {
       this.origins = [];
       router.onView(view);
     });
+  }
+
+  get clientId(): ClientId {
+    return this.router.numbering.id;
+  }
+
+  /** Null if calls do not wait for earlier ones. */
+  get order(): Router['order'] | null {
+    return this.keepsOrder ? this.router.order : null;
   }
 
   /** True if a call that is one request needs no `call` around it. */
@@ -88,13 +99,15 @@ export class Connection {
    */
   send<T>(
     operation: Operation,
-    { signal, timeoutMs }: CallOptions,
+    options: Timed,
     read: (result: Result) => T,
     order: boolean | ResultReceiver['onConflict'] = true,
   ): Promise<T> {
     return new Promise((resolve) => {
       if (this.isEnded) throw this.explained(closedError());
-      const request = new Request(this, operation, signal, read, resolve);
+      const { signal } = options;
+      const timeout = Timeout.of(this, options, operation.timeoutMs);
+      const request = new Request(this, operation, timeout, signal, read, resolve);
       const problem = objection(operation, NO_VIEW);
       if (problem !== null) request.done(refused(problem.code, problem.detail));
       else if (signal?.aborted === true) request.done(refused(Code.Unavailable, ''));
@@ -105,7 +118,6 @@ export class Connection {
         clock.setImmediate(() => request.done(refusal));
       } else {
         if (typeof order === 'function') request.onConflict = order;
-        request.isPatient = this.isPatient && timeoutMs === undefined;
         const number = this.router.submit(operation, request, this.keepsOrder && order !== false);
         if (signal !== undefined) request.stop = onAbort(signal, () => this.router.abort(number));
       }
@@ -187,25 +199,23 @@ class Request<T> implements ResultReceiver {
   /** Stops listening to the signal. */
   stop: (() => void) | null = null;
   onConflict: ResultReceiver['onConflict'] = undefined;
-  isPatient = false;
   /** False for the requests that watches, locks and leases make in the background. */
   private readonly isAwaited: boolean;
 
   constructor(
     private readonly connection: Connection,
-    private readonly operation: Operation,
+    { ordered }: Operation,
+    readonly timeout: Timeout,
     private readonly signal: AbortSignal | undefined,
     private readonly read: (result: Result) => T,
     private readonly resolve: (value: T | Promise<never>) => void,
   ) {
-    const { ordered } = operation;
     this.isAwaited = ordered === null || !(ordered.type === 'renew' || 'waitMs' in ordered);
     if (this.isAwaited) connection.enter();
   }
 
   done(result: Result): void {
     const { connection } = this;
-    connection.router.numbering.resolve(this.operation.clientSequence);
     this.stop?.();
     try {
       this.resolve(result.code === Code.Ok ? this.read(result) : this.refusal(result));

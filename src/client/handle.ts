@@ -156,7 +156,7 @@ export class Handle implements Record<Method, unknown> {
     check('change', change, FUNCTION);
     checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
     const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
-      readAndWrite(store, name, left, this.#connection.timeoutMs, async (before, write) => {
+      readAndWrite(store, name, left, async (before, write) => {
         // A copy, because `change` may modify its argument and still decline.
         const old = before.found
           ? format.decode(Buffer.from(asBuffer(before.value)), name)

@@ -1,3 +1,5 @@
+import { getOrAdd } from '../core/common/get-or-add.js';
+import { clock } from '../runtime/clock.js';
 import { perProcess } from '../runtime/this-process.js';
 import { CLIENT_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -5,8 +7,12 @@ import { ExchangeClient } from '../transport/streams/exchange-client.js';
 
 const PATIENCE = { ...CLIENT_PATIENCE, givesBack: true } as const;
 
+/** Loads from which `keepsAlive` takes a further stream: 16 calls or KiB, and half the limits. */
+const BUSY = { first: 1 / 1024, further: 1 / 2 } as const;
+
 interface Shared {
-  readonly link: ExchangeClient;
+  /** Only what `keepsAlive` uses the further ones. */
+  readonly links: ExchangeClient[];
   users: number;
 }
 
@@ -18,7 +24,7 @@ const shared = perProcess(() => new Map<string, Shared>());
  * connections, so operations of several clients leave together.
  */
 export class Links {
-  private readonly own = new Map<string, ExchangeClient>();
+  private readonly own = new Map<string, Shared>();
   private clusterId = '';
 
   constructor(
@@ -27,66 +33,58 @@ export class Links {
     private readonly given: readonly string[] = [],
   ) {}
 
-  /** `clusterId` must be the same in all calls. */
-  to(address: string, clusterId = ''): ExchangeClient {
-    let link = this.own.get(address);
-    if (link === undefined) {
-      this.clusterId = clusterId;
-      const { link: found } = take(address, this.credentials, clusterId);
-      link = found;
-      link.mayBeBalanced ||= this.given.includes(address);
-      this.own.set(address, link);
-    }
+  /** `clusterId` must be the same in all calls. `passes`: the call must not wait behind others. */
+  to(address: string, clusterId = '', passes = false): ExchangeClient {
+    const { links } = this.own.get(address) ?? this.take(address, clusterId);
+    const first = links[0]!;
+    if (!passes || (first.load < BUSY.first && !first.isBacklogged(clock.now()))) return first;
+    let link = links.find((one) => one !== first && one.load < BUSY.further);
+    if (link === undefined) links.push((link = this.create(address)));
+    link.mayBeBalanced = first.mayBeBalanced;
     return link;
   }
 
   /** When bytes last arrived from any server, monotonic ms. */
   get heardMs(): number {
-    let newestMs = -Infinity;
-    for (const { heardMs } of this.own.values()) newestMs = Math.max(newestMs, heardMs);
-    return newestMs;
+    const all = Array.from(this.own.values()).flatMap(({ links }) => links);
+    return all.reduce((newestMs, { heardMs }) => Math.max(newestMs, heardMs), -Infinity);
   }
 
   /** Releases the unused streams to all other addresses. */
   keep(addresses: ReadonlySet<string>): void {
-    for (const [address, { isIdle }] of this.own) {
-      if (!isIdle || addresses.has(address)) continue;
-      this.own.delete(address);
-      giveBack(keyOf(address, this.credentials, this.clusterId));
+    for (const [address, { links }] of this.own) {
+      if (!addresses.has(address) && links.every(({ isIdle }) => isIdle)) this.release(address);
     }
   }
 
-  /** Releases the streams. The last client that uses a stream closes it. */
   close(): void {
-    for (const address of this.own.keys())
-      giveBack(keyOf(address, this.credentials, this.clusterId));
-    this.own.clear();
+    for (const address of this.own.keys()) this.release(address);
   }
-}
 
-function keyOf(address: string, { name }: Credentials, clusterId: string): string {
-  return `${address} ${clusterId} ${name}`;
-}
-
-function take(address: string, credentials: Credentials, clusterId: string): Shared {
-  const key = keyOf(address, credentials, clusterId);
-  let entry = shared().get(key);
-  if (entry === undefined) {
-    entry = {
-      link: new ExchangeClient(address, PATIENCE, credentials, clusterId),
-      users: 0,
-    };
-    shared().set(key, entry);
+  private take(address: string, clusterId: string): Shared {
+    this.clusterId = clusterId;
+    const create = (): Shared => ({ links: [this.create(address)], users: 0 });
+    const entry = getOrAdd(shared(), this.keyOf(address), create);
+    entry.users += 1;
+    entry.links[0]!.mayBeBalanced ||= this.given.includes(address);
+    this.own.set(address, entry);
+    return entry;
   }
-  entry.users += 1;
-  return entry;
-}
 
-function giveBack(key: string): void {
-  const entry = shared().get(key);
-  if (entry === undefined) return;
-  entry.users -= 1;
-  if (entry.users > 0) return;
-  shared().delete(key);
-  entry.link.close();
+  /** The last client that uses the streams closes them. */
+  private release(address: string): void {
+    const entry = this.own.get(address)!;
+    this.own.delete(address);
+    if (--entry.users > 0) return;
+    shared().delete(this.keyOf(address));
+    for (const link of entry.links) link.close();
+  }
+
+  private create(address: string): ExchangeClient {
+    return new ExchangeClient(address, PATIENCE, this.credentials, this.clusterId);
+  }
+
+  private keyOf(address: string): string {
+    return `${address} ${this.clusterId} ${this.credentials.name}`;
+  }
 }

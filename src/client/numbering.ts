@@ -1,4 +1,6 @@
-import type { ClientId } from '../core/common/ids.js';
+import { Code } from '../core/common/codes.js';
+import type { ClientId, Epoch } from '../core/common/ids.js';
+import type { Draft, Operation, Result } from '../core/common/operation.js';
 import { perProcess, thisProcess } from '../runtime/this-process.js';
 
 /** Most client ids of closed connections that a process keeps for its next connections. */
@@ -38,6 +40,13 @@ export class Numbering {
     return ++this.last;
   }
 
+  /** Numbers a write. Call when it is first sent, because servers refuse numbers far behind. */
+  assign(operation: Draft<Operation>, epoch: Epoch): void {
+    operation.clientSequence = this.next();
+    operation.resolvedBelow = this.floor;
+    operation.firstEpoch = epoch;
+  }
+
   /** Every write with a smaller number is resolved. */
   get resolvedBelow(): number {
     return this.floor;
@@ -50,4 +59,9 @@ export class Numbering {
     else return;
     while (this.resolvedAbove.size > 0 && this.resolvedAbove.delete(this.floor)) this.floor += 1;
   }
+}
+
+/** True if the attempt had no effect, because too many later writes have overtaken its number. */
+export function isOvertaken({ code, version }: Result): boolean {
+  return code === Code.AlreadyResolved && version > 0;
 }

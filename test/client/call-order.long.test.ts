@@ -272,7 +272,7 @@ test('a call that times out while it waits is not done, and does not free later 
   const first = caller.call(Get, 'a');
   const second = caller.set('a', 1, { timeoutMs: 30 });
   const third = caller.set('a', 2);
-  const detail = expect.stringContaining('an earlier call of this client');
+  const detail = expect.stringContaining('waited for earlier calls of this client');
   expect(await second).toMatchObject({ code: Code.Unavailable, detail });
   expect(machines.attempts).toBe(1);
   machines.fate = () => 'served';

@@ -32,3 +32,13 @@ test('clients of a process share a stream, which the last of them closes', async
   expect(streams).toBe(2);
   first.close();
 });
+
+test('a renewal takes another stream than the calls that wait, also of another client', async () => {
+  const address = await listen(exchange(() => undefined));
+  const [busy, other] = [new Links(PLAIN), new Links(PLAIN)] as const;
+  expect(other.to(address, '', true)).toBe(busy.to(address));
+  for (let left = 100; left > 0; left -= 1) void ask(busy.to(address), get('k'));
+  expect(other.to(address, '', true).isIdle).toBe(true);
+  busy.close();
+  other.close();
+});

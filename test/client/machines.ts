@@ -6,6 +6,7 @@ import { jest } from '@jest/globals';
 import { Links } from '../../src/client/links.js';
 import { Router } from '../../src/client/router.js';
 import { Code } from '../../src/core/common/codes.js';
+import { getOrAdd } from '../../src/core/common/get-or-add.js';
 import { readdressed, refused } from '../../src/core/common/operation.js';
 import { WriteClock } from '../../src/client/write-clock.js';
 import { FIRST_ORDERED, Mode, type Namespace } from '../../src/core/view/namespace.js';
@@ -42,20 +43,19 @@ export class Machines {
   private readonly open = new Map<number, () => void>();
 
   constructor(rows: readonly LogRow[]) {
+    const links = new Map<string, ExchangeClient>();
     jest.spyOn(Links.prototype, 'to').mockImplementation((address) => {
       const submit = (asker: Asker): void => {
         this.attempts += 1;
         this.sent.push([asker, address]);
       };
-      return { submit, isOpen: true, isBacklogged: () => false } as unknown as ExchangeClient;
+      const state = { address, isOpen: true, servedLateMs: -Infinity };
+      const link = { ...state, submit, isBacklogged: () => false } as unknown as ExchangeClient;
+      return getOrAdd(links, address, () => link);
     });
     // The clock of causal writes runs in the virtual time of the servers.
-    const clock = new WriteClock();
-    const [next, correct] = [clock.next.bind(clock), clock.correct.bind(clock)];
     const wallMs = (): number => this.cluster.now + this.clockErrorMs;
-    const { prototype } = WriteClock;
-    jest.spyOn(prototype, 'next').mockImplementation((_, seen) => next(wallMs(), seen));
-    jest.spyOn(prototype, 'correct').mockImplementation((_, least) => correct(wallMs(), least));
+    jest.spyOn(WriteClock.prototype, 'wallMs').mockImplementation(wallMs);
     this.router = new Router(this, []);
     this.adopt(1, rows);
     this.cluster.pass(1200);

@@ -197,7 +197,7 @@ test('advertised names whose lookups hang take one thread of the resolver', asyn
   const routes = new ServerRoutes(links, { view: { ...real, members }, entries: [address] }, []);
   const send = (wanted: string): Promise<boolean> =>
     new Promise((resolve) => {
-      const to = routes.to(wanted, '');
+      const to = routes['wayTo'](wanted, '');
       const operation = Operation.of({ kind: OperationKind.Get, key: 'k', timeoutMs: 5000 });
       links.to(to, real.clusterId).submit({
         operation,

@@ -1,4 +1,4 @@
-// The default timeout does not count the time in the queue of a key (T1). Time is virtual.
+// The rule for timeouts, in queues of keys (T1) and under a backlog (R3). Time is virtual.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Client } from '../../src/client/client.js';
@@ -7,6 +7,7 @@ import type { CallOptions, KvsClient } from '../../src/client/index.js';
 import { ViewSource } from '../../src/client/view-source.js';
 import { Code } from '../../src/core/common/codes.js';
 import { LIMITS } from '../../src/core/common/limits.js';
+import type { DedupResult } from '../../src/core/protocol/messages.js';
 import { bucketOf } from '../../src/core/view/key-location.js';
 import { MemberState } from '../../src/core/view/view.js';
 import { clock, type Timer } from '../../src/runtime/clock.js';
@@ -38,7 +39,7 @@ function start(logs = TWO_LOGS) {
   jest.spyOn(clock, 'setImmediate').mockImplementation((run) => run());
   const views = new ViewSource('127.0.0.1:1', '', TIMEOUT_MS);
   views.view = machines.view;
-  const connection = new Connection(views, machines.router, TIMEOUT_MS, true, true);
+  const connection = new Connection(views, machines.router, TIMEOUT_MS, true, LIMITS.timeoutMs);
   jest.spyOn(connection.events, 'check').mockReturnValue();
   const kvs = new Client(connection, 'default') as unknown as KvsClient;
 
@@ -263,7 +264,7 @@ describe('writes of many keys in an overloaded log (R3)', () => {
     const beganMs = cluster.now;
     machines.fate = (asker) => {
       // While an attempt is late, each step of a promise takes a round of virtual time.
-      if ('state' in asker && asker.state === 'ended') return 'lost';
+      if (asker.isEnded === true) return 'lost';
       if (asker.operation.key !== B) return left-- > 0 ? 'served' : 'late';
       silentMs = cluster.now - beganMs;
       return 'late';
@@ -370,14 +371,13 @@ describe('transactions across logs (R3)', () => {
     expect(ms).toBeLessThan(TIMEOUT_MS + 1000);
   });
 
-  test('take no room while the view shows that one of their logs is down', async () => {
+  test('hold up no others while one of their logs is down', async () => {
     const { kvs, machines, ended } = start();
-    const view = machines.view!;
-    const down = { ...view.members.get(2)!, state: MemberState.Down };
-    machines.view = { ...view, members: new Map(view.members).set(2, down) };
-    const calls = crowd(kvs);
-    expect(machines.attempts).toBe(calls.length);
-    await ended(calls);
+    machines.fate = ({ operation }) =>
+      operation.writes?.some(({ key }) => key === A) ? 'served' : 'lost';
+    const stuck = crowd(kvs).map((call) => call.catch(() => undefined));
+    const { codes, ms } = await ended([kvs.setr(pair([A, C]))]);
+    expect([codes, ms < 1000, stuck.length]).toEqual([['OK'], true, 300]);
   });
 });
 
@@ -390,4 +390,89 @@ test('the default timeout begins again when a log continues without a server (R3
     if (ms > TIMEOUT_MS + 1000) machines.fate = () => 'served';
   });
   expect(codes).toEqual(['OK']);
+});
+
+describe('a backlog of 3,000 writes', () => {
+  const keys = Array.from({ length: 7000 }, (_, at) => `row-${at}`)
+    .filter((key) => bucketOf(key, viewOfTwo()) === 0)
+    .slice(0, 3000);
+
+  /** The first log serves `perRound` attempts of these writes in each round. */
+  function backlog(perRound: number) {
+    const started = start();
+    let left = perRound;
+    started.machines.fate = ({ operation }) =>
+      !operation.key.startsWith('row-') || left-- > 0 ? 'served' : 'late';
+    const ended = (calls: readonly Promise<unknown>[]) =>
+      started.ended(calls, () => (left = perRound));
+    return { ...started, ended, begin: () => keys.map((key) => started.kvs.set(key, 'x')) };
+  }
+
+  test('waits in the client without numbers, and succeeds after the default timeout', async () => {
+    const { machines, ended, begin } = backlog(50);
+    const assign = jest.spyOn(machines.router.numbering, 'assign');
+    const calls = begin();
+    expect([machines.attempts, assign.mock.calls.length]).toEqual([1024, 1024]);
+    const { codes, ms } = await ended(calls);
+    expect([codes, ms > 2 * TIMEOUT_MS]).toEqual([['OK'], true]);
+    expect(machines.attempts).toBeLessThan(keys.length * 1.1);
+  });
+
+  test('fails after 60 s at the latest, and what was never sent is not done', async () => {
+    const { ended, begin } = backlog(3);
+    const calls = begin();
+    const { ms } = await ended(calls);
+    expect(Math.abs(ms - LIMITS.timeoutMs)).toBeLessThan(2000);
+    await expect(calls.at(-1)).rejects.toMatchObject({ code: 'UNAVAILABLE', outcome: 'not-done' });
+  });
+
+  test('does not delay the later steps of calls that were made before it', async () => {
+    const { kvs, cluster, machines, ended, begin } = backlog(2);
+    const earlier = [kvs.update(A, () => 'x')];
+    cluster.pass(20);
+    for (const call of begin()) call.catch(() => undefined);
+    const { fate } = machines;
+    let before = Infinity;
+    machines.fate = (asker, address) => {
+      if (asker.operation.key === A && asker.operation.value !== null) before = machines.attempts;
+      return fate(asker, address);
+    };
+    expect((await ended(earlier)).codes).toEqual(['OK']);
+    expect(before).toBeLessThan(keys.length);
+  });
+
+  test('does not delay reads, or the grant of a lease', async () => {
+    const { kvs, machines, begin } = backlog(0);
+    for (const call of begin()) call.catch(() => undefined);
+    const passing = [kvs.get(A), kvs.namespace('ordered', { kind: 'ordered' }).lease(10_000)];
+    expect(machines.attempts).toBe(1024 + passing.length);
+    await Promise.allSettled([...passing, kvs.close({ timeoutMs: 0 })]);
+  });
+});
+
+test('an add that too many later writes overtake at the server takes effect once (D4)', async () => {
+  const { kvs, cluster, machines, ended } = start();
+  const numbers: number[] = [];
+  machines.fate = ({ operation }) => {
+    if (operation.key !== A || operation.value === null) return 'served';
+    if (numbers.push(operation.clientSequence) > 1) return 'served';
+    const { dedup } = Array.from(cluster.node(1).machine.primaries)[0]!.state;
+    // The floor rises like this when the client has too many results.
+    const floor = machines.router.numbering.next();
+    dedup.record(operation.client, floor, floor, 0, { committed: true } as DedupResult);
+    machines.router.numbering.resolve(floor);
+    return 'served';
+  };
+  const sum = kvs.add(A, 1);
+  expect((await ended([sum])).codes).toEqual(['OK']);
+  expect([(await sum).value, new Set(numbers).size]).toEqual([1, 2]);
+});
+
+test('time in which the event loop is blocked is no time without progress', async () => {
+  const { kvs, cluster, machines, ended } = start();
+  const call = kvs.set(A, 'x');
+  cluster.pass(2 * TIMEOUT_MS);
+  let rounds = 0;
+  machines.fate = () => (rounds++ < 3 ? 'late' : 'served');
+  expect((await ended([call])).codes).toEqual(['OK']);
 });

@@ -1,7 +1,8 @@
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
+import type { Views } from '../../src/client/call.js';
 import { Links } from '../../src/client/links.js';
-import { Router, type Views } from '../../src/client/router.js';
+import { Router } from '../../src/client/router.js';
 import { NO_CONTEXT } from '../../src/core/common/session-context.js';
 import { keyIn, Mode, type Namespace } from '../../src/core/view/namespace.js';
 import { Operation, readdressed, Result } from '../../src/core/common/operation.js';
@@ -113,7 +114,7 @@ function within(operation: Operation, timeoutMs: number): Operation {
 }
 
 function ask(router: Router, operation: Operation): Promise<Result> {
-  return new Promise((resolve) => router.submit(operation, { done: resolve }));
+  return new Promise((resolve) => router.submit(Operation.of(operation), { done: resolve }));
 }
 
 describe('the router', () => {

@@ -81,26 +81,41 @@ test('without memory a watch keeps no changes, or is refused', async () => {
   expect(refused.errors[0]?.details).toContain('no memory left');
 });
 
-test.each([
-  ['a write that the gateway has numbered is sent again', 4, [], 'OK'],
-  ['one that may have had an effect is unknown', 4, [Code.OutcomeUnknown], 'OUTCOME_UNKNOWN'],
-  ['one with an idempotency key is unknown', 0, [], 'OUTCOME_UNKNOWN'],
-])('after an accepted loss, %s (D4)', async (_title, firstEpoch, before, outcome) => {
-  const codes: Code[] = [...before];
-  const submit = ([operation]: Operation[], _: unknown, answers: Answers): void => {
-    const code = codes.shift() ?? (operation!.firstEpoch < 5 ? Code.StaleEpoch : Code.Ok);
-    answers.answer(0, Result.of({ code, epoch: 5 }));
-  };
-  const inbound = { view: NO_VIEW, clusterId: 'c', submit, counts: new RequestCounts(() => null) };
+/** Sends a write through a gateway, whose attempts `answer` answers. Returns the outcome. */
+function write(answer: (operation: Operation) => Result, hasKey: boolean): Promise<string> {
+  const submit = ([operation]: Operation[], _: unknown, answers: Answers): void =>
+    answers.answer(0, answer(operation!));
+  const view = { ...NO_VIEW, epoch: 4 };
+  const inbound = { view, clusterId: 'c', submit, counts: new RequestCounts(() => null) };
   const gateway = new Gateway(inbound as unknown as Inbound, null);
   const memory = new Memory().share(() => undefined);
   const call = { sender: TRUSTED, memory, quota: null, cancelled: false };
-  const numbered = { client: gateway.numbering.id, clientSequence: gateway.numbering.next() };
-  const write = { kind: OperationKind.Delete, key: 'k', timeoutMs: 60_000, firstEpoch };
-  const sent = new GatewayCall(gateway, call, Infinity).send(
-    Operation.of({ ...write, ...numbered }),
-    undefined,
-    () => 'OK',
-  );
-  expect(await sent.catch(({ code }: { code: string }) => code)).toBe(outcome);
+  const key = hasKey ? { client: '0123456789abcdef', clientSequence: 1 } : undefined;
+  const connection = new GatewayCall(gateway, call, Infinity, key);
+  const fields = { key: 'k', timeoutMs: 60_000, client: connection.clientId };
+  return connection
+    .send(Operation.of({ kind: OperationKind.Delete, ...fields }), undefined, () => 'OK')
+    .catch(({ code }: { code: string }) => code);
+}
+
+test.each([
+  ['a write that the gateway has numbered is sent again', false, [], 'OK'],
+  ['one that may have had an effect is unknown', false, [Code.OutcomeUnknown], 'OUTCOME_UNKNOWN'],
+  ['one with an idempotency key is unknown', true, [], 'OUTCOME_UNKNOWN'],
+])('after an accepted loss, %s (D4)', async (_title, hasKey, before, outcome) => {
+  const codes: Code[] = [...before];
+  const answer = ({ firstEpoch }: Operation): Result =>
+    Result.of({ code: codes.shift() ?? (firstEpoch < 5 ? Code.StaleEpoch : Code.Ok), epoch: 5 });
+  expect(await write(answer, hasKey)).toBe(outcome);
+});
+
+test.each([
+  ['gets a new number from the gateway', false, [], 'OK'],
+  ['is unknown if it may have had an effect', false, [Code.OutcomeUnknown], 'OUTCOME_UNKNOWN'],
+  ['is refused if it has an idempotency key', true, [], 'ALREADY_RESOLVED'],
+])('a write that later ones have overtaken %s (D4)', async (_title, hasKey, before, outcome) => {
+  const codes: Code[] = [...before];
+  const answer = ({ clientSequence: version }: Operation): Result =>
+    Result.of({ code: codes.shift() ?? (version < 2 ? Code.AlreadyResolved : Code.Ok), version });
+  expect(await write(answer, hasKey)).toBe(outcome);
 });

@@ -14,8 +14,8 @@ export interface CallOptions {
   /**
    * Longest wait for the cluster in ms, including retries: 1 to 60 000. Default: that of the
    * client. A call with many requests, such as a scan, applies it to each of them. If neither the
-   * call nor `connect` sets it, two waits do not count, for up to 60 s: that for earlier calls of
-   * this client on a key, and that of a `setr` for other transactions.
+   * call nor `connect` sets it, a call fails when its servers have made no progress for 5 s, and
+   * after 60 s at the latest.
    */
   readonly timeoutMs?: number | undefined;
 }

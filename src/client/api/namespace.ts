@@ -126,8 +126,7 @@ export interface Namespace<V = Buffer> {
 
   /**
    * Writes or deletes 1 to 256 different keys and up to 3 MiB: all or none. An empty list is
-   * `INVALID`. It waits in a queue while other transactions hold one of the keys, at most for
-   * its `timeoutMs`, or without one for 60 s.
+   * `INVALID`. It waits in a queue while other transactions hold one of the keys.
    */
   setr(writes: readonly Write<V>[], options?: WriteOptions): Promise<Written>;
 

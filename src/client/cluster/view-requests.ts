@@ -1,7 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import type { Epoch } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
-import type { View } from '../../core/view/view.js';
+import { addressesUp, type View } from '../../core/view/view.js';
 import { retryUntil } from '../../runtime/backoff.js';
 import { clock, keepingAlive } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -13,7 +13,6 @@ import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../../wire/gen/kvs/v1/view.js';
 import { causeOf, standbyOf, unfounded } from '../causes.js';
-import { addressesUp } from '../server-routes.js';
 import type { Contacts } from './contacts.js';
 import type { ClusterIdentity } from './identity.js';
 import { anyOf, isLaterThan } from './races.js';

@@ -28,7 +28,6 @@ import {
 } from '../signals.js';
 import type { Fence } from '../store/store.js';
 import type { TokenScope } from '../token-scope.js';
-import { enter } from './entrance.js';
 import { isOutage, Lease } from './lease.js';
 import type { OrderedStore } from './ordered-store.js';
 import { changeOf } from '../../core/records/range-lists.js';
@@ -170,10 +169,7 @@ export class Lock implements PublicLock, Fence {
         wait.assertWanted();
         // A former key would keep its place in the queue until its lease ends.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
-        // A timeout says something only about the contenders that have the same one.
-        const entry = enter(store.connection, `${store.space.number} ${timeoutMs} ${queue}`);
         try {
-          if (entry.turn !== null) await untilAborted(entry.turn, wait.attempt);
           const granted = store.lease(ttlMs, { timeoutMs });
           leave = async () => (await granted.catch(() => null))?.revoke();
           const lease = await untilAborted(granted, wait.attempt);
@@ -181,7 +177,6 @@ export class Lock implements PublicLock, Fence {
           const queued = store.write(key, value, { lease, timeoutMs }, ({ version }) => version);
           const lock = new Lock(store, lease, key, await untilAborted(queued, wait.attempt));
           leave = () => lock.release();
-          entry.end();
           const seen = await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
           wait.assertWanted();
           // If the lease has ended meanwhile, others may have the lock.
@@ -190,7 +185,6 @@ export class Lock implements PublicLock, Fence {
           clock.setTimeout(() => void lock.#guard(seen, quietMs), UNWATCHED_MS).unref();
           return lock;
         } catch (error) {
-          entry.end(isOutage(error) ? error : undefined);
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
           if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
           // With `failFast` the next request may fail at once.

@@ -79,6 +79,8 @@ type Parts = Partial<Pick<TransactRequest, 'conditions' | 'failure' | 'isBare'>>
   readonly success: readonly Step[];
 };
 
+/** A grant that took longer, and half of its time to live, is renewed before it is returned, ms. */
+const LATE_GRANT_MS = 1000;
 const NO_BYTES = new Uint8Array(0);
 const NO_ANSWER = answerAt(0);
 const FIRST_KEY = { revision: 0, limit: 1, isReverse: false, keysOnly: false, countOnly: false };
@@ -276,15 +278,18 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     const lease = int64Of(options.id ?? newLeaseId());
     const sent = momentNow();
     const { ordered } = await this.ask({ type: 'grant', lease, ttlMs }, options);
+    // The time to live counts from the call here, but the request may have waited in the client.
+    const isLate = momentNow().monotonicMs - sent.monotonicMs > Math.max(ttlMs / 2, LATE_GRANT_MS);
+    if (isLate) return this.resumeLease(lease, options, ordered.revision);
     return this.leaseOf(lease, ttlMs, sent, ordered.revision);
   }
 
-  async resumeLease(id: LeaseId, options: CallOptions): Promise<Lease> {
+  async resumeLease(id: LeaseId, options: CallOptions, granted?: Revision): Promise<Lease> {
     const sent = momentNow();
     const { ordered } = await this.ask({ type: 'renew', leases: [id] }, options);
     const { ttlMs = 0 } = ordered.leases[0] ?? {};
     if (ttlMs === 0) throw ended(hasEnded(id));
-    return this.leaseOf(id, ttlMs, sent);
+    return this.leaseOf(id, ttlMs, sent, granted);
   }
 
   /** Reports the leases and locks as lost, because the namespace or the connection is gone. */

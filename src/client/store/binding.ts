@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions, NamespaceKind } from '../api/calls.js';
+import { Timeout } from '../timeout.js';
 import type { HashedStore } from './hashed-store.js';
 import { SessionStore } from './session-store.js';
 import type { Store } from './store.js';
@@ -42,8 +43,8 @@ export class Binding {
     const store = this.known();
     if (store !== null) return work(store, options);
     return this.stores.when(this.name, options, (found, timeoutMs) => {
-      const isPatient = found.connection.isPatient && options.timeoutMs === undefined;
-      return work(this.bind(found), isPatient ? options : { ...options, timeoutMs });
+      const { isExtensible } = Timeout.of(found.connection, options);
+      return work(this.bind(found), isExtensible ? options : { ...options, timeoutMs });
     });
   }
 

@@ -1,7 +1,6 @@
 import { Code } from '../../core/common/codes.js';
 import { fromDecimal, toDecimal } from '../../core/common/decimal.js';
 import type { Key } from '../../core/common/ids.js';
-import { LIMITS } from '../../core/common/limits.js';
 import {
   type ConditionalWrite,
   ConditionKind,
@@ -20,7 +19,6 @@ import {
   namespaceNumbered,
   namespaceText,
 } from '../../core/view/namespace.js';
-import { clock } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions, NamespaceKind } from '../api/calls.js';
 import type { ScanOptions } from '../api/entries.js';
@@ -49,6 +47,7 @@ import {
   kindOfRead,
 } from './store.js';
 import { alone } from './turns.js';
+import { Timeout } from '../timeout.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 
@@ -110,7 +109,7 @@ export class HashedStore implements Store {
   setr(writes: readonly KeyWrite[], options: Fenced): Promise<Committed> {
     const list = writes.map((write) => this.conditional(write));
     return this.commit(list, options, ({ version, participants, epoch }, number) => {
-      const client = Buffer.from(this.connection.router.numbering.id, 'latin1').toString('hex');
+      const client = Buffer.from(this.connection.clientId, 'latin1').toString('hex');
       return { txid: `${client}-${number}`, version, participants, epoch };
     });
   }
@@ -124,7 +123,7 @@ export class HashedStore implements Store {
     return alone(this, key, options, (store, left) => {
       // The write is a set, whose condition is the version.
       const plain = { ...left, ifNotNegative: undefined };
-      return readAndWrite(store, key, plain, this.connection.timeoutMs, async (before, write) => {
+      return readAndWrite(store, key, plain, async (before, write) => {
         const value = checkedSum(before.found ? before.value : null, amount, ifNotNegative);
         const version = await write(
           toDecimal(value),
@@ -218,10 +217,8 @@ export class HashedStore implements Store {
     read: (result: Result, number: number) => T,
   ): Promise<T> {
     const { connection, factory } = this;
-    const { under, signal, timeoutMs = connection.timeoutMs } = options;
-    const isPatient = connection.isPatient && options.timeoutMs === undefined;
-    const lastMs = clock.now() + LIMITS.timeoutMs;
-    let deadlineMs = clock.now() + timeoutMs;
+    const { under, signal, timeoutMs } = options;
+    const timeout = Timeout.of(connection, options);
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
     // The lock is in a namespace.
     const context = under && factory.viewContext;
@@ -230,27 +227,19 @@ export class HashedStore implements Store {
     const keep = (place: CallPlace): void => void (kept = place);
     try {
       for (let attempt = 1; ; attempt += 1) {
-        const parts = {
-          writes,
-          context,
-          timeoutMs: isPatient ? timeoutMs : Math.max(1, Math.ceil(deadlineMs - clock.now())),
-        };
+        const parts = { writes, context, timeoutMs };
         const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
-        const sentMs = clock.now();
         try {
           const numbered = (result: Result): T => read(result, operation.clientSequence);
           const order = this.isOrdered && attempt === 1 && keep;
-          return await connection.send(operation, options, numbered, order);
+          return await connection.send(operation, { signal, timeout }, numbered, order);
         } catch (error) {
-          // Only the pauses count, because each attempt may wait in the queue of a key (T1).
-          const now = clock.now();
-          if (isPatient && (attempt === 1 || now < lastMs)) deadlineMs += now - sentMs;
-          if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
-            throw error;
+          if (!hasCode(error, 'CONFLICT')) throw error;
+          if (!(await backOff(attempt, timeout.deadlineMs(), signal))) throw error;
         }
       }
     } finally {
-      if (kept !== undefined) connection.router.order?.end(kept);
+      if (kept !== undefined) connection.order?.end(kept);
     }
   }
 

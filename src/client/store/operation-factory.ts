@@ -6,7 +6,7 @@ import {
   Operation,
   type ReadSet,
 } from '../../core/common/operation.js';
-import { isRead, OperationKind } from '../../core/common/operation-kinds.js';
+import { OperationKind } from '../../core/common/operation-kinds.js';
 import type { OrderedRequest } from '../../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../../core/common/session-context.js';
 import type { SnapshotRequest } from '../../core/common/snapshot.js';
@@ -44,7 +44,7 @@ export interface OperationParts extends CallOptions, AllConditions, Expiry, Part
   readonly isQueued?: boolean;
 }
 
-/** Makes the operations of one store. */
+/** Makes the operations of one store. A write gets its number when it is first sent. */
 export class OperationFactory {
   /** The context of the last operation. */
   private context = NO_CONTEXT;
@@ -61,19 +61,13 @@ export class OperationFactory {
     value: Uint8Array | null,
     options: OperationParts,
   ): Operation {
-    const { router, views } = this.connection;
-    const { numbering } = router;
-    const reads = isRead(kind);
     const [condition, ifVersion] = conditionOf(options);
     const operation = Operation.draft(kind, key);
     operation.end = options.end ?? '';
     operation.value = value;
     operation.condition = condition;
     operation.ifVersion = ifVersion;
-    operation.client = numbering.id;
-    operation.clientSequence = reads ? 0 : numbering.next();
-    operation.resolvedBelow = numbering.resolvedBelow;
-    if (!reads && numbering.isOfCaller !== true) operation.firstEpoch = views.view?.epoch ?? 1;
+    operation.client = this.connection.clientId;
     operation.writes = options.writes ?? null;
     operation.bucket = options.bucket ?? 0;
     operation.limit = options.limit ?? (kind === OperationKind.ScanLog ? LIMITS.scanRecords : 0);

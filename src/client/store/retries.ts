@@ -7,6 +7,7 @@ import { clock, sleep } from '../../runtime/clock.js';
 import type { ErrorCode } from '../../runtime/error-code.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { untilAborted } from '../signals.js';
+import { Timeout } from '../timeout.js';
 import type { Fenced, Store } from './store.js';
 
 const PAUSE_MS = { least: 3, most: 140 } as const;
@@ -44,26 +45,24 @@ type WriteBack = (value: Uint8Array | null, ttlMs: number | undefined) => Promis
 
 /**
  * Reads a key and runs `attempt`, and again while another write comes before its own. Throws
- * `CONFLICT` after the timeout, whose default is `usualMs`.
+ * `CONFLICT` after the timeout.
  */
 export async function readAndWrite<T>(
   store: Store,
   key: Key,
   options: Fenced,
-  usualMs: number,
   attempt: (before: Result, write: WriteBack) => Promise<T>,
 ): Promise<T> {
-  const { signal, timeoutMs = usualMs } = options;
-  const deadlineMs = clock.now() + timeoutMs;
+  const { signal } = options;
+  const timeout = Timeout.of(store.connection, options);
   for (let count = 1; ; count += 1) {
-    const leftMs = Math.ceil(deadlineMs - clock.now());
-    const isQueued = count > UNQUEUED_ATTEMPTS && leftMs >= LEAST_QUEUED_MS;
-    const read = { signal, timeoutMs: isQueued ? leftMs : timeoutMs, isQueued };
+    const isQueued = count > UNQUEUED_ATTEMPTS && timeout.latestMs - clock.now() >= LEAST_QUEUED_MS;
+    const read = { signal, isQueued, timeout: count === 1 || isQueued ? timeout : timeout.next() };
     const before = await store.get(key, read, (one) => one);
     let isDisturbed = false;
     const write: WriteBack = async (value, ttlMs) => {
       const life = value === null ? {} : ttlMs || !before.found ? { ttlMs } : { keeps: before };
-      const fields = { ...options, ttlMs: undefined, ...life };
+      const fields = { ...options, ttlMs: undefined, ...life, timeout: timeout.next() };
       const ifVersion = before.found ? before.version : 0;
       try {
         return await store.write(key, value, { ...fields, ifVersion }, ({ version }) => version);
@@ -78,7 +77,8 @@ export async function readAndWrite<T>(
     } catch (error) {
       if (!isDisturbed) throw error;
     }
-    if (await backOff(count, deadlineMs, signal)) continue;
+    timeout.progressMs = clock.now();
+    if (await backOff(count, timeout.latestMs, signal)) continue;
     const why = `other writes came between the read and the write in all ${count} attempts`;
     throw KvsError.ofCode(Code.Conflict, why, 'try again, or choose a longer timeoutMs');
   }

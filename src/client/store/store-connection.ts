@@ -1,6 +1,4 @@
 import type { Connection } from '../connection.js';
-import type { Numbering } from '../numbering.js';
-import type { Router } from '../router.js';
 import type { ViewSource } from '../view-source.js';
 
 /**
@@ -9,15 +7,7 @@ import type { ViewSource } from '../view-source.js';
  */
 export interface StoreConnection extends Pick<
   Connection,
-  'timeoutMs' | 'isPatient' | 'keepsOrder' | 'send' | 'originOf'
+  'timeoutMs' | 'mostMs' | 'clientId' | 'order' | 'send' | 'originOf'
 > {
   readonly views: Pick<ViewSource, 'view' | 'clusterId' | 'watch'>;
-  readonly router: {
-    readonly numbering: Pick<Numbering, 'id' | 'next' | 'resolvedBelow'> & {
-      /** Set if the caller chose the number, so that an earlier call may have sent the write. */
-      readonly isOfCaller?: true;
-    };
-    /** Absent if the calls have no order (D8). */
-    readonly order?: Router['order'];
-  };
 }

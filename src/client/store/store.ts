@@ -15,6 +15,7 @@ import type { AfterRevision, AtRevision } from '../api/ordered.js';
 import type { AllConditions } from './operation-factory.js';
 import type { StoreConnection } from './store-connection.js';
 import type { ScanPosition } from '../scan/position.js';
+import type { Timed } from '../timeout.js';
 import type { TokenScope } from '../token-scope.js';
 import { OperationKind } from '../../core/common/operation-kinds.js';
 
@@ -71,11 +72,11 @@ export interface Fence {
   readonly token: Revision;
 }
 
-export interface Fenced extends CallOptions {
+export interface Fenced extends Timed {
   readonly under?: Fence;
 }
 
-export interface KeyReadOptions extends GetOptions, AtRevision {
+export interface KeyReadOptions extends GetOptions, AtRevision, Timed {
   /** The result has no value. */
   readonly keysOnly?: boolean;
   /** See `Operation.isQueued`. */

@@ -1,10 +1,11 @@
 import type { Origin } from '../../client/api/entries.js';
+import { isOvertaken } from '../../client/numbering.js';
 import { OrderedStore } from '../../client/ordered/ordered-store.js';
 import { HashedStore } from '../../client/store/hashed-store.js';
 import type { StoreConnection } from '../../client/store/store-connection.js';
 import type { Store } from '../../client/store/store.js';
 import { Code, CODES } from '../../core/common/codes.js';
-import type { BucketId, Epoch, Ordinal } from '../../core/common/ids.js';
+import type { BucketId, ClientId, Epoch, Ordinal } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
 import {
   afterUncertainty,
@@ -14,7 +15,6 @@ import {
   readdressed,
   refused,
   type Result,
-  sizeOf,
 } from '../../core/common/operation.js';
 import { isOfBucket } from '../../core/common/operation-kinds.js';
 import { Mode, type Namespace } from '../../core/view/namespace.js';
@@ -27,7 +27,7 @@ import { scheduler } from '../../transport/scheduler.js';
 import type { Quota } from '../../transport/security/client-limits.js';
 import { IS_OVER } from '../../transport/security/guard.js';
 import { type Identity, timeLeftOf, userOf } from '../../transport/security/identity.js';
-import { ScanQueue } from '../../transport/streams/scan-queue.js';
+import { answerBytes, ScanQueue } from '../../transport/streams/scan-queue.js';
 import { clientIdOf } from '../../wire/client-id.js';
 import { AuditedOperations } from '../audited-operations.js';
 import type { Gateway } from './gateway.js';
@@ -39,13 +39,14 @@ const RETRY_MS = 50;
 const BACKOFF_MS = { least: RETRY_MS, most: 2 * RETRY_MS } as const;
 /** Operations of a call that are this far apart, such as renewals, are no bulk work, ms. */
 const RARE_MS = 100;
-/** Memory of a record in an answer, in addition to its key and value. */
-const RECORD_BYTES = 128;
 const IDS = [0];
 const NO_CAPACITY = refused(
   Code.Overloaded,
   'earlier calls on this connection did not end in time, or their answers are not read',
 );
+
+/** The number that the caller has given its write, so an earlier call may have sent it. */
+export type IdempotencyKey = Pick<Operation, 'client' | 'clientSequence'>;
 
 /** The server's end of a gRPC call, unary or streaming. */
 export interface IncomingCall {
@@ -61,15 +62,17 @@ export interface IncomingCall {
  * takes the same way as one from a stream of the library: permissions (S2), shares (R2), audit log.
  */
 export class GatewayCall implements StoreConnection {
-  readonly keepsOrder = false;
-  readonly isPatient = false;
+  readonly order = null;
   readonly timeoutMs: number;
+  readonly mostMs: number;
+  readonly clientId: ClientId;
   /** The operation that was sent last. */
   last: Operation | null = null;
   private readonly deadlineMs: number;
   /** When the call began, or its last further operation. */
   private turnMs = clock.now();
   private isCausal = false;
+  private hasWritten = false;
   private isClosed = false;
   private scans: ScanQueue | null = null;
   /** Bytes of the newest page from each source. A store keeps no older ones. */
@@ -80,16 +83,18 @@ export class GatewayCall implements StoreConnection {
     private readonly call: IncomingCall,
     /** Time for the whole call, ms; Infinity: only each of its operations has a timeout. */
     leftMs: number,
-    /** Numbers the writes. */
-    readonly router: StoreConnection['router'] = views,
+    /** Without one, the gateway numbers the writes. */
+    private readonly key?: IdempotencyKey,
   ) {
     this.timeoutMs = leftMs === Infinity ? DEFAULT_TIMEOUT_MS : Math.min(LIMITS.timeoutMs, leftMs);
+    this.mostMs = this.timeoutMs;
+    this.clientId = key?.client ?? views.numbering.id;
     this.deadlineMs = clock.now() + leftMs;
   }
 
   storeOf(space: Namespace): Store {
     this.isCausal = space.mode === Mode.Causal;
-    if (this.isCausal && this.router !== this.views) {
+    if (this.isCausal && this.key !== undefined) {
       const why = `namespace ${space.name} is causal, so a repeated write would take effect again`;
       throw KvsError.ofCode(Code.Invalid, why, 'leave out client and client_sequence');
     }
@@ -105,10 +110,16 @@ export class GatewayCall implements StoreConnection {
   /** Retries with the same number until the timeout (D4). Rejects unless the result is Ok. */
   async send<T>(operation: Operation, _options: unknown, read: (result: Result) => T): Promise<T> {
     const { views: gateway, call } = this;
-    const { client, clientSequence, timeoutMs } = operation;
+    const { client, timeoutMs } = operation;
     const draft: Draft<Operation> = operation;
     draft.identity = userOf(call.sender) ?? '';
-    draft.client = clientSequence === 0 ? '' : clientIdOf(draft.identity, client);
+    draft.client = isWrite(operation) ? clientIdOf(draft.identity, client) : '';
+    // A store sends a second write only to repeat a transaction after a conflict.
+    if (isWrite(operation) && this.hasWritten && this.key !== undefined) {
+      const why = 'the transaction was aborted, for example by a move; no key was changed';
+      throw KvsError.ofCode(Code.Conflict, why, 'try again with a new client_sequence');
+    }
+    this.hasWritten ||= isWrite(operation);
     const beganMs = clock.now();
     const isFirst = this.last === null;
     this.last = operation;
@@ -120,11 +131,12 @@ export class GatewayCall implements StoreConnection {
     if (admission !== null) {
       // The wait for room is no part of the operation's timeout, so a slow reader is served (R3).
       const deadlineMs = this.deadlineFor(timeoutMs);
+      if (isWrite(operation)) this.number(draft);
       result = await this.attempt(operation, deadlineMs);
       if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
       window.leave(admission, result.code === Code.Ok ? answerBytes(result) : null);
     }
-    if (this.router === gateway) gateway.numbering.resolve(operation.clientSequence);
+    if (this.key === undefined) gateway.numbering.resolve(operation.clientSequence);
     gateway.inbound.counts.add(operation, result.code, clock.now() - beganMs);
     if (gateway.audit !== null) {
       new AuditedOperations(gateway.inbound, gateway.audit, call.sender).record(operation, result);
@@ -155,22 +167,20 @@ export class GatewayCall implements StoreConnection {
     return Math.min(this.deadlineMs, clock.now() + ownMs);
   }
 
-  /**
-   * Waits for room in the window. A write has no number meanwhile, because servers keep the results
-   * of all later ones until it ends, and would refuse it after too many of them.
-   */
-  private async enter(window: WorkWindow, draft: Draft<Operation>): Promise<WindowPlace | null> {
-    const { numbering } = this.views;
-    const isOwn = this.router === this.views && draft.clientSequence > 0;
-    if (isOwn) numbering.resolve(draft.clientSequence);
+  private enter(window: WorkWindow, operation: Operation): Promise<WindowPlace | null> {
     const endMs = this.deadlineFor(LIMITS.timeoutMs);
     const isWanted = () => !this.isOver && clock.now() < endMs && !this.call.sender.isOver();
-    const admission = await window.enter(draft, isWanted);
-    if (isOwn) {
-      draft.clientSequence = numbering.next();
-      draft.resolvedBelow = numbering.resolvedBelow;
+    return window.enter(operation, isWanted);
+  }
+
+  /** Numbers a write, and gives up its former number. */
+  private number(draft: Draft<Operation>): void {
+    const { numbering, view } = this.views;
+    if (this.key !== undefined) draft.clientSequence = this.key.clientSequence;
+    else {
+      numbering.resolve(draft.clientSequence);
+      numbering.assign(draft, view?.epoch ?? 1);
     }
-    return admission;
   }
 
   private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
@@ -184,7 +194,9 @@ export class GatewayCall implements StoreConnection {
       if (isBeforeLoss && !isUncertain && result.epoch > operation.firstEpoch) {
         const draft: Draft<Operation> = operation;
         draft.firstEpoch = result.epoch;
-      } else if (!this.mayRetry(result, deadlineMs - pauseMs)) break;
+      } else if (isOvertaken(result) && !isUncertain && this.key === undefined)
+        this.number(operation);
+      else if (!this.mayRetry(result, deadlineMs - pauseMs)) break;
       isUncertain ||= !CODES[result.code].noEffect;
       await sleep(pauseMs);
       result = await this.attempt(operation, deadlineMs);
@@ -251,18 +263,4 @@ export class GatewayCall implements StoreConnection {
     this.pages.set(source, hasCapacity ? bytes : 0);
     return hasCapacity ? result : refused(Code.Overloaded, NO_MEMORY);
   }
-}
-
-function listBytes(list: Parameters<typeof sizeOf>[0]): number {
-  return sizeOf(list) + list.length * RECORD_BYTES;
-}
-
-/** Returns the memory of an answer. */
-function answerBytes({ value, records, ordered }: Result): number {
-  let bytes = (value?.length ?? 0) + listBytes(records);
-  for (const { versions } of ordered?.results ?? []) bytes += listBytes(versions);
-  for (const { versions, previous = [] } of ordered?.changes ?? []) {
-    bytes += listBytes(versions) + listBytes(previous);
-  }
-  return bytes;
 }

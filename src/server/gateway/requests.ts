@@ -1,7 +1,6 @@
 import { type ServiceError, status } from '@grpc/grpc-js';
 
 import type { Conditions } from '../../client/api/namespace.js';
-import type { StoreConnection } from '../../client/store/store-connection.js';
 import type { KeyWrite } from '../../client/store/store.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
@@ -12,6 +11,7 @@ import { KvsError } from '../../runtime/kvs-error.js';
 import { refusalError } from '../../transport/grpc-errors.js';
 import { toBinary } from '../../wire/binary.js';
 import type { Range, Write } from '../../wire/gen/kvs/v1/kv.js';
+import type { IdempotencyKey } from './gateway-call.js';
 
 /** Converts the fields of gRPC requests into the arguments of a store. All throw `INVALID`. */
 
@@ -70,22 +70,12 @@ export interface NumberedRequest {
   readonly clientSequence?: number;
 }
 
-/** Returns the numbering of a request with an idempotency key, which has a single number. */
-export function numberedBy(request: NumberedRequest): StoreConnection['router'] | undefined {
+/** Returns the idempotency key of a request, if it has one. */
+export function numberedBy(request: NumberedRequest): IdempotencyKey | undefined {
   const { client, clientSequence = 0 } = request;
   if (!client?.length && clientSequence === 0) return undefined;
   if (client?.length !== 16 || clientSequence === 0) {
     throw invalid('a client id has 16 bytes and goes with a request number from 1 on');
   }
-  let isUsed = false;
-  const next = (): number => {
-    // A store takes a second number only to repeat a transaction after a conflict.
-    if (isUsed) {
-      const why = 'the transaction was aborted, for example by a move; no key was changed';
-      throw KvsError.ofCode(Code.Conflict, why, 'try again with a new client_sequence');
-    }
-    isUsed = true;
-    return clientSequence;
-  };
-  return { numbering: { id: toBinary(client), next, resolvedBelow: 0, isOfCaller: true } };
+  return { client: toBinary(client), clientSequence };
 }

@@ -7,7 +7,6 @@ import { runInNewContext } from 'node:vm';
 import { expect, test } from '@jest/globals';
 
 import type { Lock } from '../../../src/client/index.js';
-import { enter } from '../../../src/client/ordered/entrance.js';
 import { Lease, LeaseTime, momentNow } from '../../../src/client/ordered/lease.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
@@ -122,40 +121,12 @@ test('the signal of a lease is aborted also if it is first read after the end', 
   expect(lease.signal.reason).toMatchObject({ code: 'LEASE_ENDED' });
 });
 
-test('the contenders of one client join a queue 16 at a time, in their order', async () => {
+test('the contenders of one client get the lock in their order', async () => {
   const queue = new FakeQueue(0);
-  let [joining, most] = [0, 0];
-  queue.on('grant', () => (most = Math.max(most, (joining += 1))));
-  queue.on('transact', () => (joining -= 1));
   const space = queue.namespace();
   const order: number[] = [];
   const all = Array.from({ length: 100 }, (_, at) => at);
   const options = { ttlMs: 3_600_000 };
   await Promise.all(all.map((at) => space.withLock('a', () => order.push(at), options)));
-  expect([most, order]).toEqual([16, all]);
-});
-
-test('contenders that have not joined the queue fail with an outage, or pass their place on', async () => {
-  const client = {};
-  const entries = Array.from({ length: 19 }, () => enter(client, 'a'));
-  entries[16]!.end();
-  entries[0]!.end();
-  await expect(entries[17]!.turn).resolves.toBeUndefined();
-  const outage = new Error('no answer');
-  entries[1]!.end(outage);
-  await expect(entries[18]!.turn).rejects.toBe(outage);
-  expect(enter(client, 'a').turn).toBeNull();
-});
-
-test('an outage ends the contenders with the same timeout together, and no others', async () => {
-  const queue = new FakeQueue(0);
-  const space = queue.namespace();
-  let refused = 0;
-  queue.refusal = () => (refused++ < 16 ? KvsError.ofCode(Code.Unavailable, 'away') : null);
-  const hasty = Array.from({ length: 40 }, () => {
-    return space.withLock('a', () => 'held', { timeoutMs: 500 }).catch((error) => error.code);
-  });
-  const patient = space.withLock('a', () => 'held', { timeoutMs: 60_000 });
-  expect(new Set(await Promise.all(hasty))).toEqual(new Set(['UNAVAILABLE']));
-  expect(await patient).toBe('held');
+  expect(order).toEqual(all);
 });

@@ -1,7 +1,7 @@
 import { OrderedStore } from '../../../client/ordered/ordered-store.js';
 import { Router } from '../../../client/router.js';
 import { KeyWatch } from '../../../client/watch/key-watch.js';
-import { isWrite, Operation } from '../../../core/common/operation.js';
+import { isWrite } from '../../../core/common/operation.js';
 import { resetConnections } from '../faults/client-faults.js';
 import { crashOne } from '../faults/faults.js';
 import { wrap } from './patch.js';
@@ -19,10 +19,7 @@ export const LIBRARY: readonly Sabotage[] = [
     install: () =>
       wrap(Router.prototype, 'onBroken', (original, self, args) => {
         const [call] = args;
-        if (isWrite(call.operation)) {
-          const clientSequence = self.numbering.next();
-          call.operation = Operation.of(Object.assign({}, call.operation, { clientSequence }));
-        }
+        if (isWrite(call.operation)) call.operation.clientSequence = self.numbering.next();
         original(...args);
       }),
   },

@@ -1,0 +1,159 @@
+import { Heap } from '../core/common/heap.js';
+import type { BucketId, LogId } from '../core/common/ids.js';
+import { isWrite, keepsAlive, keysOf, type Operation } from '../core/common/operation.js';
+import { isOfBucket } from '../core/common/operation-kinds.js';
+import { memoryOf } from '../core/server/open-operations.js';
+import { bucketOf } from '../core/view/key-location.js';
+import type { View } from '../core/view/view.js';
+import { STREAM_LIMITS } from '../transport/limits.js';
+import type { Timeout } from './timeout.js';
+
+/** See `Call`. */
+interface LaneCall {
+  readonly number: number;
+  readonly operation: Operation;
+  readonly timeout: Timeout;
+  readonly isEnded: boolean;
+  readonly isLongPoll: boolean;
+  readonly firstSentMs: number;
+  cost: number;
+}
+
+/**
+ * Bounds of a window, in KiB; a small call counts as 1. It is smaller across logs, because the more
+ * transactions are open, the more wait for each other's locks.
+ */
+const WINDOW = { least: 1024, acrossLogs: 64, most: STREAM_LIMITS.outstanding } as const;
+/** The window shrinks while calls take longer, ms. With less, the servers' batches get small. */
+const TARGET_MS = 2000;
+/** Without progress for this time, the open calls may wait for keys that others do not need, ms. */
+const STUCK_MS = 1000;
+
+/**
+ * The calls of a client that need the same logs in the same way. A window limits those that are
+ * under way by the time that they take (TCP Vegas, Brakmo and Peterson 1995): it doubles in each
+ * round of prompt calls, and halves in each round of slow ones. The others are the backlog. They
+ * wait here, oldest first, without a number or a lock. Their timeouts bound the backlog.
+ */
+export class Lane<Call extends LaneCall> {
+  /**
+   * When the servers last made progress, monotonic ms. That is a final answer to a call of the
+   * lane, a report that a transaction is queued, a completed failover, or a late answer to any call
+   * on the same stream. So is the end of a pause in which this process could not receive one.
+   */
+  progressMs = -Infinity;
+  /** Time that a call which is sent now should have left, ms. */
+  neededMs = 0;
+  /** Number of calls that have not ended. */
+  calls = 0;
+  /** By address: servers that answer none of the calls although some are late. See `mayHedge`. */
+  readonly silences = new Map<string, { probes: number; nextMs: number; isBypassed: boolean }>();
+  private used = 0;
+  private limit: number;
+  private widenedMs = -Infinity;
+  /** Calls that have ended stay until they are first. */
+  private readonly backlog = new Heap<Call>(isOlder);
+
+  constructor(private readonly least: number) {
+    this.limit = least;
+  }
+
+  /** True if a call may join the pipeline of its key. The window does not hold such calls back. */
+  get mayPipeline(): boolean {
+    return this.used < WINDOW.most;
+  }
+
+  /** Returns true if the call may be sent now. Otherwise `next` returns it later. */
+  admit(call: Call): boolean {
+    if ((this.backlog.first === undefined && this.used < this.limit) || call.isLongPoll)
+      return true;
+    this.backlog.add(call);
+    return false;
+  }
+
+  /** Removes and returns the oldest call of the backlog, if the window has room. */
+  next(): Call | undefined {
+    const { backlog } = this;
+    while (backlog.first?.isEnded === true) backlog.removeFirst();
+    const call = this.used < this.limit ? backlog.first : undefined;
+    if (call !== undefined) backlog.removeFirst();
+    return call;
+  }
+
+  /** Counts a call that is sent, once. A long poll is no work while it waits. */
+  enter(call: Call): void {
+    if (call.cost > 0 || call.isLongPoll) return;
+    call.cost = memoryOf(call.operation) >> 10;
+    this.used += call.cost;
+  }
+
+  leave(call: Call): void {
+    this.used -= call.cost;
+    call.cost = 0;
+  }
+
+  /** Call with a final answer. */
+  onAnswered({ cost, firstSentMs }: Call, now: number): void {
+    this.progressMs = now;
+    if (cost === 0) return;
+    const tookMs = now - firstSentMs;
+    this.neededMs = Math.min(2 * tookMs, TARGET_MS);
+    if (tookMs > TARGET_MS) this.limit = Math.max(this.least, this.limit - cost / 2);
+    else if (this.backlog.first !== undefined) {
+      // Near the target, doubling would overshoot it.
+      this.limit = Math.min(WINDOW.most, this.limit + (2 * tookMs < TARGET_MS ? cost : cost / 4));
+    }
+  }
+
+  /** Call for a late call. Lets further ones pass those that are stuck, once in `STUCK_MS`. */
+  onLate(now: number): void {
+    if (now - Math.max(this.progressMs, this.widenedMs) < STUCK_MS) return;
+    this.widenedMs = now;
+    if (this.backlog.first !== undefined)
+      this.limit = Math.min(WINDOW.most, this.used + this.least);
+  }
+}
+
+/**
+ * The lanes of a client. Each set of logs has its own, so that a stalled log holds up no other one.
+ * Reads, writes and pages of ranges do not wait for each other, nor what `keepsAlive` for them.
+ */
+export class Lanes<Call extends LaneCall> {
+  readonly all = new Map<number | string, Lane<Call>>();
+
+  of(operation: Operation, bucket: BucketId, view: View | null): Lane<Call> {
+    const kind = keepsAlive(operation) ? 2 : isOfBucket(operation.kind) ? 4 : 0;
+    const own = 8 * (view?.rows[bucket]?.log ?? 0) + kind + Number(isWrite(operation));
+    const logs = logsOf(operation, view);
+    const name = logs === '' ? own : `${own % 8} ${logs}`;
+    let lane = this.all.get(name);
+    if (lane === undefined) {
+      lane = new Lane(logs === '' ? WINDOW.least : WINDOW.acrossLogs);
+      this.all.set(name, lane);
+    }
+    lane.calls += 1;
+    return lane;
+  }
+
+  dropUnused(now: number): void {
+    for (const [name, { calls, progressMs }] of this.all) {
+      if (calls === 0 && now - progressMs >= STUCK_MS) this.all.delete(name);
+    }
+  }
+}
+
+/** Names the logs of an operation on several keys; '' if there is only one. */
+function logsOf(operation: Operation, view: View | null): string {
+  if ((operation.writes ?? operation.reads) === null || (view?.logs.size ?? 0) < 2) return '';
+  const logs: LogId[] = [];
+  for (const key of keysOf(operation)) {
+    const log = view!.rows[bucketOf(key, view!)]?.log ?? 0;
+    if (!logs.includes(log)) logs.push(log);
+  }
+  return logs.length < 2 ? '' : logs.toSorted((a, b) => a - b).join();
+}
+
+/** A further request of a call has the age of that call. */
+function isOlder(one: LaneCall, other: LaneCall): boolean {
+  return (one.timeout.beganMs - other.timeout.beganMs || one.number - other.number) < 0;
+}
