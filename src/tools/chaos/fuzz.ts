@@ -18,6 +18,7 @@ import { LARGE_KEY } from './attacks.js';
 import { randomMethod, randomRequest } from './etcd/attacks.js';
 import { EtcdConnection } from './etcd/client.js';
 import type { Counted } from '../checkers/coverage.js';
+import { largestReads, readGreedily } from './greedy-reader.js';
 import { HostileClient } from './hostile-client.js';
 import { coverage } from './coverage.js';
 
@@ -27,6 +28,8 @@ const RATE = 100;
 const KEYS = 1000;
 /** The kind that `HostileClient` sends. The others are names of `ATTACKS`. */
 export const PROTOCOL = 'protocol';
+/** The kind that `readGreedily` sends. It saturates a machine, so it runs only if it is named. */
+export const READS = 'reads';
 const PATIENT_MS = 60_000;
 /** Deadline of a probe, because streams and locks do not end by themselves. */
 const PROBE_MS = 500;
@@ -62,7 +65,7 @@ export class MemoryCells {
 }
 
 /** Returns the peak memory of the process, if the system reports it. */
-function peakBytes(pid: number): number {
+export function peakBytes(pid: number): number {
   try {
     const [, kib = '0'] =
       /^VmHWM:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? [];
@@ -82,7 +85,7 @@ export async function fuzz(
   say: (line: string) => void,
 ): Promise<void> {
   // Three servers have one log, and need no two-phase commit.
-  const servers = kinds.includes(PROTOCOL) ? 4 : 3;
+  const servers = kinds.includes(PROTOCOL) || kinds.includes(READS) ? 4 : 3;
   await cluster.start(servers);
   await cluster.settled(servers);
   const forMs = seconds * 1000;
@@ -92,12 +95,13 @@ export async function fuzz(
   const hostile = kinds.includes(PROTOCOL)
     ? await HostileClient.of(cluster, new Prng(seed), ['normal 1', 'normal 2', 'normal 3'])
     : null;
+  const reads = kinds.includes(READS) ? await largestReads(cluster) : null;
   const workerData: Orders = {
     addresses,
     firstAddresses: [cluster.leader.listen, cluster.servers[0]!.listen],
     seed,
     forMs,
-    kinds: kinds.filter((kind) => kind !== PROTOCOL),
+    kinds: kinds.filter((kind) => kind !== PROTOCOL && kind !== READS),
     hasTls: certsDir !== undefined,
     token,
   };
@@ -112,6 +116,7 @@ export async function fuzz(
     work(cluster.clientOptions, etcds, forMs),
     kinds.includes('etcd') ? probe(etcds, new Prng(seed), forMs) : [],
     hostile?.run(forMs) ?? [],
+    reads === null ? [] : readGreedily(cluster, reads, new Prng(seed), forMs).then(() => []),
   ]).finally(() => {
     for (const etcd of etcds) etcd.close();
     for (const daemon of cluster.daemons) if (!daemon.alive) say(daemon.logTail());

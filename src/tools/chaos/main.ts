@@ -9,13 +9,14 @@ import { makeCertificates } from '../harness/certificates.js';
 import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
 import { age, type AgeingOptions } from './ageing/run.js';
 import { ATTACKS } from './attacks.js';
+import { backlog, BACKLOG_OPTIONS, type BacklogOptions } from './backlog.js';
 import { backUpBanks, type BankOptions } from './bank.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
 import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history.js';
 import { flipBits } from './files/flipped-bits.js';
 import { faultMatrix, type MatrixOptions } from './files/matrix.js';
-import { fuzz, type FuzzOptions, MemoryCells, PROTOCOL } from './fuzz.js';
+import { fuzz, type FuzzOptions, MemoryCells, PROTOCOL, READS } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
 import { grow, type GrowthOptions, SHRINK, STEPS } from './growth.js';
 import { idleBesideBusy } from './idle.js';
@@ -90,6 +91,17 @@ program
   .action(async ({ times }: { times: number }) => {
     for (let left = times; left > 0; left -= 1) await run((cluster) => burst(cluster, say));
   });
+program
+  .command('backlog')
+  .description('one process keeps a backlog of calls, and holds a lock and a watch beside it')
+  .option('--seconds <n>', 'time that the backlog needs', Number, 30)
+  .option('--failover', 'a primary is killed meanwhile', false)
+  .action((options: BacklogOptions) =>
+    withClusters(
+      (create) => backlog(create({ serverOptions: BACKLOG_OPTIONS }), options, say),
+      sayKept,
+    ),
+  );
 program
   .command('idle')
   .description('an idle cluster beside four busy processes; no server may be slow or down')
@@ -253,7 +265,7 @@ program
   .description('every port gets what no client should send, beside a normal client')
   .option('--seconds <n>', 'how long', Number, 30)
   .option('--seed <n>', 'of the first connection; each has the next one', Number, 1)
-  .option('--kinds <names...>', `what is sent: ${FUZZ_KINDS.join(', ')}`)
+  .option('--kinds <names...>', `what is sent: ${FUZZ_KINDS.join(', ')}; on request: ${READS}`)
   .option('--memory <mib>', 'hard limit for each process; needs root', Number, 512)
   .option('--tls', 'the cluster has certificates, and half of the connections use TLS', false)
   .action(async ({ memory, tls, ...asked }: FuzzFlags) => {

@@ -1,0 +1,58 @@
+// Programs that call faster than a healthy cluster serves them, with default settings (R3).
+import { expect, jest, test } from '@jest/globals';
+
+import { peakBytes } from '../../src/tools/chaos/fuzz.js';
+import { clientOf, startCluster, untilLogs } from './support.js';
+
+jest.setTimeout(300_000);
+
+test('200,000 writes that begin at once succeed, and so does one that they overtake', async () => {
+  const kvs = await clientOf(await startCluster(3));
+  const calls: Promise<unknown>[] = [kvs.get('status'), kvs.set('status', 'new')];
+  for (let row = 0; row < 200_000; row += 1) calls.push(kvs.set(`row/${row}`, 'x'));
+  await Promise.all(calls);
+  expect(await kvs.count()).toBe(200_001);
+});
+
+test('a lock, and the lease of another client in the process, outlast a backlog', async () => {
+  const cluster = await startCluster(3);
+  const [kvs, other] = [await clientOf(cluster), await clientOf(cluster)];
+  await kvs.admin.namespaces.create('registry', { kind: 'ordered' });
+  const ttlMs = 5000;
+  const lease = await other.namespace('registry', { kind: 'ordered' }).lease(ttlMs);
+  await using lock = await kvs.lock('job', { ttlMs });
+  const value = Buffer.alloc(4096, 'x');
+  // Each batch is twice as large, until one takes longer than the time to live.
+  for (let [rows, tookMs] = [2000, 0]; tookMs < 1.5 * ttlMs; rows *= 2) {
+    const beganMs = performance.now();
+    const write = (_: unknown, row: number) => kvs.set(`row/${row}`, value, { under: lock });
+    await Promise.all(Array.from({ length: rows }, write));
+    tookMs = performance.now() - beganMs;
+  }
+  expect([lock.held, lease.held]).toEqual([true, true]);
+});
+
+test('a thousand reads of the largest values are all served, in bounded memory', async () => {
+  const cluster = await startCluster(4);
+  await untilLogs(cluster, 4);
+  const kvs = await clientOf(cluster);
+  const primaryOf = async (key: string) => (await kvs.admin.locate(key)).primary;
+  let far = 'b';
+  while ((await primaryOf(far)) === (await primaryOf('a'))) far += 'b';
+  for (const key of ['a', far]) await kvs.set(key, Buffer.alloc(1_400_000, key));
+  const read = async (_: unknown, at: number): Promise<number> => {
+    const entries = at % 2 === 0 ? await kvs.getr(['a', far]) : [await kvs.get(far)];
+    return entries.at(-1)!.value.length;
+  };
+  expect(new Set(await Promise.all(Array.from({ length: 1000 }, read)))).toEqual(
+    new Set([1_400_000]),
+  );
+  for (const { pid } of cluster.servers) expect(peakBytes(pid)).toBeLessThan(768 * 2 ** 20);
+});
+
+test('a thousand contenders of one client take a lock in turn', async () => {
+  const kvs = await clientOf(await startCluster(3));
+  let turns = 0;
+  await Promise.all(Array.from({ length: 1000 }, () => kvs.withLock('job', () => (turns += 1))));
+  expect(turns).toBe(1000);
+});
