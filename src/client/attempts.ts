@@ -1,4 +1,4 @@
-// When a call is sent again. It keeps its number, so a write takes effect at most once (D4).
+// When a call is sent again. A write keeps its number while an attempt may have taken effect (D4).
 //
 // 1. Its attempt has failed: after a pause, unless the refusal is final (`noteRefusal`).
 // 2. Its attempt is late: at once, beside the open one, if `mayHedge`.
@@ -6,7 +6,8 @@
 // 4. Its clock, epoch or number was refused as too old, and no attempt can have taken effect: at
 //    once, with a new one (`Router.refresh`).
 //
-// It is not sent again when its timeout is nearly over (`isTooLate`).
+// A call that was pipelined behind others on its key first waits for them again (call-order.ts).
+// No call is sent again when its timeout is nearly over (`isTooLate`).
 import { Code, CODES } from '../core/common/codes.js';
 import type { Epoch } from '../core/common/ids.js';
 import { isWrite, refused, type Result, sizeOf } from '../core/common/operation.js';

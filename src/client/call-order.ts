@@ -44,7 +44,7 @@ export interface OrderedCall {
 /** The router, which sends the calls. */
 export interface CallSender<Call> {
   /** Returns the call with that number, unless it has ended or is exempt from the order. */
-  open(number: number): Call | undefined;
+  find(number: number): Call | undefined;
   /** True if the server that has the write `before` can execute the call behind it. */
   mayFollow(call: Call, before: Call): boolean;
   /** Sends a call that has waited, behind the writes `before`, which are under way. */
@@ -214,7 +214,7 @@ export class CallOrder<Call extends OrderedCall> {
   /** Enters the open reads up to a number into the table. No write came after any of them. */
   private listReads(upTo: number): void {
     while (this.listed < upTo) {
-      const call = this.sender.open(++this.listed);
+      const call = this.sender.find(++this.listed);
       const scope = call?.place === null ? scopeOf(call.operation) : null;
       if (call === undefined || scope === null) continue;
       call.place = new CallPlace(call, scope.keys);

@@ -98,7 +98,7 @@ export class Router implements CallSender<Call> {
     return number;
   }
 
-  open(number: number): Call | undefined {
+  find(number: number): Call | undefined {
     const call = this.calls.get(number);
     return call?.isOrdered === true ? call : undefined;
   }
@@ -206,7 +206,7 @@ export class Router implements CallSender<Call> {
     // A transaction is aborted when one of its logs does not answer.
     if (call.finalRefusal === result && result.code !== Code.Conflict) lane.onAnswered(call, now);
     // See `stillQueued`.
-    if (result.more) call.timeout.progressMs = lane.progressMs = now;
+    if (result.more) lane.progressMs = now;
     if (result.code === Code.StaleClock) this.writeClock.correct(result.version);
     this.afterFailure(call, now);
   }
@@ -240,6 +240,7 @@ export class Router implements CallSender<Call> {
       attempts.noteAttempt(call, now);
       call.row = view?.rows[call.bucket];
       call.link = this.links.to(to, view?.clusterId, keepsAlive(operation));
+      call.firstLink ??= call.link;
       call.link.submit(call);
     }
     this.wakeFor(call, now);
@@ -247,11 +248,11 @@ export class Router implements CallSender<Call> {
 
   /** `isDirect`: to the primary, although it is the turn of another server. */
   private sendAgain(call: Call, now: number, isDirect = false): void {
-    if (!this.isRecalled(call)) this.send(call, now, this.routes.choose(call, isDirect));
+    if (!this.returnToOrder(call)) this.send(call, now, this.routes.choose(call, isDirect));
   }
 
-  /** True if the order of calls decides when the call is sent again. */
-  private isRecalled({ place }: Call): boolean {
+  /** Returns a pipelined call to the order of calls, which passes it to `begin`. Otherwise false. */
+  private returnToOrder({ place }: Call): boolean {
     return place !== null && this.order.recall(place);
   }
 
@@ -280,7 +281,7 @@ export class Router implements CallSender<Call> {
       call.finalRefusal = null;
       return this.sendAgain(call, now);
     }
-    if (this.isRecalled(call)) {
+    if (this.returnToOrder(call)) {
       if (call.open > 0) return;
       // The call that it waits for may need the room.
       call.lane.leave(call);
@@ -359,9 +360,9 @@ export class Router implements CallSender<Call> {
 
   /** Handles a call whose pause is over, or whose attempt is late. */
   private onDue(call: Call, readMs: number, now: number): void {
-    const { lane, link, open } = call;
+    const { lane, firstLink, open } = call;
+    lane.progressMs = Math.max(lane.progressMs, firstLink?.servedLateMs ?? -Infinity);
     if (open > 0) {
-      if (call.attempts === 1) lane.progressMs = Math.max(lane.progressMs, link!.servedLateMs);
       lane.onLate(now);
       this.views.late?.();
     }
@@ -386,6 +387,8 @@ export class Router implements CallSender<Call> {
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
     if (operation.client === this.numbering.id) this.numbering.resolve(operation.clientSequence);
+    // A further request of the call continues from there.
+    call.timeout.progressMs = Math.max(call.timeout.progressMs, lane.progressMs);
     lane.calls -= 1;
     lane.leave(call);
     receiver.done(result);

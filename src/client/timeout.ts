@@ -16,7 +16,7 @@ export class Timeout {
     readonly stallMs: number,
     readonly beganMs: number,
     readonly latestMs = beganMs + stallMs,
-    /** When the call began, or the earlier calls on its keys were answered. */
+    /** When the call began, or the last progress that its finished waits have seen. */
     public progressMs = beganMs,
   ) {}
 
@@ -37,6 +37,7 @@ export class Timeout {
     return this.latestMs > this.progressMs + this.stallMs;
   }
 
+  /** `progressMs`: that of the lane in which a request of the call is now. */
   deadlineMs(progressMs = this.progressMs): number {
     return Math.min(this.latestMs, Math.max(this.progressMs, progressMs) + this.stallMs);
   }

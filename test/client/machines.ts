@@ -26,7 +26,8 @@ const NAMESPACES: Namespace[] = [
 ];
 
 /** What happens to an attempt. `lost`: the link breaks on the way there, `unanswered`: back. */
-export type Fate = 'served' | 'overloaded' | 'lost' | 'unanswered' | 'late' | 'forwarded';
+export type Fate =
+  'served' | 'overloaded' | 'aborted' | 'lost' | 'unanswered' | 'late' | 'forwarded';
 
 export class Machines {
   readonly cluster = new Cluster(SERVERS);
@@ -93,6 +94,7 @@ export class Machines {
     const fate = this.fate(asker, address);
     const broken = (): void => asker.onBroken({ sent: true, why: 'broken' }, address);
     if (fate === 'overloaded') asker.onResult(refused(Code.Overloaded, 'full'), address);
+    else if (fate === 'aborted') asker.onResult(refused(Code.Conflict, 'a move'), address);
     else if (fate === 'lost') broken();
     else if (fate === 'late') this.sent.push([asker, address]);
     else {

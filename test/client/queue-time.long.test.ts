@@ -476,3 +476,23 @@ test('time in which the event loop is blocked is no time without progress', asyn
   machines.fate = () => (rounds++ < 3 ? 'late' : 'served');
   expect((await ended([call])).codes).toEqual(['OK']);
 });
+
+test('a setr is repeated after a conflict, although it has waited longer than 5 s before', async () => {
+  const { kvs, machines, ended } = start();
+  const isNear = (key: string): boolean => bucketOf(key, viewOfTwo()) === 0;
+  const other = Array.from('stuvwxyz').find(isNear)!;
+  let passedMs = 0;
+  let first: unknown;
+  machines.fate = (asker) => {
+    if (asker.operation.writes === null) return 'served';
+    if (passedMs < 2 * TIMEOUT_MS) return 'late';
+    first ??= asker;
+    if (asker !== first) return 'served';
+    return 'aborted';
+  };
+  const others = async (): Promise<void> => {
+    while (passedMs < 2 * TIMEOUT_MS) await kvs.set(other, 'x');
+  };
+  const { codes } = await ended([kvs.setr(pair([A, C])), others()], (ms) => (passedMs = ms));
+  expect([codes, first !== undefined]).toEqual([['OK'], true]);
+});

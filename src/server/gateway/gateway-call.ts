@@ -169,8 +169,7 @@ export class GatewayCall implements StoreConnection {
 
   private enter(window: WorkWindow, operation: Operation): Promise<WindowPlace | null> {
     const endMs = this.deadlineFor(LIMITS.timeoutMs);
-    const isWanted = () => !this.isOver && clock.now() < endMs && !this.call.sender.isOver();
-    return window.enter(operation, isWanted);
+    return window.enter(operation, () => this.isWanted(endMs));
   }
 
   /** Numbers a write, and gives up its former number. */
@@ -194,9 +193,10 @@ export class GatewayCall implements StoreConnection {
       if (isBeforeLoss && !isUncertain && result.epoch > operation.firstEpoch) {
         const draft: Draft<Operation> = operation;
         draft.firstEpoch = result.epoch;
-      } else if (isOvertaken(result) && !isUncertain && this.key === undefined)
+      } else if (isOvertaken(result) && !isUncertain && this.key === undefined) {
+        if (!this.isWanted(deadlineMs - pauseMs)) break;
         this.number(operation);
-      else if (!this.mayRetry(result, deadlineMs - pauseMs)) break;
+      } else if (!this.mayRetry(result, deadlineMs - pauseMs)) break;
       isUncertain ||= !CODES[result.code].noEffect;
       await sleep(pauseMs);
       result = await this.attempt(operation, deadlineMs);
@@ -207,7 +207,10 @@ export class GatewayCall implements StoreConnection {
   private mayRetry({ code }: Result, latestMs: number): boolean {
     const { retryable, noEffect } = CODES[code];
     // A second attempt of a causal write would get another clock, and be a second write.
-    if (!retryable || (this.isCausal && !noEffect)) return false;
+    return retryable && (!this.isCausal || noEffect) && this.isWanted(latestMs);
+  }
+
+  private isWanted(latestMs: number): boolean {
     return clock.now() < latestMs && !this.isOver && !this.call.sender.isOver();
   }
 

@@ -91,7 +91,7 @@ export async function backlog(
   };
   const scans = new Feeder('scan', scan, failures);
   const all = [...feeders, scans];
-  coverage.expect(...all.map(({ name }) => name));
+  coverage.expect(...all.map(({ name }) => name), ...(failover ? ['fault kill'] : []));
   const watched: number[] = [];
   const watching = (async () => {
     for await (const { changes } of watch) for (const { value } of changes) watched.push(value!);

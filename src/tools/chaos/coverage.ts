@@ -4,6 +4,7 @@ import { Coverage } from '../checkers/coverage.js';
 export const FAULTS = {
   pause: ['pause'],
   burst: ['pause'],
+  backlog: [],
   idle: ['busy process'],
   stall: ['kill', 'stall'],
   kill: ['kill of a server', 'kill of the view leader'],

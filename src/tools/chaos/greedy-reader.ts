@@ -5,6 +5,7 @@ import { type HandleParts, PARTS } from '../../client/internal.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { isWrite, type Operation, type Result } from '../../core/common/operation.js';
+import { deferred } from '../../runtime/deferred.js';
 import { CLIENT_PATIENCE } from '../../transport/limits.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
 import { ExchangeClient } from '../../transport/streams/exchange-client.js';
@@ -17,8 +18,8 @@ const KINDS = ['hashed', 'ordered', 'causal'] as const;
 const KEYS = Array.from({ length: 12 }, (_, at) => `large ${at}`);
 /** Two values fit into a `getr`. */
 const VALUE = Buffer.alloc(LIMITS.valueBytes - 100, 'x');
-/** Copies of one request in a flood, and its time, ms. */
-const FLOOD = { requests: 3000, ms: 1500 } as const;
+/** Copies of one request in a flood, its time after the first answer, and their timeout, ms. */
+const FLOOD = { requests: 3000, ms: 1500, timeoutMs: 30_000 } as const;
 
 /** Each kind of read, as a call of the library. `token`: from before the values were written. */
 function readsOf(kvs: KvsClient, tokens: string[]): [string, () => Promise<unknown>][] {
@@ -49,7 +50,10 @@ export async function largestReads(cluster: LocalCluster): Promise<Map<string, O
   await using kvs = await connect({ ...cluster.clientOptions, timeoutMs: LIMITS.timeoutMs });
   const tokens: string[] = [];
   for (const kind of KINDS) {
-    await kvs.admin.namespaces.create(`large-${kind}`, { kind });
+    await kvs.admin.namespaces.create(`large-${kind}`, {
+      kind,
+      ...(kind === 'hashed' && { previous: true }),
+    });
     const space = kvs.namespace(`large-${kind}`);
     if (kind !== 'causal') {
       await using watch = await space.watch({ prefix: 'large' });
@@ -87,11 +91,22 @@ export async function readGreedily(
   for (const endMs = performance.now() + forMs; performance.now() < endMs;) {
     for (const [name, operations] of requests) {
       const link = new ExchangeClient(random.pick(servers).listen, CLIENT_PATIENCE, credentials);
-      const onResult = ({ code }: Result): void => void (code === Code.Ok && coverage.count(name));
-      const asker = { bucketEpoch: 0, timeoutMs: 30_000, onResult, onBroken: () => undefined };
+      const served = deferred<void>();
+      const onResult = ({ code }: Result): void => {
+        if (code !== Code.Ok) return;
+        coverage.count(name);
+        served.resolve();
+      };
+      const asker = {
+        bucketEpoch: 0,
+        timeoutMs: FLOOD.timeoutMs,
+        onResult,
+        onBroken: () => undefined,
+      };
       for (let left = FLOOD.requests; left > 0; left -= 1) {
         link.submit({ ...asker, operation: random.pick(operations) });
       }
+      await Promise.race([served.promise, pause(FLOOD.timeoutMs, undefined, { ref: false })]);
       await pause(FLOOD.ms);
       link.close();
     }

@@ -1,6 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import {
+  isWrite,
   type Operation,
   readdressed,
   refused,
@@ -19,8 +20,13 @@ const ANSWER_BYTES = SCAN_BYTES + LIMITS.keyBytes + LIMITS.valueBytes;
 const RECORD_BYTES = 128;
 /** Most bytes of the scans under way of one stream, and of its answers that are not read. */
 export const MOST_BYTES = 32 * 1024 * 1024;
-/** Interval at which a stream without any scan under way looks for memory, ms. */
+/** Least reservation, and the factor by which a smaller answer lowers it. */
+const LEAST_BYTES = 16 * 1024;
+const DECAY = 15 / 16;
+/** Interval at which a queue looks for memory, and its most time in one turn, ms. */
 const LOOK_MS = 10;
+const SLICE_MS = 5;
+const REFUSED = refused(Code.Overloaded, NO_MEMORY);
 
 /** An operation that waits. `sinceMs`: when it arrived, monotonic ms. */
 interface Waiting {
@@ -40,7 +46,9 @@ export class ScanQueue {
   private readonly waiting = new Set<Waiting>();
   /** Number of those that are no scans. */
   postponed = 0;
-  private underWay = 0;
+  /** What each of those reserves: the size of recent answers. */
+  private expectedBytes = ANSWER_BYTES;
+  private reservedBytes = 0;
   private isBeginning = false;
   private isClosed = false;
   private timer: NodeJS.Timeout | null = null;
@@ -54,32 +62,16 @@ export class ScanQueue {
 
   add(operation: Operation, id: number, answers: Answers): void {
     const waiting: Waiting = { operation, id, answers, sinceMs: performance.now() };
-    if (operation.kind === OperationKind.Follow) this.follow(waiting);
+    // Most requests of watchers wait long, so they reserve nothing until they have changes.
+    if (operation.kind === OperationKind.Follow) this.submit(waiting, operation.timeoutMs, 0);
     else this.waiting.add(waiting);
   }
 
   /** Takes an operation that arrived at `sinceMs`, and for whose answer there was no room. */
   postpone(operation: Operation, id: number, answers: Answers, sinceMs: number): void {
     this.waiting.add({ operation, id, answers, sinceMs });
-    if (!isOfBucket(operation.kind)) this.postponed += 1;
+    if (!isOfBucket(operation.kind) && this.postponed++ === 0) this.expectedBytes = ANSWER_BYTES;
     this.beginSoon();
-  }
-
-  /**
-   * Submits the request of a watcher without counting its answer, because most wait long.
-   * If there is no room for the changes when they come, it is repeated as a scan.
-   */
-  private follow(waiting: Waiting): void {
-    const { operation, id, answers } = waiting;
-    const answer = (_: number, result: Result): void => {
-      const isSmall = (result.ordered?.changes.length ?? 0) === 0;
-      const hasCapacity =
-        this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasCapacity(ANSWER_BYTES);
-      if (isSmall || hasCapacity || this.isClosed) answers.answer(id, result);
-      else this.postpone(operation, id, answers, waiting.sinceMs);
-    };
-    const { from } = answers;
-    this.sink.submit([operation], [id], from === undefined ? { answer } : { from, answer });
   }
 
   /** Begins the scans for which there is room. Call when some were added or answers were read. */
@@ -87,19 +79,24 @@ export class ScanQueue {
     // A scan may be answered at once.
     if (this.waiting.size === 0 || this.isBeginning) return;
     this.isBeginning = true;
+    const beganMs = performance.now();
     for (const first of this.waiting) {
-      const leftMs = first.operation.timeoutMs - Math.floor(performance.now() - first.sinceMs);
-      const isLate = leftMs <= 0;
-      if (!isLate && !this.takeCapacity()) break;
+      const { operation, sinceMs } = first;
+      const now = performance.now();
+      const leftMs = operation.timeoutMs - Math.floor(now - sinceMs);
+      const isScan = isOfBucket(operation.kind);
+      const bytes = isScan ? ANSWER_BYTES : this.expectedBytes;
+      if (now - beganMs > SLICE_MS || (leftMs > 0 && !this.takeCapacity(bytes))) break;
       this.waiting.delete(first);
-      if (!isOfBucket(first.operation.kind)) this.postponed -= 1;
-      if (isLate) {
-        this.sink.onRefused?.(first.operation, Code.Overloaded);
-        first.answers.answer(first.id, refused(Code.Overloaded, NO_MEMORY));
-      } else this.submit(first, leftMs);
+      if (!isScan) this.postponed -= 1;
+      if (leftMs > 0) this.submit(first, leftMs, bytes);
+      else {
+        this.sink.onRefused?.(operation, Code.Overloaded);
+        first.answers.answer(first.id, REFUSED);
+      }
     }
     this.isBeginning = false;
-    if (this.waiting.size > 0 && this.underWay === 0) this.beginSoon();
+    if (this.waiting.size > 0) this.beginSoon();
   }
 
   private beginSoon(): void {
@@ -109,24 +106,35 @@ export class ScanQueue {
     }, LOOK_MS);
   }
 
-  private takeCapacity(): boolean {
-    const { memory, underWay } = this;
-    if (this.unreadBytes() + (underWay + 1) * ANSWER_BYTES > MOST_BYTES) return false;
+  private takeCapacity(bytes: number): boolean {
+    const { memory, reservedBytes } = this;
+    if (this.unreadBytes() + reservedBytes + bytes > MOST_BYTES) return false;
     // The first scan has the same right to memory as any other request.
-    return underWay === 0 ? memory.take(ANSWER_BYTES) : memory.takeSpare(ANSWER_BYTES);
+    return reservedBytes === 0 ? memory.take(bytes) : memory.takeSpare(bytes);
   }
 
-  private submit({ operation: sent, id, answers }: Waiting, leftMs: number): void {
-    const operation = readdressed(sent, sent.bucketEpoch, leftMs, sent.hops);
-    this.underWay += 1;
+  /** A read whose answer exceeds `reserved`, and has no room either, waits again. */
+  private submit(waiting: Waiting, leftMs: number, reserved: number): void {
+    const { operation, id, answers, sinceMs } = waiting;
+    this.reservedBytes += reserved;
     const answer = (_: number, result: Result): void => {
-      this.underWay -= 1;
-      this.memory.add(-ANSWER_BYTES);
-      answers.answer(id, result);
+      this.reservedBytes -= reserved;
+      this.memory.add(-reserved);
+      const bytes = Math.min(ANSWER_BYTES, answerBytes(result));
+      if (!isOfBucket(operation.kind)) {
+        this.expectedBytes = Math.max(LEAST_BYTES, bytes, Math.floor(this.expectedBytes * DECAY));
+      }
+      const isKept = bytes <= reserved || isWrite(operation) || this.isClosed;
+      if (isKept || (this.unreadBytes() + bytes <= MOST_BYTES && this.memory.hasCapacity(bytes))) {
+        answers.answer(id, result);
+      } else this.postpone(operation, id, answers, sinceMs);
       this.begin();
     };
-    const { from } = answers;
-    this.sink.submit([operation], [id], from === undefined ? { answer } : { from, answer });
+    const { from = this } = answers;
+    const objection = (): Result | null => (this.isClosed ? REFUSED : null);
+    const { bucketEpoch, hops } = operation;
+    const sent = readdressed(operation, bucketEpoch, leftMs, hops);
+    this.sink.submit([sent], [id], { from, objection, answer });
   }
 
   /** Refuses what waits, because the client is gone. */
@@ -135,7 +143,7 @@ export class ScanQueue {
     if (this.timer !== null) clearTimeout(this.timer);
     const all = Array.from(this.waiting);
     this.waiting.clear();
-    for (const { answers, id } of all) answers.answer(id, refused(Code.Overloaded, NO_MEMORY));
+    for (const { answers, id } of all) answers.answer(id, REFUSED);
   }
 }
 

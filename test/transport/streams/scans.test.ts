@@ -137,3 +137,26 @@ test('a client that does not read has few scans under way, and leaves none behin
   call.emit('cancelled');
   expect(memory.used).toBe(0);
 });
+
+test('small reads run side by side again after large answers have filled the stream', async () => {
+  const large = resultOf(1, Buffer.alloc(2 ** 20));
+  let isSmall = false;
+  let [open, most] = [0, 0];
+  const { call, codes } = streamOf((_, answer) => {
+    most = Math.max(most, (open += 1));
+    setTimeout(() => {
+      open -= 1;
+      answer(isSmall ? resultOf(1) : large);
+    }, 1);
+  });
+  call.push(
+    frameOf(
+      Array.from({ length: 2000 }, () => get('shrinks')),
+      60_000,
+    ),
+  );
+  await until(() => most === 2000 && open < 100);
+  [isSmall, most] = [true, 0];
+  await until(() => codes.size === 2000);
+  expect(most).toBeGreaterThan(100);
+});
