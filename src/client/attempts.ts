@@ -106,9 +106,10 @@ export function mayHedge(call: Call, view: View | null, now: number): boolean {
 }
 
 /** Notes what a success shows about the other calls of the lane and of the stream. */
-export function noteSuccess(call: Call, now: number): void {
+export function noteSuccess(call: Call, address: string, now: number): void {
   if (call.attempts > 1) for (const one of call.lane.silences.values()) one.isBypassed = true;
-  else if (now - call.firstSentMs >= ATTEMPT_MS && !call.isLongPoll) call.link!.servedLateMs = now;
+  const isLate = now - call.firstSentMs >= ATTEMPT_MS && !call.isLongPoll;
+  if (isLate && address === call.mainLink?.address) call.mainLink.servedLateMs = now;
 }
 
 /** A `setr` loses its place in the queues of its keys when the timeout of its attempt expires. */

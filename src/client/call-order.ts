@@ -75,6 +75,11 @@ export class CallPlace {
   streak = Infinity;
   hasFailed = false;
   /**
+   * True after its server has failed. It then needs no credit, because its outcome stays unknown if
+   * too many later writes overtake it.
+   */
+  isUrgent = false;
+  /**
    * True if the cluster has not answered this call or an earlier one in time. Then its end is no
    * progress for later calls, so that in an outage they fail together.
    */
@@ -297,6 +302,7 @@ export class CallOrder<Call extends OrderedCall> {
     if (before === null) return;
     if (before.length === 0) lead(place);
     else place.state = State.Begun;
+    place.isUrgent = false;
     if (call === null) place.onTurn?.();
     else {
       this.sender.begin(call, before);
@@ -313,7 +319,8 @@ export class CallOrder<Call extends OrderedCall> {
     for (const earlier of place.before!) {
       if (earlier.state === State.Cleared) continue;
       const other = earlier.call as Call | null;
-      if (other === null || earlier.isWaiting || earlier.credit === 0) return null;
+      if (other === null || earlier.isWaiting) return null;
+      if (earlier.credit <= 0 && !place.isUrgent) return null;
       if (!isWrite(other.operation) || !this.sender.mayFollow(call, other)) return null;
       credit = Math.min(credit, earlier.credit - 1);
       calls.push(other);

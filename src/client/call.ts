@@ -35,9 +35,10 @@ export class Call implements Asker, OrderedCall {
   /** Attempts since the call got its turn, and how many of them are unanswered. */
   attempts = 0;
   open = 0;
-  /** Infinity and null until the first attempt. */
+  /** Infinity until the first attempt. */
   firstSentMs = Infinity;
-  firstLink: ExchangeClient | null = null;
+  /** The stream of the last attempt that was no hedge. */
+  mainLink: ExchangeClient | null = null;
   /** Of the last attempt: its stream, the row of the view, and when the server gives it up. */
   link: ExchangeClient | null = null;
   row: LogRow | undefined = undefined;

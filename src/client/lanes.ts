@@ -20,12 +20,13 @@ interface LaneCall {
 }
 
 /**
- * Bounds of a window, in KiB; a small call counts as 1. It is smaller across logs, because the more
- * transactions are open, the more wait for each other's locks.
+ * The least size of a window, in KiB; a small call counts as 1. It shrinks while calls take longer
+ * than `targetMs`. Open transactions across logs wait for each other's locks, so there are fewer,
+ * and they need more time to commit in large groups.
  */
-const WINDOW = { least: 1024, acrossLogs: 64, most: STREAM_LIMITS.outstanding } as const;
-/** The window shrinks while calls take longer, ms. With less, the servers' batches get small. */
-const TARGET_MS = 2000;
+const ONE_LOG = { least: 1024, targetMs: 500 };
+const ACROSS_LOGS = { least: 64, targetMs: 2000 };
+const MOST = STREAM_LIMITS.outstanding;
 /** Without progress for this time, the open calls may wait for keys that others do not need, ms. */
 const STUCK_MS = 1000;
 
@@ -54,13 +55,14 @@ export class Lane<Call extends LaneCall> {
   /** Calls that have ended stay until they are first. */
   private readonly backlog = new Heap<Call>(isOlder);
 
-  constructor(private readonly least: number) {
-    this.limit = least;
+  constructor(private readonly window: typeof ONE_LOG) {
+    this.limit = window.least;
   }
 
-  /** True if a call may join the pipeline of its key. The window does not hold such calls back. */
-  get mayPipeline(): boolean {
-    return this.used < WINDOW.most;
+  /** True if the call may join the pipeline of its key. Pipelines may fill a second window. */
+  mayPipeline(call: Call): boolean {
+    const { first = call } = this.backlog;
+    return call.cost > 0 || (this.used < 2 * this.limit && !isOlder(first, call));
   }
 
   /** Returns true if the call may be sent now. Otherwise `next` returns it later. */
@@ -96,12 +98,13 @@ export class Lane<Call extends LaneCall> {
   onAnswered({ cost, firstSentMs }: Call, now: number): void {
     this.progressMs = now;
     if (cost === 0) return;
+    const { targetMs } = this.window;
     const tookMs = now - firstSentMs;
-    this.neededMs = Math.min(2 * tookMs, TARGET_MS);
-    if (tookMs > TARGET_MS) this.limit = Math.max(this.least, this.limit - cost / 2);
+    this.neededMs = Math.min(2 * tookMs, targetMs);
+    if (tookMs > targetMs) this.limit = Math.max(this.window.least, this.limit - cost / 2);
     else if (this.backlog.first !== undefined) {
       // Near the target, doubling would overshoot it.
-      this.limit = Math.min(WINDOW.most, this.limit + (2 * tookMs < TARGET_MS ? cost : cost / 4));
+      this.limit = Math.min(MOST, this.limit + (2 * tookMs < targetMs ? cost : cost / 4));
     }
   }
 
@@ -110,7 +113,7 @@ export class Lane<Call extends LaneCall> {
     if (now - Math.max(this.progressMs, this.widenedMs) < STUCK_MS) return;
     this.widenedMs = now;
     if (this.backlog.first !== undefined)
-      this.limit = Math.min(WINDOW.most, this.used + this.least);
+      this.limit = Math.min(MOST, this.used + this.window.least);
   }
 }
 
@@ -128,7 +131,7 @@ export class Lanes<Call extends LaneCall> {
     const name = logs === '' ? own : `${own % 8} ${logs}`;
     let lane = this.all.get(name);
     if (lane === undefined) {
-      lane = new Lane(logs === '' ? WINDOW.least : WINDOW.acrossLogs);
+      lane = new Lane(logs === '' ? ONE_LOG : ACROSS_LOGS);
       this.all.set(name, lane);
     }
     lane.calls += 1;

@@ -103,9 +103,10 @@ export class Router implements CallSender<Call> {
     return call?.isOrdered === true ? call : undefined;
   }
 
-  mayFollow({ operation, bucket, lane, cost }: Call, before: Call): boolean {
+  mayFollow(call: Call, before: Call): boolean {
+    const { operation, bucket, lane } = call;
     const { view } = this.views;
-    if (view === null || before.open === 0 || (cost === 0 && !lane.mayPipeline)) return false;
+    if (view === null || before.open === 0 || !lane.mayPipeline(call)) return false;
     const isGet = operation.kind === OperationKind.Get;
     if (!isWrite(operation) && (!isGet || isCausal(operation, view))) return false;
     return view.rows[bucket]?.log === view.rows[before.bucket]?.log;
@@ -179,7 +180,10 @@ export class Router implements CallSender<Call> {
         call.lane.progressMs = now;
         call.row = row;
       }
-      if (isMisdirected) this.sendAgain(call, now, true);
+      if (!isMisdirected) continue;
+      if (call.place !== null) call.place.isUrgent = true;
+      this.sendAgain(call, now, true);
+      call.mainLink = call.link;
     }
     this.routes.onView(view);
   }
@@ -195,7 +199,7 @@ export class Router implements CallSender<Call> {
     const now = clock.now();
     if (result.code === Code.Ok) {
       lane.onAnswered(call, now);
-      attempts.noteSuccess(call, now);
+      attempts.noteSuccess(call, address, now);
       if (call.attempts > 1) this.routes.onServed(address);
       this.answering = address;
       this.finish(call, result);
@@ -215,6 +219,7 @@ export class Router implements CallSender<Call> {
     const now = clock.now();
     if (broken.isForeign === true && !this.routes.isBypassed(address)) this.views.suspect(address);
     attempts.noteBreak(call, broken, now, this.views.replaced);
+    if (call.place !== null) call.place.isUrgent = true;
     this.routes.onBroken(address, broken.why);
     this.views.revalidate();
     if (!call.isEnded) this.afterFailure(call, now);
@@ -240,7 +245,7 @@ export class Router implements CallSender<Call> {
       attempts.noteAttempt(call, now);
       call.row = view?.rows[call.bucket];
       call.link = this.links.to(to, view?.clusterId, keepsAlive(operation));
-      call.firstLink ??= call.link;
+      if (call.open === 1) call.mainLink = call.link;
       call.link.submit(call);
     }
     this.wakeFor(call, now);
@@ -360,8 +365,8 @@ export class Router implements CallSender<Call> {
 
   /** Handles a call whose pause is over, or whose attempt is late. */
   private onDue(call: Call, readMs: number, now: number): void {
-    const { lane, firstLink, open } = call;
-    lane.progressMs = Math.max(lane.progressMs, firstLink?.servedLateMs ?? -Infinity);
+    const { lane, mainLink, open } = call;
+    lane.progressMs = Math.max(lane.progressMs, mainLink?.servedLateMs ?? -Infinity);
     if (open > 0) {
       lane.onLate(now);
       this.views.late?.();

@@ -302,3 +302,14 @@ test('a task waits for earlier calls in its range, and later calls wait for the 
   order.end(scan);
   expect(events).toEqual(['get', 'set', 'outside', 'later']);
 });
+
+test('a pipeline whose link breaks is sent again at once, before later writes overtake it', async () => {
+  const caller = new Caller('hashed');
+  const { machines } = caller;
+  machines.fate = () => (machines.rounds === 1 ? 'unanswered' : 'served');
+  const sums = await machines.until(
+    Promise.all(Array.from({ length: 500 }, () => caller.add('a'))),
+  );
+  expect(toText(sums.at(-1)!.value)).toBe('500');
+  expect(machines.rounds).toBeLessThan(5);
+});

@@ -6,7 +6,7 @@ import { coverage } from './coverage.js';
 import { peakBytes } from './fuzz.js';
 
 export interface BacklogOptions {
-  /** Time that the open calls of each kind need at the rate so far. */
+  /** Time that the open calls of each kind need at their recent rate. */
   readonly seconds: number;
   readonly failover: boolean;
 }
@@ -19,7 +19,8 @@ const PLANNED_BYTES = (256 + 1024) * MIB;
 const VALUE = 'v'.repeat(100);
 const STEP_MS = 100;
 /** Most calls of one kind that begin in one step, so that the event loop stays free. */
-const STEP_CALLS = 5000;
+const STEP_CALLS = 10_000;
+const RECENT_MS = 10_000;
 const HOT_KEYS = 3;
 
 /** The calls of one kind. */
@@ -27,6 +28,8 @@ class Feeder {
   begun = 0;
   ended = 0;
   longestMs = 0;
+  /** Values of `ended` in the last `RECENT_MS`. */
+  private readonly history = [{ atMs: performance.now(), ended: 0 }];
 
   constructor(
     readonly name: string,
@@ -34,8 +37,14 @@ class Feeder {
     private readonly failures: Map<string, number>,
   ) {}
 
-  /** Begins calls until `wanted` are open. */
-  fill(wanted: number): void {
+  /** Begins calls until the open ones need `ms`; at least one. */
+  fill(ms: number): void {
+    const { history, ended } = this;
+    const atMs = performance.now();
+    while (history.length > 1 && history[1]!.atMs < atMs - RECENT_MS) history.shift();
+    const rate = (ended - history[0]!.ended) / (atMs - history[0]!.atMs);
+    history.push({ atMs, ended });
+    const wanted = Math.max(1, Math.round(rate * ms));
     const count = Math.min(STEP_CALLS, wanted - (this.begun - this.ended));
     for (let left = count; left > 0; left -= 1) void this.one(this.begun++);
   }
@@ -84,6 +93,7 @@ export async function backlog(
   const feeders = Object.entries(callsOf(kvs, lock)).map(
     ([name, call]) => new Feeder(name, call, failures),
   );
+  const [, , adds, updates] = feeders as [Feeder, Feeder, Feeder, Feeder];
   const scan = async (): Promise<void> => {
     let count = 0;
     for await (const _ of kvs.scan({ prefix: 'listed/' })) count += 1;
@@ -102,9 +112,11 @@ export async function backlog(
   const beganMs = performance.now();
   // The backlog grows for `seconds`, and then stays as long.
   for (let passed = 0; passed < 2 * seconds; passed = (performance.now() - beganMs) / 1000) {
-    const factor = Math.min(1, seconds / Math.max(1, passed));
-    for (const one of feeders) one.fill(Math.max(1, Math.round(one.ended * factor)));
-    scans.fill(1);
+    // Slowly at first, because the rate of each kind falls when the cluster is saturated.
+    const ms = 1000 * seconds * Math.min(1, passed / seconds) ** 2;
+    // Updates run one after the other, so their rate varies far more.
+    for (const one of feeders) one.fill(one === updates ? ms / 4 : ms);
+    scans.fill(0);
     if (passed > 1.5 * seconds && victim !== undefined) {
       victim.signal('SIGKILL');
       coverage.count('fault kill');
@@ -119,7 +131,6 @@ export async function backlog(
   }
   const faults = Array.from(failures, ([what, count]) => `${count} times ${what}`);
   if (!lock.held) faults.push(`the lock was lost: ${lock.signal.reason}`);
-  const [, , adds, updates] = feeders as [Feeder, Feeder, Feeder, Feeder];
   const sums = await kvs
     .json<number>()
     .getr(Array.from({ length: HOT_KEYS }, (_, at) => `hot/${at}`));
