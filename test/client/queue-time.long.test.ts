@@ -491,7 +491,8 @@ test('a setr is repeated after a conflict, although it has waited longer than 5 
     return 'aborted';
   };
   const others = async (): Promise<void> => {
-    while (passedMs < 2 * TIMEOUT_MS) await kvs.set(other, 'x');
+    await kvs.set(other, 'x');
+    if (passedMs < 2 * TIMEOUT_MS) await others();
   };
   const { codes } = await ended([kvs.setr(pair([A, C])), others()], (ms) => (passedMs = ms));
   expect([codes, first !== undefined]).toEqual([['OK'], true]);
