@@ -1,10 +1,4 @@
-import type { Result } from '../core/common/operation.js';
-import { Code } from '../core/common/codes.js';
-import { isUp, type View } from '../core/view/view.js';
 import { leaderCommand } from '../transport/address.js';
-
-/** Most servers that a message names. */
-const NAMED = 3;
 
 /** Why an address cannot be used, and how to correct that. */
 export interface Cause {
@@ -93,32 +87,4 @@ export function causeOf(details: string, address: string, hasTls = false): Cause
     what: what(isRelayed ? (refused ?? 'the view leader') : address),
     hint: hint.replace('COMMAND', () => leaderCommand(listen, hasTls)),
   };
-}
-
-/** Returns why a server refused an operation, with details from the view. */
-export function refusalIn(view: View | null, { code, detail, bucket, server }: Result): string {
-  if (view === null) return detail;
-  if (code === Code.NotPrimary) {
-    const address = view.members.get(server)?.address ?? '?';
-    return `server ${server} at ${address} holds the key and cannot be reached`;
-  }
-  const row = view.rows[bucket];
-  if (code !== Code.NotEnoughReplicas || row === undefined) return detail;
-  const { replicas, target, floor } = row;
-  const away = target.filter((one) => !isUp(view, one));
-  const missing = away.length > 0 ? `; down: server ${away.toSorted().join(', ')}` : '';
-  return `${detail}: ${replicas.length} of ${target.length} in sync, ${floor} wanted${missing}`;
-}
-
-/** Describes servers that do not answer. `trouble`: address → reason. */
-export function silenceIn(view: View | null, trouble: ReadonlyMap<string, string>): string {
-  const causes = [...new Set(Array.from(trouble, ([address, why]) => causeOf(why, address).what))];
-  const more = causes.length > NAMED ? ` and ${causes.length - NAMED} more` : '';
-  const named = causes.slice(0, NAMED).join(', ') + more;
-  const members = Array.from(view?.members.values() ?? []);
-  const up = members.filter(({ ordinal }) => view !== null && isUp(view, ordinal));
-  if (view !== null && up.length === 0) return 'no server of the cluster is up';
-  const lost = up.filter(({ address }) => trouble.has(address)).length;
-  if (lost * 2 <= up.length || up.length < 2) return named;
-  return `${named}: most servers cannot be reached (${lost} of ${up.length})`;
 }

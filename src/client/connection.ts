@@ -23,6 +23,9 @@ const CALLS = tracingChannel<unknown, TracedCall>('kvs:call');
 /** What all handles of a client share: the calls under way, and their end. */
 export class Connection {
   readonly events: ConnectionEvents;
+  readonly clientId: ClientId;
+  /** Null if calls do not wait for earlier ones on their keys (D8). */
+  readonly order: Router['order'] | null;
   /** Called when `close` begins. Each ends a watch or a wait. */
   readonly onClosing = new Set<() => void>();
   /** Called when the calls under way have ended. Each releases a lock, and does not reject. */
@@ -46,25 +49,17 @@ export class Connection {
     readonly router: Router,
     /** The default timeout of calls. */
     readonly timeoutMs: number,
-    /** False if calls do not wait for earlier ones on their keys (D8). */
-    private readonly keepsOrder = true,
+    keepsOrder = true,
     /** The most time of a call whose servers make progress: see `Timeout`. */
     readonly mostMs = timeoutMs,
   ) {
     this.events = new ConnectionEvents(views, router);
+    this.clientId = router.numbering.id;
+    this.order = keepsOrder ? router.order : null;
     views.watch((view) => {
       this.origins = [];
       router.onView(view);
     });
-  }
-
-  get clientId(): ClientId {
-    return this.router.numbering.id;
-  }
-
-  /** Null if calls do not wait for earlier ones. */
-  get order(): Router['order'] | null {
-    return this.keepsOrder ? this.router.order : null;
   }
 
   /** True if a call that is one request needs no `call` around it. */
@@ -118,7 +113,7 @@ export class Connection {
         clock.setImmediate(() => request.done(refusal));
       } else {
         if (typeof order === 'function') request.onConflict = order;
-        const number = this.router.submit(operation, request, this.keepsOrder && order !== false);
+        const number = this.router.submit(operation, request, !!(this.order && order));
         if (signal !== undefined) request.stop = onAbort(signal, () => this.router.abort(number));
       }
     });

@@ -1,17 +1,16 @@
 import { Heap } from '../core/common/heap.js';
-import type { BucketId, LogId } from '../core/common/ids.js';
+import type { BucketId } from '../core/common/ids.js';
 import { isWrite, keepsAlive, keysOf, type Operation } from '../core/common/operation.js';
 import { isOfBucket } from '../core/common/operation-kinds.js';
 import { memoryOf } from '../core/server/open-operations.js';
-import { bucketOf } from '../core/view/key-location.js';
+import { logFor } from '../core/view/log-layout.js';
 import type { View } from '../core/view/view.js';
 import { STREAM_LIMITS } from '../transport/limits.js';
+import type { OrderedCall } from './call-order.js';
 import type { Timeout } from './timeout.js';
 
 /** See `Call`. */
-interface LaneCall {
-  readonly number: number;
-  readonly operation: Operation;
+interface LaneCall extends OrderedCall {
   readonly timeout: Timeout;
   readonly isEnded: boolean;
   readonly isLongPoll: boolean;
@@ -67,10 +66,9 @@ export class Lane<Call extends LaneCall> {
 
   /** Returns true if the call may be sent now. Otherwise `next` returns it later. */
   admit(call: Call): boolean {
-    if ((this.backlog.first === undefined && this.used < this.limit) || call.isLongPoll)
-      return true;
-    this.backlog.add(call);
-    return false;
+    const mayGo = (this.backlog.first === undefined && this.used < this.limit) || call.isLongPoll;
+    if (!mayGo) this.backlog.add(call);
+    return mayGo;
   }
 
   /** Removes and returns the oldest call of the backlog, if the window has room. */
@@ -129,12 +127,8 @@ export class Lanes<Call extends LaneCall> {
     const own = 8 * (view?.rows[bucket]?.log ?? 0) + kind + Number(isWrite(operation));
     const logs = logsOf(operation, view);
     const name = logs === '' ? own : `${own % 8} ${logs}`;
-    let lane = this.all.get(name);
-    if (lane === undefined) {
-      lane = new Lane(logs === '' ? ONE_LOG : ACROSS_LOGS);
-      this.all.set(name, lane);
-    }
-    lane.calls += 1;
+    const lane = this.all.get(name) ?? new Lane<Call>(logs === '' ? ONE_LOG : ACROSS_LOGS);
+    if (lane.calls++ === 0) this.all.set(name, lane);
     return lane;
   }
 
@@ -148,12 +142,8 @@ export class Lanes<Call extends LaneCall> {
 /** Names the logs of an operation on several keys; '' if there is only one. */
 function logsOf(operation: Operation, view: View | null): string {
   if ((operation.writes ?? operation.reads) === null || (view?.logs.size ?? 0) < 2) return '';
-  const logs: LogId[] = [];
-  for (const key of keysOf(operation)) {
-    const log = view!.rows[bucketOf(key, view!)]?.log ?? 0;
-    if (!logs.includes(log)) logs.push(log);
-  }
-  return logs.length < 2 ? '' : logs.toSorted((a, b) => a - b).join();
+  const logs = new Set(keysOf(operation).map((key) => logFor(key, view!)));
+  return logs.size < 2 ? '' : Array.from(logs).toSorted().join();
 }
 
 /** A further request of a call has the age of that call. */

@@ -8,9 +8,12 @@ import {
   refused,
   type Result,
 } from '../core/common/operation.js';
+import { addressesUp, isUp, type View } from '../core/view/view.js';
 import type { Call, Views } from './call.js';
-import { refusalIn, silenceIn } from './causes.js';
+import { causeOf } from './causes.js';
 
+/** Most servers that a message names. */
+const NAMED = 3;
 const WAITED = 'the call waited for earlier calls of this client, and was not sent';
 
 /** Returns the outcome after a final refusal; null while an open attempt may change it. */
@@ -53,4 +56,31 @@ export function reasonFor(call: Call, views: Views, trouble: ReadonlyMap<string,
 
 function isUnknown(call: Call): boolean {
   return isWrite(call.operation) && call.isUnsure;
+}
+
+/** Returns why a server refused an operation, with details from the view. */
+function refusalIn(view: View | null, { code, detail, bucket, server }: Result): string {
+  if (view === null) return detail;
+  if (code === Code.NotPrimary) {
+    const address = view.members.get(server)?.address ?? '?';
+    return `server ${server} at ${address} holds the key and cannot be reached`;
+  }
+  const row = view.rows[bucket];
+  if (code !== Code.NotEnoughReplicas || row === undefined) return detail;
+  const { replicas, target, floor } = row;
+  const away = target.filter((one) => !isUp(view, one));
+  const missing = away.length > 0 ? `; down: server ${away.toSorted().join(', ')}` : '';
+  return `${detail}: ${replicas.length} of ${target.length} in sync, ${floor} wanted${missing}`;
+}
+
+/** Describes servers that do not answer. `trouble`: address → reason. */
+function silenceIn(view: View | null, trouble: ReadonlyMap<string, string>): string {
+  const causes = [...new Set(Array.from(trouble, ([address, why]) => causeOf(why, address).what))];
+  const more = causes.length > NAMED ? ` and ${causes.length - NAMED} more` : '';
+  const named = causes.slice(0, NAMED).join(', ') + more;
+  const up = addressesUp(view);
+  if (view !== null && up.length === 0) return 'no server of the cluster is up';
+  const lost = up.filter((address) => trouble.has(address)).length;
+  if (lost * 2 <= up.length || up.length < 2) return named;
+  return `${named}: most servers cannot be reached (${lost} of ${up.length})`;
 }

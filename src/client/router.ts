@@ -256,7 +256,7 @@ export class Router implements CallSender<Call> {
     if (!this.returnToOrder(call)) this.send(call, now, this.routes.choose(call, isDirect));
   }
 
-  /** Returns a pipelined call to the order of calls, which passes it to `begin`. Otherwise false. */
+  /** Returns a pipelined call to the order, which passes it to `begin` again. Otherwise false. */
   private returnToOrder({ place }: Call): boolean {
     return place !== null && this.order.recall(place);
   }

@@ -35,17 +35,15 @@ export class Binding {
     return found && this.bind(found);
   }
 
-  /** Runs work with the store, at once if that is known. A wait counts for a `timeoutMs`. */
+  /** Runs work with the store, at once if that is known. A wait counts for its timeout. */
   use<Options extends CallOptions, T>(
     options: Options,
     work: (store: Store, options: Options) => Promise<T>,
   ): Promise<T> {
     const store = this.known();
     if (store !== null) return work(store, options);
-    return this.stores.when(this.name, options, (found, timeoutMs) => {
-      const { isExtensible } = Timeout.of(found.connection, options);
-      return work(this.bind(found), isExtensible ? options : { ...options, timeoutMs });
-    });
+    const timed = { ...options, timeout: Timeout.of(this.stores.connection, options) };
+    return this.stores.when(this.name, options, (found) => work(this.bind(found), timed));
   }
 
   private bind(named: Store): Store {

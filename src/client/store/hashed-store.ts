@@ -117,7 +117,7 @@ export class HashedStore implements Store {
   add(key: Key, amount: number, ttlMs: number, options: Fenced & AddConditions): Promise<Sum> {
     const { ifNotNegative } = options;
     if (options.under === undefined) {
-      const parts = { signal: options.signal, timeoutMs: options.timeoutMs, ttlMs, ifNotNegative };
+      const parts = { ...options, ttlMs };
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
     return alone(this, key, options, (store, left) => {

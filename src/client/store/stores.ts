@@ -59,18 +59,14 @@ export class Stores {
     return this.of(space);
   }
 
-  /**
-   * Waits for the store of a name, and runs `use` with the time that is left of the timeout. Calls
-   * begin in the order in which they arrived.
-   */
+  /** Waits for the store of a name, and runs `use`. Calls begin in the order of their arrival. */
   when<T>(
     name: string,
     { signal, timeoutMs = this.connection.timeoutMs }: CallOptions,
-    use: (store: Store, leftMs: number) => Promise<T>,
+    use: (store: Store) => Promise<T>,
   ): Promise<T> {
     assertNotAborted(signal);
     const { events } = this.connection;
-    const deadlineMs = clock.now() + timeoutMs;
     const isFirst = !this.waiters.has(name);
     const all = this.waiters.get(name) ?? new Set<Waiter>();
     return new Promise((resolve, reject) => {
@@ -82,8 +78,7 @@ export class Stores {
       const waiter: Waiter = {
         begin: (store) => {
           leave();
-          const leftMs = Math.max(1, Math.ceil(deadlineMs - clock.now()));
-          resolve(new Promise((begun) => begun(use(store, leftMs))));
+          resolve(new Promise((begun) => begun(use(store))));
         },
         fail: (error) => {
           leave();
