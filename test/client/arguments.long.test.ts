@@ -178,7 +178,7 @@ function cutOff(): void {
       if (
         typeof value !== 'function' ||
         name === 'constructor' ||
-        ['close', 'unref'].includes(name)
+        ['close', 'fail', 'unref'].includes(name)
       )
         continue;
       const functions = prototype as unknown as Record<string, () => never>;

@@ -7,7 +7,8 @@ import { Duplex } from 'node:stream';
 import { Client, type ServiceError, status } from '@grpc/grpc-js';
 import { describe, expect, test } from '@jest/globals';
 
-import { type Operation, Result } from '../../src/core/common/operation.js';
+import { Operation, Result } from '../../src/core/common/operation.js';
+import { OperationKind } from '../../src/core/common/operation-kinds.js';
 import { channelOptions, insecure } from '../../src/tools/harness/grpc-js.js';
 import type { Ended } from '../../src/transport/grpc/method.js';
 import { Memory } from '../../src/transport/http2/memory.js';
@@ -25,11 +26,10 @@ import { ask, clientOf, exchange, get, listen, resultOf, sinkOf, undo, until } f
 
 const BIG = Buffer.alloc(1024 * 1024, 7);
 
-function frameOf(count: number, firstId = 1): Buffer {
+function frameOf(count: number, firstId = 1, operation = get('big')): Buffer {
   const out = new ProtobufWriter();
   beginRequest(out, '', 0);
-  for (let id = firstId; id < firstId + count; id += 1)
-    writeOperation(out, get('big'), id, 0, 1000);
+  for (let id = firstId; id < firstId + count; id += 1) writeOperation(out, operation, id, 0, 1000);
   return out.take();
 }
 
@@ -92,8 +92,10 @@ describe('a client that does not read', () => {
     expect(await ask(other, get('small'))).toBeInstanceOf(Result);
     const within = STREAM_LIMITS.waitingBytes / BIG.length - 1;
 
+    // The answer to a read would be dropped, and read again when there is room.
+    const write = Operation.of({ kind: OperationKind.Delete, key: 'big' });
     const silent = silentClient(address);
-    send(silent, frameOf(within));
+    send(silent, frameOf(within, 1, write));
     await until(() => later.length === within);
     for (const answer of later.splice(0)) answer();
     await turns(5);
@@ -101,7 +103,7 @@ describe('a client that does not read', () => {
     expect(await ask(other, get('small'))).toBeInstanceOf(Result);
 
     const greedy = silentClient(address);
-    send(greedy, frameOf(within + 10));
+    send(greedy, frameOf(within + 10, 1, write));
     await until(() => later.length === within + 10);
     for (const answer of later.splice(0)) {
       answer();

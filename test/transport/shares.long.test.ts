@@ -131,7 +131,8 @@ test('memory: idle watchers hold none, and their changes wait until there is cap
   for (let id = 0; id < 5000; id += 1) queue.add(operationOf(OperationKind.Follow), id, answers);
   queue.begin();
   expect([waiting.length, memory.used]).toEqual([5000, 0]);
-  const changed = Object.assign(resultOf(1), { ordered: { changes: [{}] } });
+  const changes = [{ versions: [{ key: 'k', value: null }] }];
+  const changed = Object.assign(resultOf(1), { ordered: { results: [], changes } });
   waiting[0]!(changed);
   unreadBytes = 64 * MiB;
   waiting[1]!(changed);

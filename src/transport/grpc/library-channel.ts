@@ -17,6 +17,8 @@ import { requestBlock } from './request-fields.js';
 
 /** As many as a server allows on one connection. Further calls wait. */
 const MOST_STREAMS = 1000;
+/** Longest wait for the greeting of a server, ms. Its machine may have failed after accepting. */
+const OPENING_MS = 10_000;
 
 /** What a channel does with a call. */
 interface OpenCall {
@@ -52,7 +54,8 @@ export class LibraryChannel extends Channel {
     const beganMs = clock.now();
     // A pending connection keeps the process alive, and repeats its packets ever more rarely.
     const look = (): void => {
-      if (this.isUnused && !this.isReady) this.close('no answer in time');
+      const isLost = isAccepted && clock.now() - beganMs >= OPENING_MS;
+      if ((this.isUnused || isLost) && !this.isReady) this.close('no answer in time');
     };
     const pending = clock.setInterval(look, ANSWER_MS).unref();
     this.whenSettled(() => clock.clear(pending));
