@@ -55,7 +55,9 @@ export function refuseChangedProgram(command: Command, argv: readonly string[]):
 
 /** Refuses `setr a=2 b=3`, which would write the value `b=3` to the key `a=2`. */
 export function refuseAssignments(command: Command, argv: readonly string[]): void {
-  if (!['set', 'setr'].includes(command.name()) || argv.includes('--')) return;
+  // `settings set` does take assignments.
+  const isSubcommand = Boolean(command.parent?.parent);
+  if (isSubcommand || !['set', 'setr'].includes(command.name()) || argv.includes('--')) return;
   const words = command.args;
   const isMeant = (key: string, at: number): boolean =>
     key === '=' || (ASSIGNMENT.test(key) && ASSIGNMENT.test(words[at + 1] ?? key));

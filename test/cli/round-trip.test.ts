@@ -136,3 +136,9 @@ test.each([
   const client = { set: () => Promise.resolve(WRITTEN) };
   expect((await kvsClient(['set', ...words], { client })).code).toBe(0);
 });
+
+test('`settings set` takes assignments', async () => {
+  const client = { admin: { settings: { change: () => ({ epoch: 1, effects: [] }) } } };
+  const told = await kvsClient(['settings', 'set', 'replicas=1', 'min-in-sync=1'], { client });
+  expect(told).toMatchObject({ code: 0, stderr: '' });
+});

@@ -194,7 +194,7 @@ test.each([
   });
   // These figures hold at every moment of the move. The limit makes it last for several looks.
   const counts = (await truth()).shards().map(({ keys }) => ({ keys }));
-  await text(cluster, 'settings set rebalance-rate=128KiB');
+  expect((await cluster.client(['settings', 'set', 'rebalance-rate=128KiB'])).code).toBe(0);
   await text(cluster, 'rebalance resume');
   await cluster.waitForStatus('the end of the move', 120_000, async ({ records, viewChange }) => {
     expect(records).toBe(KEYS.length);
