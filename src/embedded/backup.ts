@@ -42,13 +42,14 @@ export function runBackup(
       { env: backupVariables(), maxBuffer: OUTPUT_BYTES },
       (ending, stdout, stderr) => {
         signal.removeEventListener('abort', abort);
-        const { error, file, records, bytes } = lastObjectOf(stdout) ?? lastObjectOf(stderr) ?? {};
+        const { error, file, records, bytes, damaged } =
+          lastObjectOf(stdout) ?? lastObjectOf(stderr) ?? {};
         if (ending === null) resolve({ file, records, bytes });
         else if (signal.aborted) reject(abortedError(signal, false));
         else if (error !== undefined) {
           const code = error.code === 'USAGE' ? 'INVALID' : error.code;
           reject(KvsError.ofProcess(code, error.message, error.hint));
-        } else if (file !== undefined) {
+        } else if (damaged > 0) {
           const what = `${file} was written without damaged records: ${stderr.split('\n', 1)}`;
           reject(KvsError.ofProcess('DAMAGED', what, 'write or delete these keys'));
         } else reject(KvsError.ofProcess('FAILED', ending.message, 'make the backup again'));

@@ -46,6 +46,8 @@ export class Backup {
   records = 0;
   /** Number of places at which records are missing, because all their copies are damaged. */
   damaged = 0;
+  /** Ordered namespaces that are left out, because they are being restored. */
+  omitted: number[] = [];
   /** The instant of the backup, in ms since 1970. */
   takenMs = 0;
   private readonly writer: BlockWriter;
@@ -113,6 +115,7 @@ export class Backup {
         }
       }
       this.damaged = this.noteDamage(snapshot, view);
+      this.omitted = omitted;
       await this.write({ end: { records: this.records, damaged: this.damaged, omitted } });
     } finally {
       await snapshot.release();

@@ -156,15 +156,15 @@ async function backUp(session: Session, target: string, keep?: number): Promise<
     const stored = await sinkAt(folder === null ? target : folder.name + file, context);
     const sink = key?.encrypting(stored) ?? stored;
     const startMs = performance.now();
-    const { records, bytes, damaged, takenMs } = await save(session, client, sink);
+    const { records, bytes, damaged, omitted, takenMs } = await save(session, client, sink);
     const seconds = secondsSince(startMs);
     noteDamage(session, damaged);
     const output = target === '-' ? session.output.toStderr() : session.output;
     await output.result(
-      { file: sink.name, records, bytes, seconds, damaged },
+      { file: sink.name, records, bytes, seconds, damaged, omitted: omitted.length },
       `wrote ${amountOf({ records, bytes })} into ${sink.name} in ${seconds.toFixed(1)} s`,
     );
-    if (damaged > 0) {
+    if (damaged + omitted.length > 0) {
       session.exitCode = Exit.Refused;
       return;
     }
@@ -229,14 +229,16 @@ async function verify(session: Session, source: BackupSource): Promise<void> {
     return { name: saved.space.name, kind: kindOf(saved.space), records: saved.records };
   });
   noteGaps(session, contents);
-  if (damaged > 0) session.exitCode = Exit.Refused;
+  const omitted = contents.omitted.length;
+  const isComplete = damaged + omitted === 0;
+  if (!isComplete) session.exitCode = Exit.Refused;
   const users = view.users.size;
   const access = Array.from(view.users.values(), (user) => userLine(user, view));
   const authenticated = source.isAuthenticated === true;
   const own = { file: source.name, format, build, cluster_id: view.clusterId, created };
   const lines = [
-    `${source.name} is complete: ${plural(records, 'record')}, ${plural(users, 'user')}, ` +
-      size(bytes),
+    `${source.name} is ${isComplete ? 'complete' : 'incomplete'}: ${plural(records, 'record')}, ` +
+      `${plural(users, 'user')}, ${size(bytes)}`,
     `cluster ${view.clusterId} at ${created}; format ${format}, written by kvs ${build}`,
     authenticated ? 'encrypted, and authenticated by the key' : 'not encrypted or authenticated',
     ...namespaces.map(
@@ -245,7 +247,7 @@ async function verify(session: Session, source: BackupSource): Promise<void> {
     ...access,
   ];
   await session.output.result(
-    { ...own, records, bytes, users, namespaces, damaged, authenticated, access },
+    { ...own, records, bytes, users, namespaces, damaged, omitted, authenticated, access },
     lines.join('\n'),
   );
 }

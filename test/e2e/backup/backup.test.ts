@@ -1,6 +1,6 @@
 // Every record goes into a file and back, with namespaces, settings and users (B1).
 import { randomBytes } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -9,6 +9,7 @@ import { BUILD } from '../../../src/core/common/build.js';
 import { VIEW_FIELDS } from './view-fields.js';
 import type { KvsClient, Namespace } from '../../../src/client/index.js';
 import { internals } from '../../../src/client/internal.js';
+import { PROBE } from '../../../src/core/common/ordered.js';
 import { FORMATS } from '../../../src/core/common/formats.js';
 import { liveNamespaces } from '../../../src/core/view/namespace.js';
 import type { View } from '../../../src/core/view/view.js';
@@ -183,4 +184,21 @@ test('namespaces, settings and users come back, and versions continue above the 
   expect(shop?.grants).toMatchObject([{ namespace: 'orders' }, { namespace: 'copy', write: true }]);
   expect((await target.client(one)).stderr).toContain('NOT_EMPTY');
   expect(await run(target, ...one, '--existing', 'keep')).toMatchObject({ records: 0, kept: 1 });
+});
+
+test('a backup that leaves out a namespace exits with 1, and deletes no older one', async () => {
+  const cluster = await startCluster(1);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const folder = temporaryDirectory();
+  await run(cluster, 'backup', folder);
+  await client.admin.namespaces.create('config', { kind: 'ordered' });
+  await internals(client.namespace('config')).restore({ ...PROBE, backup: 1 });
+  const { code, stderr } = await cluster.client(['backup', folder, '--keep', '1']);
+  expect(stderr).toContain('namespace config is left out');
+  expect([code, readdirSync(folder).length]).toEqual([1, 2]);
+  const verified = await cluster.client(['backup', 'verify', folder]);
+  expect([verified.code, String(verified.stdout)]).toEqual([
+    1,
+    expect.stringContaining('is incomplete'),
+  ]);
 });
