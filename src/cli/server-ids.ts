@@ -25,16 +25,18 @@ export function idsIn({ members }: GetStatusResponse, names: readonly string[]):
 /** A server that the user has named. */
 export interface NamedServer {
   readonly id: string;
+  readonly server: number | undefined;
   /** Its name in output: "server 3". */
   readonly who: string;
-  /** Returns the number of the server with an id, or else that id. */
-  readonly numberOf: (id: string) => string;
+  /** Returns the number of the server with an id. */
+  readonly numberOf: (id: string) => number | undefined;
 }
 
 export async function serverNamed(session: Session, name: string): Promise<NamedServer> {
   const status = await session.surroundings.status(session.target);
   const [id = name] = idsIn(status, [name]);
-  const numberOf = (one: string): string =>
-    String(status.members.find(({ member }) => member?.id === one)?.member?.ordinal ?? one);
-  return { id, who: `server ${numberOf(id)}`, numberOf };
+  const numberOf = (one: string): number | undefined =>
+    status.members.find(({ member }) => member?.id === one)?.member?.ordinal;
+  const server = numberOf(id);
+  return { id, server, who: `server ${server ?? id}`, numberOf };
 }

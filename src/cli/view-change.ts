@@ -14,6 +14,19 @@ const SILENT_MS = 30_000;
 /** Width of a full bar, in columns. */
 const BAR = 20;
 
+/** True if the counts in a status are those of the former change, because no other is planned. */
+export function isOver({ phase }: ViewChangeStatus): boolean {
+  return phase === 'idle' || phase === 'waiting';
+}
+
+/** Returns the status without the counts of a former change. */
+export function presentOf(change: ViewChangeStatus): ViewChangeStatus {
+  const replicas = { replicasPlanned: 0, replicasMoved: 0, replicasLeast: 0 };
+  const data = { recordsPlanned: 0, recordsMoved: 0, bytesPlanned: 0, bytesMoved: 0 };
+  const none = { ...replicas, ...data, elapsedMs: 0, cancelled: false };
+  return isOver(change) ? { ...change, ...none } : change;
+}
+
 export function changeFields(change: ViewChangeStatus): Record<string, unknown> {
   return {
     phase: change.phase,

@@ -328,6 +328,62 @@ test('a drain is not reported as finished because another cluster lacks the serv
   });
 });
 
+test.each(['idle', 'waiting'])('JSON has no counts of a former change when %s', async (phase) => {
+  const members = [{ ...status.members[0]!, recordsToSend: 9, recordsSent: 9 }];
+  const fakes = { status: { ...status, members, viewChange: { ...status.viewChange!, phase } } };
+  const told = async (...argv: string[]): Promise<unknown> =>
+    JSON.parse((await kvsClient([...argv, '-o', 'json'], fakes)).stdout);
+  expect(await told('rebalance', 'status')).toMatchObject({
+    planned: 0,
+    records: 0,
+    seconds: 0,
+    servers: [{ expected: 0, sent: 0 }],
+  });
+  expect(await told('status')).toMatchObject({ view_change: { replicas_moved: 0, seconds: 0 } });
+});
+
+test.each([
+  [
+    'placement preview --add 1',
+    {
+      moves: [{ from: 1, to: 4 }],
+      servers: [
+        { server: 1, id: 'id-1' },
+        { server: 4, id: null },
+      ],
+    },
+  ],
+  ['server ok-to-stop id-2', { servers: [2] }],
+  ['server drain id-2 --undo', { server: 2 }],
+  ['server drain id-2 --no-wait', { server: 2 }],
+  ['server remove id-2', { server: 2, older: [{ server: 1 }] }],
+  ['shards of id-2', { server: 2 }],
+  ['shards add-member 1 id-2', { server: 2 }],
+])('the JSON of %s names servers by number', async (line, expected) => {
+  const load = { replicasBefore: 1, replicasAfter: 1, primariesBefore: 1, primariesAfter: 1 };
+  const preview = () => ({
+    moves: [{ from: 1, to: 4, replicas: 1, records: 1, bytes: 1 }],
+    loads: [1, 4].map((server) => ({ server, ...load })),
+    replicasLeast: 1,
+    seconds: 0,
+  });
+  const older = [{ server: 'id-1', buckets: 1, records: 1 }];
+  const command = () => ({ epoch: 6, buckets: 1, bucketsLost: 0, older });
+  const admin = {
+    rebalance: { preview },
+    servers: { drain: command, remove: command },
+    shards: { list: () => [{ shard: 1, members: [{ id: 'id-2' }] }], addServer: command },
+  };
+  const client = { admin, view: () => Promise.resolve(view) };
+  const members = status.members.map((one) => ({
+    ...one,
+    member: { ...one.member!, drained: true },
+  }));
+  const fakes = { status: { ...status, members }, client };
+  const { stdout } = await kvsClient([...line.split(' '), '-o', 'json'], fakes);
+  expect(JSON.parse(stdout)).toMatchObject(expected);
+});
+
 const DRAINED = { drained: true, emptied: { lastWrite: 0 } };
 
 describe('a server without buckets whose drain has not ended (D5)', () => {

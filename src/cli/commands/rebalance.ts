@@ -19,10 +19,12 @@ import { gather, wholeNumber } from '../options.js';
 import { count, type Output, plural, size } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
-import { bar, changeLine, movedLine } from '../view-change.js';
+import { bar, changeLine, isOver, movedFields, movedLine, presentOf } from '../view-change.js';
 import { isReporting } from '../../client/health.js';
 import { internals } from '../../client/internal.js';
 import type { Preview } from '../../client/index.js';
+
+const NO_WORK = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
 
 /** Adds `rebalance` and `placement`. */
 export function addRebalanceCommands(program: Command, session: Session): void {
@@ -102,12 +104,13 @@ async function steer(
 
 async function showRebalance(session: Session): Promise<void> {
   const answer = await session.surroundings.status(session.target);
-  const { viewChange } = answer;
+  const viewChange = answer.viewChange && presentOf(answer.viewChange);
   if (viewChange === undefined) {
     throw new CommandError('OLD_LEADER', 'the view leader does not say', '', Exit.Refused);
   }
   const eta = viewChange.secondsLeft < 0 ? null : viewChange.secondsLeft;
-  const rows = answer.members.filter(isReporting);
+  const work = isOver(viewChange) && NO_WORK;
+  const rows = answer.members.filter(isReporting).map((row) => ({ ...row, ...work }));
   await session.output.result(
     {
       phase: viewChange.phase,
@@ -121,6 +124,7 @@ async function showRebalance(session: Session): Promise<void> {
       waits_for: viewChange.waitsFor,
       paused: viewChange.paused,
       rate_bytes: viewChange.rateBytes,
+      last: answer.lastMove ? movedFields(answer.lastMove) : null,
       servers: rows.map(workFields),
     },
     session.advice(rebalanceScreen(session.output, answer, viewChange, eta, rows)),
@@ -161,19 +165,16 @@ function rebalanceScreen(
     ...(left === '' ? [] : [`time left ${left}`]),
     ...warnings.map(([name = '', text]) => `${name.padEnd(9)} ${text}`),
   ];
-  // Until the next change is planned, the counts of the servers are those of the former one.
-  const isOver = change.phase === 'idle' || change.phase === 'waiting';
-  if (isOver && answer.lastMove) lines.push(`last      ${movedLine(answer.lastMove)}`);
-  const now = (figure: number): number => (isOver ? 0 : figure);
+  if (isOver(change) && answer.lastMove) lines.push(`last      ${movedLine(answer.lastMove)}`);
   const head = ['SERVER', 'ID', 'TO SEND', 'SENT', 'BYTES SENT', 'TO GET', 'GOT'];
   const cells = rows.map((row) => [
     String(row.member?.ordinal ?? ''),
     row.member?.id ?? '',
-    count(now(row.recordsToSend)),
-    count(now(row.recordsSent)),
-    size(now(row.bytesSent)),
-    count(now(row.recordsToGet)),
-    count(now(row.recordsGot)),
+    count(row.recordsToSend),
+    count(row.recordsSent),
+    size(row.bytesSent),
+    count(row.recordsToGet),
+    count(row.recordsGot),
   ]);
   return [...lines, output.table(head, cells, ['ID'])].join('\n');
 }
@@ -238,20 +239,22 @@ export async function showPreview(
   lines: readonly string[] = [],
 ): Promise<void> {
   const { members } = await session.surroundings.status(session.target);
-  const names = new Map(members.map(({ member }) => [member?.ordinal ?? 0, member?.id ?? '']));
-  const nameOf = (ordinal: number): string => names.get(ordinal) ?? `new server ${ordinal}`;
-  const numberOf = (ordinal: number): string =>
-    `${names.has(ordinal) ? '' : 'new '}server ${ordinal}`;
+  const ids = new Map(members.map(({ member }) => [member?.ordinal, member?.id]));
+  const nameOf = (ordinal: number): string => `${ids.has(ordinal) ? '' : 'new '}server ${ordinal}`;
   const { output } = session;
   await output.result(
-    { ...more, ...previewFields(answer, nameOf) },
-    [...lines, previewScreen(output, answer, numberOf)].join('\n'),
+    { ...more, ...previewFields(answer, (ordinal) => ids.get(ordinal)) },
+    [...lines, previewScreen(output, answer, nameOf)].join('\n'),
   );
 }
 
 type NameOf = (ordinal: number) => string;
 
-function previewFields(answer: Preview, nameOf: NameOf): Record<string, unknown> {
+/** `idOf` returns undefined for a server that would join. */
+function previewFields(
+  answer: Preview,
+  idOf: (ordinal: number) => string | undefined,
+): Record<string, unknown> {
   const { moves, loads, replicasLeast, seconds } = answer;
   const { replicas, records, bytes } = totals(answer);
   return {
@@ -262,9 +265,10 @@ function previewFields(answer: Preview, nameOf: NameOf): Record<string, unknown>
     seconds,
     max_over_mean: evenness(loads.map(({ replicasAfter }) => replicasAfter)),
     max_over_mean_before: evenness(loads.map(({ replicasBefore }) => replicasBefore)),
-    moves: moves.map(({ from, to, ...rest }) => ({ from: nameOf(from), to: nameOf(to), ...rest })),
+    moves,
     servers: loads.map(({ server, ...rest }) => ({
-      id: nameOf(server),
+      server,
+      id: idOf(server) ?? null,
       replicas_before: rest.replicasBefore,
       replicas_after: rest.replicasAfter,
       primaries_before: rest.primariesBefore,

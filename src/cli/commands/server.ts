@@ -9,7 +9,7 @@ import { isDrained, isDraining, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
-import { serverIds, serverNamed } from '../server-ids.js';
+import { type NamedServer, serverIds, serverNamed } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { follow, takenBack } from '../view-change.js';
 
@@ -92,7 +92,7 @@ async function okToStop(session: Session, names: readonly string[]): Promise<voi
     ...(draining.length > 0 && { draining }),
   };
   await session.output.result(
-    { ok_to_stop: isOk, servers: ids, buckets, epoch, ...causes },
+    { ok_to_stop: isOk, servers: stopped, buckets, epoch, ...causes },
     isOk ? `${who} may stop` : `${who} must not stop: ${why}`,
   );
 }
@@ -146,7 +146,7 @@ async function viewFrom(client: KvsClient, epoch: number): Promise<View> {
 }
 
 async function drain(session: Session, name: string, options: DrainOptions): Promise<void> {
-  const { id, who } = await serverNamed(session, name);
+  const { id, server, who } = await serverNamed(session, name);
   const undo = options.undo === true;
   await session.withClient(async (client) => {
     if (options.dryRun === true) {
@@ -155,7 +155,10 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
     }
     const { epoch, buckets } = await client.admin.servers.drain(id, { undo });
     if (undo) {
-      await session.output.result({ id, epoch, drained: false }, `${who} gets its share again`);
+      await session.output.result(
+        { server, id, epoch, drained: false },
+        `${who} gets its share again`,
+      );
       return;
     }
     const { held, isEmpty, waitsFor } = await progressOf(session, id, buckets, options.wait);
@@ -163,7 +166,7 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
       ? `is drained: it holds nothing and can be stopped (it held ${plural(buckets, 'replica')})`
       : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}` +
         (waitsFor && `; waits: ${waitsFor}`);
-    const fields = { id, epoch, drained: true, empty: isEmpty, replicas: held };
+    const fields = { server, id, epoch, drained: true, empty: isEmpty, replicas: held };
     await session.output.result(fields, session.advice(`${who} ${said}`));
   });
 }
@@ -193,23 +196,24 @@ async function progressOf(
 }
 
 async function remove(session: Session, name: string, options: RemoveOptions): Promise<void> {
-  const { id, who, numberOf } = await serverNamed(session, name);
+  const { id, server, who, numberOf } = await serverNamed(session, name);
   const { acceptDataLoss = false, dryRun = false } = options;
   await session.withClient(async (client) => {
     const answer = await client.admin.servers.remove(id, { acceptDataLoss, dryRun });
     const { epoch, buckets, bucketsLost, older, preview } = answer;
     const fields = {
+      server,
       id,
       epoch,
       buckets,
       buckets_lost: bucketsLost,
       ...(answer.mayHaveCausalWrites && { may_have_causal_writes: true }),
       buckets_older: older.reduce((sum, copies) => sum + copies.buckets, 0),
-      older: older.map((copies) => ({ ...copies })),
+      older: older.map((copies) => ({ ...copies, server: numberOf(copies.server) })),
     };
     if (preview !== undefined) {
       const held = `${who} has ${plural(buckets, 'replica')}`;
-      const command = `kvs-client server remove ${numberOf(id)} --accept-data-loss`;
+      const command = `kvs-client server remove ${server} --accept-data-loss`;
       const accept = `to accept that: \`${command}\``;
       const next = bucketsLost + older.length > 0 ? [session.advice(accept)] : [];
       await showPreview(session, preview, fields, [
@@ -232,7 +236,7 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
 function lossLines(
   removed: Removed,
   { dryRun }: RemoveOptions,
-  numberOf: (id: string) => string,
+  numberOf: NamedServer['numberOf'],
 ): string[] {
   const { bucketsLost, older, mayHaveCausalWrites } = removed;
   if (bucketsLost === 0 && older.length === 0 && !mayHaveCausalWrites) return ['no data is lost'];

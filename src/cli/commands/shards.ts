@@ -98,7 +98,7 @@ async function keys(session: Session, shard: number): Promise<void> {
 }
 
 async function shardOf(session: Session, name: string): Promise<void> {
-  const { id, who } = await serverNamed(session, name);
+  const { id, server, who } = await serverNamed(session, name);
   await session.withClient(async (client) => {
     const all = await client.admin.shards.list();
     const found = all.find((one) => one.members.some((member) => member.id === id));
@@ -106,16 +106,16 @@ async function shardOf(session: Session, name: string): Promise<void> {
       const what = `${who} belongs to no shard`;
       throw new CommandError('NOT_FOUND', what, '`kvs-client shards list`', Exit.NotFound);
     }
-    await session.output.result({ server: id, shard: found.shard }, String(found.shard));
+    await session.output.result({ server, id, shard: found.shard }, String(found.shard));
   });
 }
 
 async function addMember(session: Session, shard: number, name: string): Promise<void> {
-  const { id, who } = await serverNamed(session, name);
+  const { id, server, who } = await serverNamed(session, name);
   await session.withClient(async (client) => {
     const { epoch } = await client.admin.shards.addServer(shard, id);
     await session.output.result(
-      { shard, id, epoch },
+      { shard, server, id, epoch },
       `${who} joins shard ${shard}, epoch ${epoch}`,
     );
   });

@@ -22,7 +22,7 @@ import { warningLines } from '../advice.js';
 import { Exit, failureOf } from '../exit-code.js';
 import { agoText, count, countText, type Output, plural } from '../output.js';
 import type { Session } from '../session.js';
-import { changeFields, changeLine } from '../view-change.js';
+import { changeFields, changeLine, presentOf } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
 import { upgradeFields, upgradeLine } from './upgrade.js';
 
@@ -65,7 +65,7 @@ export async function showStatus(session: Session): Promise<void> {
       stalled: answer.stalled,
       readable: trial?.readable ?? 0,
       writable: trial?.writable ?? 0,
-      view_change: change === undefined ? null : changeFields(change),
+      view_change: change === undefined ? null : changeFields(presentOf(change)),
       backup_age_seconds: answer.backupMs > 0 ? Math.floor(backupAgeMs / 1000) : null,
       leaders: answer.leaders.map((one) => ({
         ...leaderFields(one),

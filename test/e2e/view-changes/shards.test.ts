@@ -11,7 +11,11 @@ interface ShardRow {
   readonly shard: number;
   readonly keys: number;
   readonly at_rest: boolean;
-  readonly members: readonly { readonly id: string; readonly keys: number }[];
+  readonly members: readonly {
+    readonly server: number;
+    readonly id: string;
+    readonly keys: number;
+  }[];
 }
 
 test('six servers in three shards, then two, and never four', async () => {
@@ -59,7 +63,9 @@ test('six servers in three shards, then two, and never four', async () => {
     expect(await told('shards', 'keys', String(shard))).toMatchObject([{ shard, keys: count }]);
     expect(await told('shards', 'members', String(shard))).toMatchObject([{ shard, members }]);
     const [first] = members;
-    expect(await told('shards', 'of', first?.id ?? '')).toEqual([{ server: first?.id, shard }]);
+    expect(await told('shards', 'of', first?.id ?? '')).toEqual([
+      { server: first?.server, id: first?.id, shard },
+    ]);
   }
 
   // A seventh goes to the smallest shard, and on to the one that is named.
