@@ -88,6 +88,24 @@ describe('import', () => {
     expect(stored.size).toBeLessThan(4999);
   });
 
+  test('stops with the advice for a namespace that does not exist', async () => {
+    const missing = KvsError.ofProcess('INVALID', 'there is no namespace shop', 'create it');
+    const client = { space: () => Promise.reject(missing) };
+    const stdin = `id\n${Array.from({ length: 5000 }, (_, index) => index).join('\n')}\n`;
+    const told = await kvsClient(['import', '-', '-n', 'shop', '-o', 'json'], { client, stdin });
+    expect(told.code).toBe(missing.exitCode);
+    expect(told.stderr).toContain('create it');
+    expect(JSON.parse(told.stdout).failed).toBeLessThan(5000);
+  });
+
+  test('a 64-bit number in JSON is a key with all its digits', async () => {
+    const { client, stored } = fakeStore(Code.TooLarge);
+    const ids = ['1234567890123456789', '1234567890123456788', '-9007199254740993'];
+    const lines = ids.map((id) => `{"text":"\\" 1","score":0.12345678901234567,"id":${id}}`);
+    const told = await kvsClient(['import', '-'], { client, stdin: lines.join('\n') });
+    expect([told.code, [...stored]]).toEqual([0, ids.map((id, at) => [id, lines[at]])]);
+  });
+
   test.each([
     [['--columns', 'n,city'], '1,Oslo\n', '1', '{"n":"1","city":"Oslo"}'],
     [['--header'], '1,2\n3,4\n', '3', '{"1":"3","2":"4"}'],

@@ -148,7 +148,7 @@ class Load {
   bytes = 0;
   failed = 0;
   readonly problems: string[] = [];
-  /** Set if the file cannot be read, or if the cluster is unreachable or full. */
+  /** Set if the file is unreadable, a namespace missing, or the cluster unreachable or full. */
   stopped: Failure | null = null;
   /** True if a row that failed may have been written. */
   isUncertain = false;
@@ -216,7 +216,12 @@ class Load {
   }
 
   private space(name: string): Promise<Keys> {
-    return getOrAdd(this.spaces, name, () => keysIn(this.client, name || undefined));
+    return getOrAdd(this.spaces, name, () =>
+      keysIn(this.client, name || undefined).catch((error: unknown) => {
+        this.stopped ??= failureOf(error);
+        throw error;
+      }),
+    );
   }
 
   private fail(line: number, problem: string): void {

@@ -341,9 +341,16 @@ function keyAt(object: JsonObject, path: string): string | null {
   return isUsable ? String(key) : null;
 }
 
+/** Parses a JSON object. Long integers become texts, because a number would lose digits. */
+function withExactIntegers(json: string): JsonObject {
+  const tokens = /"[^"\\]*(?:\\.[^"\\]*)*"|[\d.eE+-]+/g;
+  const exact = json.replaceAll(tokens, (token) => token.replace(/^-?\d{16,}$/, '"$&"'));
+  return objectOf(exact) ?? {};
+}
+
 async function* ndjsonRows(source: AsyncIterable<Buffer>, path: string): AsyncGenerator<Row> {
   for await (const { line, text, object } of objectsOf(source)) {
-    const key = object && keyAt(object, path);
+    const key = object && (keyAt(object, path) ?? keyAt(withExactIntegers(text), path));
     // The original text, because parsing could change digits of numbers.
     if (key !== null) yield { line, key, value: text };
     else if (object === null) yield { line, problem: 'not a JSON object in UTF-8' };
