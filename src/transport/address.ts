@@ -31,7 +31,10 @@ export function parseAddress(text: string, defaultPort: number | null): [string,
     const form = defaultPort === null ? 'HOST:PORT' : 'HOST[:PORT]';
     // The user and the query of a URL may be secrets.
     const shown = /[@?#]/.test(text) ? 'a text with @, ? or #' : `"${text}"`;
-    throw KvsError.ofCode(Code.Invalid, `${shown} is not an address of the form ${form}`);
+    const hint = /^:|::/.test(text)
+      ? 'write an IPv6 address in brackets, and 0.0.0.0 for all interfaces'
+      : undefined;
+    throw KvsError.ofCode(Code.Invalid, `${shown} is not an address of the form ${form}`, hint);
   }
   return [host, port];
 }

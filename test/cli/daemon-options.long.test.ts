@@ -15,6 +15,8 @@ test.each([
   [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],
   [server, ['--leader', 'a', 'b'], "unknown command 'b'"],
   [server, ['--leader', 'a:b'], '"a:b" is not an address'],
+  [server, ['--leader', 'fd00::1'], 'in brackets'],
+  [server, ['--leader', 'a', '--listen', ':7411'], '0.0.0.0'],
   [server, ['--leader', 'a', '--advertise', 'b:c'], '"b:c" is not an address'],
   [server, ['--leader', 'a', '--advertise', 'b:0'], '--advertise'],
   [server, ['--leader', 'a', '--advertise', '0.0.0.0:1'], '--advertise'],

@@ -149,6 +149,20 @@ testIfPossible('the own name leads to a view leader on one address of the machin
   expect(await machines.run('laptop', 'kvs-client --leader host-a members')).toMatch(/ host-a:\d/);
 });
 
+testIfPossible('a server that listens on IPv4 advertises no IPv6 address', async () => {
+  const machines = new Machines();
+  machines.ip('host-a', 'address add fd00::1/64 dev eth nodad');
+  machines.ip('host-b', 'address add fd00::2/64 dev eth nodad');
+  await machines.start('host-a', "kvs-viewleader --listen '[::]' --insecure").says(READY);
+  const server = "kvs-server --leader '[fd00::1]' --insecure --listen";
+  const first = machines.start('host-b', `${server} 0.0.0.0`);
+  expect(await first.says(/reach this server at|--listen '\[::\]'/)).toBe("--listen '[::]'");
+  await first.end('SIGKILL');
+  machines.start('host-b', `${server} '[::]'`);
+  await machines.run('host-a', 'kvs-client rebalance wait');
+  await machines.run('host-a', 'kvs-client set greeting hello');
+});
+
 testIfPossible('the commands of the page work, and servers follow new addresses', async () => {
   const machines = new Machines();
   const page = new Page('docs/first-cluster.md');
