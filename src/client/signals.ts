@@ -18,7 +18,9 @@ export function onAbort(signal: AbortSignal | undefined, call: () => void): () =
   let shared = waiting.get(signal);
   if (shared === undefined) {
     const calls = new Set<() => void>();
-    shared = { calls, abort: () => calls.forEach((one) => one()) };
+    // The last ones first, because the end of a call would send those that wait for it.
+    const abort = (): void => [...calls].toReversed().forEach((one) => calls.has(one) && one());
+    shared = { calls, abort };
     waiting.set(signal, shared);
   }
   const { calls, abort } = shared;

@@ -1,6 +1,7 @@
 // Programs that call faster than a healthy cluster serves them, with default settings (R3).
 import { expect, jest, test } from '@jest/globals';
 
+import type { KvsError } from '../../src/client/index.js';
 import { peakBytes } from '../../src/tools/chaos/fuzz.js';
 import { clientOf, startCluster, untilLogs } from './support.js';
 
@@ -55,4 +56,17 @@ test('a thousand contenders of one client take a lock in turn', async () => {
   let turns = 0;
   await Promise.all(Array.from({ length: 1000 }, () => kvs.withLock('job', () => (turns += 1))));
   expect(turns).toBe(1000);
+});
+
+test('an abort sends none of the writes in the backlog', async () => {
+  const kvs = await clientOf(await startCluster(1));
+  await kvs.set('first', 'x');
+  const controller = new AbortController();
+  const write = (_: unknown, row: number) =>
+    kvs.set(`row/${row}`, 'x', { signal: controller.signal }).catch((error: KvsError) => error);
+  const calls = Array.from({ length: 5000 }, write);
+  controller.abort();
+  for (const error of (await Promise.all(calls)).slice(2500)) {
+    expect(error).toMatchObject({ code: 'ABORTED', outcome: 'not-done' });
+  }
 });
