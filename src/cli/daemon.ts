@@ -177,14 +177,14 @@ function withCorrection(program: Command, argv: readonly string[], error: unknow
 
 /** Checks addresses before anything is opened, because wrong ones are usage errors. */
 async function checkAddresses(options: Record<string, string | undefined>): Promise<void> {
-  const { checkAdvertised, parseAddresses } = await import('../transport/address.js');
+  const { checkAdvertised, LEADER_PORT, parseAddresses } = await import('../transport/address.js');
   for (const name of ['leader', 'listen', 'http']) {
     const text = options[name];
     // The port is optional: it has a default, or 0 selects a free one.
     if (text !== undefined) parseAddresses(text, 0);
   }
   const { advertise } = options;
-  if (advertise !== undefined) checkAdvertised(advertise);
+  if (advertise !== undefined) checkAdvertised(advertise, LEADER_PORT);
 }
 
 /** Runs a daemon until a signal or a failure. Resolves to the exit code. */

@@ -304,7 +304,7 @@ async function register(
   const { driver } = gate;
   try {
     // All servers and clients will connect to this address.
-    checkAdvertised(request.address);
+    checkAdvertised(request.address, null);
     gate.offer(request);
   } catch (error) {
     if (!(error instanceof KvsError || error instanceof WireError)) throw error;

@@ -62,8 +62,8 @@ export function isWildcard(host: string): boolean {
 }
 
 /** Throws if the text cannot be the address at which a daemon is reached. */
-export function checkAdvertised(text: string): void {
-  const [host, port] = parseAddress(text, LEADER_PORT);
+export function checkAdvertised(text: string, defaultPort: number | null): void {
+  const [host, port] = parseAddress(text, defaultPort);
   if (port !== 0 && !isWildcard(host)) return;
   const why = port === 0 ? 'port 0 is no port' : `${host} names no machine`;
   throw KvsError.ofCode(

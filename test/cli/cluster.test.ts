@@ -555,6 +555,7 @@ test('locate shows the path from the key to its servers', async () => {
     epoch: 1,
     primary: '127.0.0.1:1',
     replicas: ['127.0.0.1:1', '127.0.0.1:2'],
+    servers: [1, 2],
   });
 });
 

@@ -137,7 +137,9 @@ describe('daemons', () => {
       daemon.spawn(daemon === server ? [] : ['--listen', cluster.leaderAddress]);
       await daemon.ready();
       const log = readFileSync(join(daemon.directory, 'log'), 'utf8');
-      const found = log.split('\n').filter((line) => line.includes(dataOf(daemon)));
+      // The advised command for other machines has the directory, too.
+      const lines = log.split('\n').filter((line) => !line.includes('--data-dir'));
+      const found = lines.filter((line) => line.includes(dataOf(daemon)));
       expect(found).toEqual([
         expect.stringMatching(/has no (data: this is the|view: a) new/),
         expect.stringMatching(/(starts with the data|resumes from epoch \d+) in/),

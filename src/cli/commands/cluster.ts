@@ -241,14 +241,18 @@ async function showLocation(session: Session, key: Bytes): Promise<void> {
     const first = bucket - (bucket % bucketCount);
     const pool = first > 0 ? `${first} + ` : '';
     const hashName = policy === 'modulo' ? 'SHA-1' : 'murmur3';
-    const [primary = '?', ...others] = located.replicas.map((address) => {
-      const server = Array.from(members.values()).findLast((one) => one.address === address);
-      return server === undefined ? address : `server ${server.ordinal} (${address})`;
+    const servers = located.replicas.map((address) => {
+      return (
+        Array.from(members.values()).findLast((one) => one.address === address)?.ordinal ?? null
+      );
+    });
+    const [primary = '?', ...others] = located.replicas.map((address, at) => {
+      return servers[at] === null ? address : `server ${servers[at]} (${address})`;
     });
     const isHashed = !isOrdered(hashed);
     const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
     await session.output.result(
-      { ...bytesField('key', key), ...(isHashed && { hash }), ...located },
+      { ...bytesField('key', key), ...(isHashed && { hash }), ...located, servers },
       [
         `key      ${session.keyText(key)}`,
         ...(isHashed ? [`hash     ${hash} (${hashName})`] : []),
