@@ -71,6 +71,8 @@ export async function writeEntry({ source, declarations, root, path, library, fo
       // CommonJS must get the CommonJS form of the client.
       supported: { 'dynamic-import': format === 'esm' },
       plugins: [pluginFor(client)],
+      // Keeps names and lines. Bundlers look for the exact expressions that locate the programs.
+      minifySyntax: !source.includes('/embedded/'),
       legalComments: 'none',
       logLevel: 'warning',
       metafile: true,
