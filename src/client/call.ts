@@ -21,7 +21,7 @@ export type Views = Pick<ViewSource, 'view' | 'newer' | 'revalidate' | 'suspect'
   Partial<Pick<ViewSource, 'entries' | 'replaced' | 'late'>>;
 
 interface AttemptCallbacks {
-  onResult(call: Call, result: Result, address: string): void;
+  onResult(call: Call, result: Result, address: string, now?: number): void;
   onBroken(call: Call, broken: LinkBroken, address: string): void;
   onSilent(call: Call): void;
 }
@@ -99,9 +99,9 @@ export class Call implements Asker, OrderedCall {
     if (address === this.address) this.router.onSilent(this);
   }
 
-  onResult(result: Result, address: string): void {
+  onResult(result: Result, address: string, now?: number): void {
     this.open -= 1;
-    this.router.onResult(this, result, address);
+    this.router.onResult(this, result, address, now);
   }
 
   onBroken(broken: LinkBroken, address: string): void {

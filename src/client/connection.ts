@@ -101,7 +101,8 @@ export class Connection {
     return new Promise((resolve) => {
       if (this.isEnded) throw this.explained(closedError());
       const { signal } = options;
-      const timeout = Timeout.of(this, options, operation.timeoutMs);
+      const now = clock.now();
+      const timeout = Timeout.of(this, options, operation.timeoutMs, now);
       const request = new Request(this, operation, timeout, signal, read, resolve);
       const problem = objection(operation, NO_VIEW);
       if (problem !== null) request.done(refused(problem.code, problem.detail));
@@ -113,7 +114,7 @@ export class Connection {
         clock.setImmediate(() => request.done(refusal));
       } else {
         if (typeof order === 'function') request.onConflict = order;
-        const number = this.router.submit(operation, request, !!(this.order && order));
+        const number = this.router.submit(operation, request, !!(this.order && order), now);
         if (signal !== undefined) request.stop = onAbort(signal, () => this.router.abort(number));
       }
     });

@@ -81,10 +81,15 @@ export class Router implements CallSender<Call> {
    * is closed. `isOrdered`: false exempts the operation from the order of calls (D8), as is needed
    * for those of a task that holds a place there.
    */
-  submit(operation: Operation, receiver: ResultReceiver, isOrdered = true): number {
+  submit(
+    operation: Operation,
+    receiver: ResultReceiver,
+    isOrdered = true,
+    now = clock.now(),
+  ): number {
     if (this.isClosed) throw closedError();
     const { view } = this.views;
-    const { timeout = new Timeout(operation.timeoutMs, clock.now()) } = receiver;
+    const { timeout = new Timeout(operation.timeoutMs, now) } = receiver;
     const isKeyed = view !== null && !isOfBucket(operation.kind);
     const bucket = isKeyed ? bucketOf(operation.key, view) : operation.bucket;
     const lane = this.lanes.of(operation, bucket, view);
@@ -92,7 +97,6 @@ export class Router implements CallSender<Call> {
     const call = new Call(number, operation, receiver, timeout, isOrdered, bucket, lane, this);
     if (this.calls.size === 0 && !this.isUnref) this.timer?.ref();
     this.calls.set(number, call);
-    const now = clock.now();
     if ((!isOrdered || this.order.admit(call)) && lane.admit(call)) this.send(call, now);
     else this.wakeFor(call, now);
     return number;
@@ -188,7 +192,7 @@ export class Router implements CallSender<Call> {
     this.routes.onView(view);
   }
 
-  onResult(call: Call, result: Result, address: string): void {
+  onResult(call: Call, result: Result, address: string, now = clock.now()): void {
     const { views } = this;
     const { lane } = call;
     if (result.epoch > (views.view?.epoch ?? 0)) views.newer(result.epoch, address);
@@ -196,7 +200,6 @@ export class Router implements CallSender<Call> {
     // An answer shows that the own cluster is back.
     if (views.replaced !== undefined) views.revalidate();
     if (call.isEnded) return;
-    const now = clock.now();
     if (result.code === Code.Ok) {
       lane.onAnswered(call, now);
       attempts.noteSuccess(call, address, now);

@@ -25,9 +25,9 @@ export class Timeout {
     usual: { readonly timeoutMs: number; readonly mostMs: number },
     { timeout, timeoutMs }: Timed,
     leastMs = 0,
+    now = clock.now(),
   ): Timeout {
     if (timeout !== undefined) return timeout;
-    const now = clock.now();
     const stallMs = Math.max(leastMs, timeoutMs ?? usual.timeoutMs);
     return new Timeout(stallMs, now, now + Math.max(stallMs, timeoutMs ?? usual.mostMs));
   }

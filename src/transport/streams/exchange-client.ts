@@ -49,7 +49,8 @@ export interface Asker {
   readonly isEnded?: boolean;
   /** Called for a long poll when a ping is late. The operation stays open. */
   onSilent?(address: string): void;
-  onResult(result: Result, address: string): void;
+  /** `now`: when the frame arrived. Reading the clock would take a tenth of a get's CPU time. */
+  onResult(result: Result, address: string, now?: number): void;
   onBroken(broken: LinkBroken, address: string): void;
 }
 
@@ -261,12 +262,13 @@ export class ExchangeClient {
     const { path } = KeyValueServiceService.exchange;
     const stream = new ClientCall(address, path, patience, credentials, clusterId);
     stream.awaitsHead = true;
+    let arrivedMs = 0;
     const take = (result: Result, id: number): void => {
       const asker = this.waiting.get(id);
       if (asker === undefined) return;
       this.waiting.delete(id);
       this.waitingBytes -= valueBytes(asker.operation);
-      asker.onResult(result, address);
+      asker.onResult(result, address, arrivedMs);
     };
     const broken = (why: string, code = STATUS.UNAVAILABLE, refusal = ''): void => {
       if (this.stream !== stream) return;
@@ -309,6 +311,7 @@ export class ExchangeClient {
     stream.on('data', (frame: Buffer) => {
       // The server works on the next requests while large answers are decoded.
       if (frame.length >= LARGE_BYTES && this.queue.length * 2 >= this.waiting.size) this.flush();
+      arrivedMs = clock.now();
       try {
         readResponse(frame, take);
       } catch (error) {
