@@ -35,7 +35,7 @@ test('a getr over many buckets keeps no more values in memory than it may answer
     answer: (_: number, result: Result) => answers.push(result),
     refuse: (_: number, _at: number, code: Code) => answers.push({ code } as Result),
   };
-  const reads = new SnapshotReads({ now: 0, self: 1, view, requests } as never);
+  const reads = new SnapshotReads({ now: 0, self: 1, view, requests, settings: {} } as never);
   const { GetR } = OperationKind;
   const keys = Array.from(byBucket.values());
   const asked = { keys, holdMs: 0 };

@@ -101,7 +101,7 @@ function warningsOf(cluster: Cluster): readonly string[] {
 }
 
 function warningFor(name: ResourceName) {
-  const what = `user eve uses 100 % of its share of the ${RESOURCES[name].name} on server id 1`;
+  const what = `user eve uses 100 % of its share of the ${RESOURCES[name].name} on server 1`;
   return expect.stringContaining(what);
 }
 
