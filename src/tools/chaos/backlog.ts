@@ -114,7 +114,8 @@ export async function backlog(
   for (let passed = 0; passed < 2 * seconds; passed = (performance.now() - beganMs) / 1000) {
     // Slowly at first, because the rate of each kind falls when the cluster is saturated.
     const ms = 1000 * seconds * Math.min(1, passed / seconds) ** 2;
-    // Updates run one after the other, so their rate varies far more.
+    // The rate of updates keeps falling as the load rises. A quarter of the estimate makes them
+    // wait about `seconds`; all of it would exceed the 60 s of the default timeout.
     for (const one of feeders) one.fill(one === updates ? ms / 4 : ms);
     scans.fill(0);
     if (passed > 1.5 * seconds && victim !== undefined) {

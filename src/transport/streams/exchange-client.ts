@@ -58,7 +58,7 @@ export interface Asker {
  * Most operations in a frame. While the server works on these, the client prepares the next ones
  * and the other servers work, too.
  */
-export const MOST_IN_FRAME = 256;
+const MOST_IN_FRAME = 256;
 /** Answers of this size leave the server at once, because the client needs time to read them. */
 export const LARGE_BYTES = 40 * 1024;
 /** Pauses between the attempts of `probe`. */
