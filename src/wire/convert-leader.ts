@@ -1,5 +1,6 @@
 import { Heartbeat, type LeaderMessage } from '../core/protocol/messages.js';
 import { required } from './binary.js';
+import { sealFromWire, sealToWire } from './convert-view.js';
 import type { HeartbeatRequest } from './gen/kvs/v1/leader.js';
 
 export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
@@ -23,6 +24,8 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         sizes: [...message.sizes],
         begun: [...message.begun],
         unverified: [...message.unverified],
+        settling: [...message.settling],
+        seals: message.seals.map(sealToWire),
         copies: message.copies.map((one) => ({ ...one })),
         heard: [...message.heard],
         full: isFull,
@@ -44,5 +47,6 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
   if ($case === 'reconfigure') return { type: $case, ...value };
   const { repairing: isRepairing, full: isFull, busy: isBusy, ...same } = value;
   const { disk = null, stall = null } = value;
-  return Heartbeat.of({ ...same, isRepairing, isFull, isBusy, disk, stall });
+  const seals = value.seals.map(sealFromWire);
+  return Heartbeat.of({ ...same, isRepairing, isFull, isBusy, disk, stall, seals });
 }

@@ -2,7 +2,7 @@ import type { ViewUpdate } from '../core/protocol/messages.js';
 import { Right, type User } from '../core/view/access.js';
 import type { Launch } from '../core/view/launch.js';
 import { Mode } from '../core/view/namespace.js';
-import type { LogRow, Member, View, ViewChange, ViewDelta } from '../core/view/view.js';
+import type { LogRow, Member, Seal, View, ViewChange, ViewDelta } from '../core/view/view.js';
 import { ChangePhase, MemberState, tableOf } from '../core/view/view.js';
 import { decoded, fromBinary, required, toBinary, WireError } from './binary.js';
 import * as wire from './gen/kvs/v1/view.js';
@@ -29,20 +29,29 @@ export function memberFromWire(member: wire.Member): Member {
   };
 }
 
-function rowToWire(row: LogRow): wire.LogRow {
+export function sealToWire(seal: Seal): wire.Seal {
+  return { ...seal, mates: [...seal.mates], empty: seal.empty };
+}
+
+export function sealFromWire({ empty, ...seal }: wire.Seal): Seal {
+  return { ...seal, ...(empty && { empty }) };
+}
+
+function rowToWire({ seal, ...row }: LogRow): wire.LogRow {
   const { buckets, replicas, target, before } = row;
   const lists = { buckets: [...buckets], replicas: [...replicas], target: [...target] };
   const ending = (row.ending ?? []).map((one) => {
     return { log: one.log, buckets: [...one.buckets], target: [...one.target] };
   });
-  return { ...row, ...lists, before: [...before], ending };
+  return { ...row, ...lists, before: [...before], ending, seal: seal && sealToWire(seal) };
 }
 
-function rowFromWire(row: wire.LogRow): LogRow {
+function rowFromWire({ seal, ...row }: wire.LogRow): LogRow {
   if ([row.replicas, row.target, row.before].some((set) => new Set(set).size < set.length)) {
     throw new WireError(`log ${row.log} names a server twice`);
   }
-  return { ...row, ending: row.ending.length === 0 ? null : row.ending };
+  const ending = row.ending.length === 0 ? null : row.ending;
+  return { ...row, ending, ...(seal && { seal: sealFromWire(seal) }) };
 }
 
 /** Enters rows into a table. Throws WireError if a bucket has no log, or a row names no server. */

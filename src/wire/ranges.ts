@@ -178,6 +178,8 @@ const VIEW = {
     before: SERVERS,
     ending: many(MOST_BUCKETS),
   },
+  Seal: { log: LOG, last: NUMBER, ballot: NUMBER, mates: SERVERS },
+  EmptyEntry: { previousBallot: NUMBER, version: NUMBER, atMs: NUMBER },
   EndingLog: { log: LOG, buckets: many(MOST_BUCKETS, BUCKET), target: SERVERS },
   ViewChange: {
     number: EPOCH,
@@ -411,6 +413,8 @@ const LEADER = {
     unverified: LOGS,
     unreleased: LOGS,
     keptForDamage: LOGS,
+    settling: LOGS,
+    seals: EACH_BUCKET,
     handsOverTo: SERVERS,
     lastCausalWrite: NUMBER,
     absorbedEpoch: EPOCH,

@@ -16,7 +16,7 @@ import { peerMessageFromWire, peerMessageToWire } from '../../src/wire/convert-p
 import * as kv from '../../src/wire/gen/kvs/v1/kv.js';
 import { HeartbeatRequest } from '../../src/wire/gen/kvs/v1/leader.js';
 import { PeerMessage } from '../../src/wire/gen/kvs/v1/peer.js';
-import { answer, log, messages, operation, small, some, whole } from './support.js';
+import { answer, log, messages, operation, seal, small, some, whole } from './support.js';
 import * as fc from '../support/properties.js';
 
 describe('between servers', () => {
@@ -82,6 +82,8 @@ describe('to the view leader', () => {
           keptForDamage: some(small),
           isRepairing: fc.boolean(),
           loadPercent: fc.nat(100),
+          settling: some(log),
+          seals: some(seal),
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),

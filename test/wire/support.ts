@@ -175,7 +175,18 @@ const parameters = fc.record({
   slowAfterMs: small,
   rebalancePaused: fc.boolean(),
 });
-const row = fc.record({
+export const seal = fc.record(
+  {
+    log,
+    last: whole,
+    ballot: whole,
+    mates: fc.uniqueArray(server, { maxLength: 2 }),
+    resumed: fc.boolean(),
+    empty: fc.record({ previousBallot: whole, version: whole, atMs: whole }),
+  },
+  { requiredKeys: ['log', 'last', 'ballot', 'mates', 'resumed'] },
+);
+const unsealedRow = fc.record({
   log,
   buckets: some(small),
   epoch,
@@ -186,6 +197,10 @@ const row = fc.record({
   before: fc.uniqueArray(server, { maxLength: 3 }),
   ending: fc.constantFrom(null, [{ log: 7, buckets: [0, 1], target: [1] }]),
 });
+const row = fc.oneof(
+  unsealedRow,
+  fc.tuple(unsealedRow, seal).map(([one, own]) => ({ ...one, seal: own })),
+);
 const member = fc.record({
   ordinal: server,
   id: fc.string({ minLength: 1, maxLength: 10 }),

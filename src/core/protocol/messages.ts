@@ -17,7 +17,7 @@ import type {
 import type { ConditionalWrite, StoredRecord } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
 import type { Usage } from '../common/shares.js';
-import type { View, ViewDelta } from '../view/view.js';
+import type { Seal, View, ViewDelta } from '../view/view.js';
 
 /** Server to server: entries of one log, in order, after (`previousSequence`, its ballot). */
 export class Prepare {
@@ -577,6 +577,10 @@ export class Heartbeat {
   readonly begun: readonly LogId[] = [];
   /** Logs that the server has not compared with other replicas since it started. */
   readonly unverified: readonly LogId[] = [];
+  /** Logs that it leads, and that are to fall below their floor: see `Primary.isSettling`. */
+  readonly settling: readonly LogId[] = [];
+  /** The logs that this process has sealed, because it stops. */
+  readonly seals: readonly Seal[] = [];
   /** See `Replicas.copies`. */
   readonly copies: readonly HeldCopy[] = [];
   /** Servers that sent it a beacon, a probe or an answer within two leases. */

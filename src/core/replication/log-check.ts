@@ -1,7 +1,7 @@
 import type { ReplicaState } from './replica-state.js';
-import { addedBytes, type Entry } from '../protocol/entry.js';
+import { addedBytes, Entry, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
-import type { HostWith } from '../protocol/server-context.js';
+import type { Environment, HostWith } from '../protocol/server-context.js';
 import type { LogHostWith } from './replication-context.js';
 import {
   type Ballot,
@@ -15,6 +15,7 @@ import { type Tail, type TailRequest, reconfigure } from '../protocol/messages.j
 import { firstOf } from './lineage.js';
 import { logRun } from './secondary.js';
 import { ABSENT_MS } from '../view/replica-set-changes.js';
+import { entriesToSeal } from '../view/seals.js';
 import { isExpected, isUp, learnersOf, type LogRow } from '../view/view.js';
 
 /** Bytes of log entries in one answer. */
@@ -56,7 +57,10 @@ export class LogCheck {
   private readonly tails = new Map<Ordinal, Tail>();
   private readonly ballot: Ballot;
   private readonly startedMs: number;
-  /** True when the row was made after this server died, so it never led the log alone. */
+  /**
+   * True when the row was made after this server died, so it never led the log alone, and no seal
+   * shows that its log is complete.
+   */
   private readonly hasBeenAway: boolean;
   private sentMs = -Infinity;
   /** Replica that entries are fetched from. Its log equals the one of this server up to `after`. */
@@ -70,7 +74,8 @@ export class LogCheck {
     private readonly host: LogHostWith<'peers' | 'lease'>,
   ) {
     this.ballot = makeBallot(row.epoch, start.incarnation);
-    this.hasBeenAway = row.epoch > start.recoveredEpoch && row.epoch !== row.founded;
+    const isComplete = row.epoch === row.founded || entriesToResume(state, row) === 0;
+    this.hasBeenAway = row.epoch > start.recoveredEpoch && !isComplete;
     this.startedMs = host.now;
     this.after = state.commitPoint;
   }
@@ -173,6 +178,8 @@ export class LogCheck {
   private get hasWitness(): boolean {
     const { host, state, tails } = this;
     if (state.empty || host.now - this.startedMs < ABSENT_MS) return false;
+    // This log lacks entries of the seal, so the disk has changed since the server reported it.
+    if (this.row.seal?.resumed === true) return false;
     return Array.from(tails.values()).some(({ lastBallot }) => lastBallot === state.newestBallot);
   }
 
@@ -257,6 +264,23 @@ export class LogCheck {
       reconfigure({ log: state.id, bucketEpoch: row.epoch, admit, evict: host.self }),
     );
   }
+}
+
+function entriesToResume(state: ReplicaState, { seal }: LogRow): 0 | 1 | null {
+  if (seal?.resumed !== true || state.isPartial) return null;
+  return entriesToSeal(seal, state.last, state.newestBallot);
+}
+
+/**
+ * Appends the empty entry that the last primary has committed alone. Watches may have it as their
+ * position, and that server then catches up without a snapshot. Call before the log is led.
+ */
+export function completeSealed(state: ReplicaState, row: LogRow, host: Environment): void {
+  if (entriesToResume(state, row) !== 1) return;
+  const { last: sequence, ballot, empty } = row.seal!;
+  const { version, atMs } = empty!;
+  const entry = Entry.of({ kind: EntryKind.Begin, sequence, ballot, version, atMs });
+  logRun(state, EntryRun.of([entry]), host);
 }
 
 /** True while a restarted server gives the view leader and its peers time to send a newer view. */

@@ -28,7 +28,8 @@ import { LOST_REQUESTS } from '../protocol/request-results.js';
 import { versionAfterLoss } from '../common/version-floor.js';
 import type { LogOperations } from './log-operations.js';
 import { follows } from '../view/log-layout.js';
-import { type LogRow, isUp, learnersOf } from '../view/view.js';
+import { fallsBelowFloor, SETTLE_MS } from '../view/seals.js';
+import { type LogRow, isUp, learnersOf, type Seal } from '../view/view.js';
 
 const MESSAGE_ENTRIES = 1024;
 const MESSAGE_BYTES = 1024 * 1024;
@@ -39,6 +40,8 @@ const RESEND_CAP_MS = 2000;
 const TIME_EVERY_MS = 5000;
 /** A gap reported within this time after a rewind belongs to a message sent before it. */
 const GAP_PAUSE_MS = 20;
+/** Writes resume after this time if the view leader has not taken a down replica out (V3). */
+const SHRINK_WAIT_MS = 3 * SETTLE_MS;
 
 /**
  * The primary of one log. It orders the entries, prepares them on every replica, and commits what
@@ -70,6 +73,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private timedMs = 0;
   /** True if entries were sent since the last tick. */
   private hasSent = false;
+  /** Since when the set is about to fall below its floor, monotonic ms; null if it is not. */
+  private shrinkingMs: number | null = null;
+  /** The last empty entry that this primary has logged. */
+  private lastEmpty: { readonly sequence: Sequence; readonly entry: Seal['empty'] } | null = null;
   private begun = false;
   private isOver = false;
   /** True while the role gets ticks. `Replicas` sets it. */
@@ -165,7 +172,30 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /** True when there are enough replicas and the log takes entries. */
   get writable(): boolean {
-    return this.hasEnough && !this.isClosed;
+    return this.hasEnough && !this.isClosed && !this.isShrinkingWithin(SHRINK_WAIT_MS);
+  }
+
+  /**
+   * True while the set is about to fall below its floor, and its logs may still differ. No write
+   * is logged meanwhile, so a replica that stops cleanly leaves with a complete copy.
+   */
+  get isSettling(): boolean {
+    if (!this.isShrinkingWithin(SETTLE_MS)) return false;
+    const { last, commitPoint } = this.state;
+    if (last > commitPoint || this.serving.inDoubt) return true;
+    return Array.from(this.followers.values()).some((one) => !one.learner && one.applied < last);
+  }
+
+  private isShrinkingWithin(ms: number): boolean {
+    return this.shrinkingMs !== null && this.host.now - this.shrinkingMs < ms;
+  }
+
+  /** Returns the end of the log. The caller must end the role. */
+  seal(mates: readonly Ordinal[]): Seal {
+    assert(this.begun, 'a log is sealed only when no former primary can hold a lease');
+    const { id: log, last, newestBallot: ballot } = this.state;
+    const empty = this.lastEmpty?.sequence === last ? this.lastEmpty.entry : undefined;
+    return { log, last, ballot, mates, resumed: false, ...(empty && { empty }) };
   }
 
   /** True when the log is to end. It takes no new distributed commits. */
@@ -246,20 +276,36 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return state.last;
   }
 
+  /** Call after each view, also if the row is the same. */
+  onView(): void {
+    const { view, now } = this.host;
+    const isShrinking = fallsBelowFloor(this.row, (server) => isUp(view, server));
+    this.shrinkingMs = isShrinking ? (this.shrinkingMs ?? now) : null;
+    this.raiseVersion();
+  }
+
   /** Skips the versions that a lost log or the cluster of a backup may have assigned (D6, B1). */
-  raiseVersion(): void {
+  private raiseVersion(): void {
     const { versionFloor = 0 } = this.host.view.parameters;
     if (this.state.version < versionFloor) this.logTime(versionFloor);
   }
 
   /** Logs an entry that only carries the clock. */
   logTime(version = this.state.version): void {
-    if (!this.state.ended) this.serving.note(EntryKind.Begin, version);
+    const { state } = this;
+    if (state.ended) return;
+    const previousBallot = state.newestBallot;
+    this.serving.note(EntryKind.Begin, version);
+    const { sequence, atMs } = state.prepared.get(state.last)!;
+    this.lastEmpty = { sequence, entry: { previousBallot, version, atMs } };
   }
 
-  /** Logs the clock, unless a recent entry has it. Call while leases wait to end. */
+  /**
+   * Logs the clock, unless a recent entry has it. Call while leases wait to end. Below the floor
+   * none ends, and the entry would make the copies of the former replicas incomplete.
+   */
   keepTime(): void {
-    if (this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
+    if (this.writable && this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
   }
 
   /** Appends an entry. It is logged, here and on the followers, at the end of the batch. */

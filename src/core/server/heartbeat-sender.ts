@@ -136,9 +136,13 @@ export class HeartbeatSender {
       this.countedMs >= this.checks.ticks.restingSinceMs && host.now - this.censusMs < CENSUS_MS;
     if (!isCounted) this.count(replicas);
     const begun: LogId[] = [];
-    for (const { state } of primaries) {
+    const settling: LogId[] = [];
+    for (const { state, isSettling } of primaries) {
       if (rowOf(host.view, state.id)?.ending) begun.push(state.id);
+      if (isSettling) settling.push(state.id);
     }
+    // A server that stops waits for the report that its logs have settled.
+    if (settling.length > 0) this.hurry();
     const census = isCounted ? [] : this.census(primaries);
     const { self, view } = host;
     const transfers = this.vector(primaries);
@@ -163,6 +167,8 @@ export class HeartbeatSender {
         sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,
         unverified: replicas.unverified,
+        settling,
+        seals: replicas.seals,
         copies: replicas.copies(),
         heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
         isFull: host.diskSpace.isFull(self),

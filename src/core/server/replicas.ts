@@ -23,7 +23,13 @@ import type { LogHostWith } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import { TakeoverWait } from '../replication/primary-lease.js';
 import { CatchUpReceiver } from '../replication/catch-up-receiver.js';
-import { answerTail, endOf, lacksApplied, LogCheck } from '../replication/log-check.js';
+import {
+  answerTail,
+  completeSealed,
+  endOf,
+  lacksApplied,
+  LogCheck,
+} from '../replication/log-check.js';
 import {
   type ReplicaMeta,
   type HeldCopy,
@@ -55,7 +61,8 @@ import {
   rowOf,
   runningLogs,
 } from '../view/log-layout.js';
-import { type LogRow, MemberState, NO_VIEW, type View } from '../view/view.js';
+import { needsSeal } from '../view/seals.js';
+import { isUp, type LogRow, MemberState, NO_VIEW, type Seal, type View } from '../view/view.js';
 import { fetchAhead } from '../replication/entry-rows.js';
 
 /** Committed entries that may wait for the next tick to be applied. */
@@ -80,9 +87,11 @@ const PLAN_WAIT_MS = 20_000;
  *   secondary ↔ primary             failover or handover
  *   secondary, primary → learner    taken out of the set, but still in the target
  *   any → checking, checkingLearner a newer row voids a check without the view leader
+ *   primary → sealed                the last replicas stop; it stays so until the process exits
  *   any → idle → (none)             not in the row, so kept until `discard`; or the log has ended
  */
-type Role = 'idle' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';
+type Role =
+  'idle' | 'sealed' | 'heir' | 'checking' | 'checkingLearner' | 'learner' | 'secondary' | 'primary';
 
 /** This server's replica of a log. */
 export interface Replica {
@@ -92,6 +101,8 @@ export interface Replica {
   primary: ServedPrimary | null;
   /** Runs after a start, until the log is as complete as those of the other replicas. */
   check: LogCheck | null;
+  /** See `Seal.mates`. */
+  mates: readonly Ordinal[];
 }
 
 /** The replicas of one server, and the roles that the view gives them. */
@@ -121,6 +132,10 @@ export class Replicas {
   private readonly givingUp = new Map<LogId, readonly BucketId[]>();
   /** Until then a server without a place keeps its copies, monotonic ms; null: it does not wait. */
   private planDueMs: number | null = null;
+  /** True once this process is about to stop. */
+  isLeaving = false;
+  /** The logs that this process has sealed. */
+  readonly seals: Seal[] = [];
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
 
@@ -208,7 +223,8 @@ export class Replicas {
 
   /** True while a replica needs its ticks on time: see `TickSchedule`. */
   get isWaiting(): boolean {
-    if (this.learning.size + this.checking.size + this.lagging.size > 0) return true;
+    if (this.isLeaving || this.learning.size + this.checking.size + this.lagging.size > 0)
+      return true;
     return Array.from(this.primaries).some((primary) => primary.isWaiting);
   }
 
@@ -243,6 +259,30 @@ export class Replicas {
       if (rest === 'queued') this.queued.add(primary);
       else this.queued.delete(primary);
     }
+    if (this.isLeaving) this.sealLogs();
+  }
+
+  /** True while the view lacks the seal of a log that this server has served. */
+  get awaitsSeals(): boolean {
+    return this.unsealed.some(({ role }) => ['primary', 'secondary', 'sealed'].includes(role));
+  }
+
+  private get unsealed(): Replica[] {
+    const { view, self } = this.host;
+    return Array.from(view.logs.values())
+      .filter((row) => row.replicas.includes(self) && needsSeal(row, (one) => isUp(view, one)))
+      .flatMap(({ log }) => this.byLog.get(log) ?? []);
+  }
+
+  /** Stops serving the logs whose last replicas stop, so that a complete copy can resume them. */
+  private sealLogs(): void {
+    for (const replica of this.unsealed) {
+      const { primary, mates } = replica;
+      if (primary?.ready !== true || primary.isSettling) continue;
+      this.seals.push(primary.seal(mates));
+      this.become(replica, 'sealed');
+      this.host.peers.hastenReport();
+    }
   }
 
   /** Deletes the copies that the view does not want here, as far as they need not stay. */
@@ -268,7 +308,7 @@ export class Replicas {
     const skipped = view.epoch > before.epoch + 1;
     this.awaitPlan(skipped);
     this.takeRoles(skipped, wasKnown);
-    for (const primary of this.primaries) primary.raiseVersion();
+    for (const primary of this.primaries) primary.onView();
   }
 
   /**
@@ -302,7 +342,10 @@ export class Replicas {
     this.regroup(skipped);
     let wait: TakeoverWait | null = null;
     for (const [log, row] of this.running.logs) {
-      if (row !== before.logs.get(log)) wait = this.takeRole(row, skipped, wait);
+      const former = before.logs.get(log);
+      if (row === former) continue;
+      wait = this.takeRole(row, skipped, wait);
+      this.noteMates(row.replicas.length > 1 ? row : former);
     }
     this.carried = { records: 0, bytes: 0 };
     for (const [log, row] of this.running.logs) {
@@ -312,6 +355,12 @@ export class Replicas {
         'a server leads only the logs that its view names',
       );
     }
+  }
+
+  private noteMates(row: LogRow | undefined): void {
+    const replica = row && this.byLog.get(row.log);
+    if (replica === undefined || row!.replicas.length < 2) return;
+    replica.mates = row!.replicas.filter((server) => server !== this.host.self);
   }
 
   /**
@@ -452,7 +501,7 @@ export class Replicas {
       refuse(from, message, 0, RefusedBecause.Stale, host);
       return;
     }
-    if (replica.learner.busy || from === host.self) return;
+    if (replica.learner.busy || from === host.self || replica.role === 'sealed') return;
     const { state, check } = replica;
     // A log that is followed from its first entry must not find records of an earlier one.
     if (state.empty && this.hasRecords(state.buckets)) {
@@ -517,7 +566,7 @@ export class Replicas {
     const logs = Array.from(this.running.logs.values()).flatMap((row) => {
       // The check of a log whose records are being deleted has yet to begin.
       const role = this.byLog.get(row.log)?.role ?? roleIn(row, self, false);
-      if (role !== 'checking') return [];
+      if (role !== 'checking' && role !== 'sealed') return [];
       return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
     return Array.from(new Set(logs));
@@ -660,6 +709,7 @@ export class Replicas {
     const { byLog, running, primaries, learning, checking, awake } = this;
     for (const row of running.logs.values()) {
       const replica = byLog.get(row.log);
+      if (replica?.role === 'sealed') continue;
       const role = roleIn(row, this.host.self, replica?.state.verified === true);
       if (this.isGivingUp(row)) assert(!replica, 'no replica uses records that are to be deleted');
       else assert(role === (replica?.role ?? 'idle'), 'a replica has the role that its row gives');
@@ -696,6 +746,7 @@ export class Replicas {
   /** Returns `wait`, or a new one, because the takeovers of one view share it. */
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { self } = this.host;
+    if (this.byLog.get(row.log)?.role === 'sealed') return wait;
     if (!this.isGivingUp(row)) this.discard(row);
     // `onGaveUp` takes the role later.
     if (this.isGivingUp(row)) return wait;
@@ -715,6 +766,7 @@ export class Replicas {
       assert(!state.isPartial, 'a partial copy is never in sync');
       state.exact = true;
       state.received = { records: 0, bytes: 0 };
+      completeSealed(state, row, this.host);
     }
     if (!state.verified) {
       this.become(held, roleIn(row, self, false));
@@ -787,7 +839,14 @@ export class Replicas {
 
   private add(state: ReplicaState): Replica {
     const learner = new CatchUpReceiver(state);
-    const replica: Replica = { role: 'idle', state, learner, primary: null, check: null };
+    const replica: Replica = {
+      role: 'idle',
+      state,
+      learner,
+      primary: null,
+      check: null,
+      mates: [],
+    };
     this.byLog.set(state.id, replica);
     return replica;
   }

@@ -338,6 +338,7 @@ export class StorageServer implements Environment {
   prepareToStop(): void {
     this.ticks.onActivity();
     this.reporter.leave();
+    this.replicas.isLeaving = true;
     this.causal.prepareToStop();
   }
 
@@ -353,7 +354,7 @@ export class StorageServer implements Environment {
 
   /** True while others may still take over what this server does. */
   get needed(): boolean {
-    return isAwaited(this.view, this.self);
+    return isAwaited(this.view, this.self) || this.replicas.awaitsSeals;
   }
 
   /** Committed state of the logs that changed since the last call, or null if no longer held. */

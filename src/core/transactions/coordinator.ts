@@ -363,6 +363,8 @@ export class Coordinator {
 
   private reasonToEnd({ group, deadlineMs, parts }: Transaction): Refusal | null {
     const { now, view } = this.host;
+    // Now, because a later abort would be missing in the copy of a replica that stops.
+    if (!this.primary.writable && !this.primary.isEnding) return TOO_FEW;
     const isWaiting = group?.isWaiting ?? true;
     if (now >= Math.min(deadlineMs, (group?.heardMs ?? now) + SILENCE_MS)) {
       const detail = isWaiting ? WAITED : 'a participant did not vote in time';

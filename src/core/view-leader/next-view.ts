@@ -15,6 +15,7 @@ import {
   type Member,
   MemberState,
   protocolOf,
+  type Seal,
   stageOf,
   type View,
   type ViewChange,
@@ -22,6 +23,7 @@ import {
   type ViewParameters,
 } from '../view/view.js';
 import type { RowChange } from '../view/replica-set-changes.js';
+import { mayResume, withoutSeal } from '../view/seals.js';
 import type { Membership } from '../view/slow-members.js';
 
 /** A log that is to be made. */
@@ -291,7 +293,8 @@ export class NextView {
   setRow({ log }: LogRow, change: RowChange, reason: string, dueMs = -Infinity): void {
     const row = this.logs.get(log) ?? violated('only a log of the view is changed');
     const { replicas, target, floor, sets, before = row.before } = change;
-    this.enter({ ...row, replicas, target, floor, before }, reason, dueMs);
+    const kept = replicas.join() === row.replicas.join() ? row : withoutSeal(row);
+    this.enter({ ...kept, replicas, target, floor, before }, reason, dueMs);
     for (const server of [...row.replicas, ...row.target, ...replicas]) {
       const isHeld = replicas.includes(server) || target.includes(server);
       const isSame = isHeld && row.replicas.includes(server) === replicas.includes(server);
@@ -304,6 +307,12 @@ export class NextView {
       this.enter({ ...other, replicas }, '', dueMs);
       this.newSets.add(other.log);
     }
+  }
+
+  /** Sets or removes the seal of a log. A change of its replicas removes it, too. */
+  setSeal({ log }: LogRow, seal: Seal | null, reason: string): void {
+    const row = this.logs.get(log) ?? violated('only a log of the view is sealed');
+    this.enter(seal === null ? withoutSeal(row) : { ...row, seal }, reason);
   }
 
   /** Gives the buckets of logs with the same replicas to new logs, which begin when these end. */
@@ -456,7 +465,7 @@ function assertRow(row: LogRow, before: LogRow | undefined, view: View): void {
     const areKept = learnersOf(before).every((learner) => target.includes(learner));
     assert(areKept, 'a log that loses a learner gets another epoch');
   } else if (before.ending === null && row.founded !== view.epoch) {
-    const held = [...before.replicas, ...before.target];
+    const held = [...before.replicas, ...before.target, ...mayResume(before)];
     const hasData = replicas.every((server) => held.includes(server));
     assert(hasData, 'only a learner becomes a replica, unless a loss of data was accepted');
   }

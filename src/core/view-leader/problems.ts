@@ -19,6 +19,7 @@ import {
   type View,
 } from '../view/view.js';
 import type { Account } from './account.js';
+import { standInAdvice } from './sealed-logs.js';
 import { shardMembers } from './shard-commands.js';
 
 /** Most servers that a warning names, or that get a warning of their own. */
@@ -203,7 +204,8 @@ function deadBuckets(account: Account): string {
   const rows = account.logsThatAre('dead');
   if (rows.length === 0) return '';
   const servers = listed(rows.flatMap(({ replicas }) => replicas));
-  return `${bucketsIn(rows)} buckets have no live replica: their newest data is on ${servers}`;
+  const what = `${bucketsIn(rows)} buckets have no live replica`;
+  return sentence(`${what}: their newest data is on ${servers}`, standInAdvice(rows, account.isUp));
 }
 
 /** Names restarted servers that wait for absent ones to compare their logs with. */

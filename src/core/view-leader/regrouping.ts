@@ -62,7 +62,8 @@ export class Regrouping {
     this.leaving.settle((row) => this.parts(row));
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
-      if (row.ending !== null || !this.parts(row)) continue;
+      // A sealed log has no primary that could end it, and its successors would have no seal.
+      if (row.ending !== null || row.seal !== undefined || !this.parts(row)) continue;
       const waits = this.isRepairing(row) && this.awaitHealthyLearner(row);
       if (!waits) parting.push(row);
     }

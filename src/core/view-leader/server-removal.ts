@@ -3,6 +3,7 @@ import type { NextView } from './next-view.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { type Heartbeat, type HeldCopy, isUnfinished } from '../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.js';
+import { standInAdvice } from './sealed-logs.js';
 import { hasBucket } from '../view/bucket-spans.js';
 import { groupOf } from '../view/log-layout.js';
 import { hasCausal } from '../view/namespace.js';
@@ -202,10 +203,12 @@ export class ServerRemoval {
     };
     if (dryRun) return removed;
     if (orphans.length > 0 && !acceptLoss) {
+      const advice = standInAdvice(only, (one) => leader.isLive(one));
       return cannot(
         'DATA_LOSS',
         `server ${ordinal} has the only in-sync copy of ${bucketsIn(only)} buckets of ` +
           `${draft.buckets}, or the only one to compare others with; nothing was changed; ` +
+          (advice && `${advice}; otherwise `) +
           'start it again; or, if it is gone for good, use --accept-data-loss: ' +
           lossesOf(removed, draft),
       );

@@ -31,6 +31,7 @@ import {
   renamedWith,
 } from './registration.js';
 import { Planner } from './planner.js';
+import { SealedLogs } from './sealed-logs.js';
 import { ShardCommands } from './shard-commands.js';
 import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
@@ -49,6 +50,7 @@ import {
   type ViewParameters,
 } from '../view/view.js';
 import { follows } from '../view/log-layout.js';
+import { SETTLE_MS } from '../view/seals.js';
 import {
   finalize,
   type Finalized,
@@ -129,6 +131,9 @@ export class ViewLeader {
   private readonly reachability: Reachability;
   private readonly floors: WriteFloors;
   private readonly slow: SlowServers;
+  private readonly seals: SealedLogs;
+  /** True while a replica that stops stays in a set: see `SealedLogs.isSettling`. */
+  private isSettling = false;
   private brake = '';
   readonly founding: FoundingGuard;
   readonly operator: OperatorCommands;
@@ -160,6 +165,12 @@ export class ViewLeader {
       isLive: this.isLive,
       connectSoon: (server) => this.reachability.hasten(server),
       shrunk: (row, change) => this.shrunk(row, change),
+    });
+    this.seals = new SealedLogs(this.draft, {
+      reports: this.reports,
+      isLive: this.isLive,
+      isStopping: (server, at) => this.isStopping(server, at),
+      absentMs: (server, at) => this.absentMs(server, at),
     });
     const delayMs = this.draft.isFounded ? 0 : (settings.foundingDelayMs ?? 0);
     this.founding = new FoundingGuard(view.clusterId, now + delayMs);
@@ -259,6 +270,7 @@ export class ViewLeader {
       this.reports.delete(ordinal);
       this.draft.voidProposals((learner) => learner === ordinal);
     }
+    this.seals.onRegistered(ordinal);
     if (known === undefined) this.welcome(member, now);
     else if (!isSame(known, member)) {
       const isMoved = known.machine !== machine && !this.renameMachine(known, machine);
@@ -492,7 +504,10 @@ export class ViewLeader {
     if (notice !== '') outbox.send(from, { type: 'notice', message: notice });
     // Replicas that are down may have stayed only until this one was verified.
     const isNews = before?.epoch !== beat.epoch;
-    if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown();
+    if (isNews || this.isSettling || before.unverified.length !== beat.unverified.length) {
+      this.takeOutDown();
+    }
+    if (this.seals.onHeartbeat(from, beat, now)) this.settleRows();
     for (const log of beat.unverified) this.recoverWithLearner(log, from, now);
     if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
     for (const log of beat.begun) this.draft.begin(log);
@@ -781,10 +796,18 @@ export class ViewLeader {
 
   /** Takes servers that are down out of the replica sets. */
   private takeOutDown(): void {
+    this.isSettling = false;
     for (const row of this.draft.rows()) {
       const change = this.shrunk(row, withoutDown(row, this.draft.isUp));
-      if (change !== null) this.draft.setRow(row, change, '');
+      if (change === null) continue;
+      if (this.seals.isSettling(row, change, this.flushedMs)) this.isSettling = true;
+      else this.draft.setRow(row, change, '');
     }
+  }
+
+  private isStopping(server: Ordinal, now: number): boolean {
+    const isLeaving = this.reports.get(server)?.leaving === true && !this.hungUp.has(server);
+    return isLeaving && this.detector.downForMs(server, now) < SETTLE_MS;
   }
 
   private previewOf(view: View, supposed: Supposition): PreviewAnswer {

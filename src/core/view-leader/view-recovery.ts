@@ -2,7 +2,8 @@ import { BUILD, protocolProblem } from '../common/build.js';
 import { EPOCHS_SKIPPED } from '../view/later-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { FIRST_ORDERED, Mode, MOST_NAMESPACES } from '../view/namespace.js';
-import { isGivenUp, MemberState, protocolOf, type View } from '../view/view.js';
+import { mayResume, withoutSeal } from '../view/seals.js';
+import { isGivenUp, MemberState, protocolOf, tableOf, type View } from '../view/view.js';
 
 /** Namespace numbers of each kind that a recovery leaves unused. */
 const NUMBERS_SKIPPED = 256;
@@ -53,8 +54,9 @@ export class ViewRecovery {
     const { newest } = this;
     if (newest === null) return null;
     const concerned = new Set<Ordinal>();
-    for (const { replicas, target } of newest.rows) {
-      for (const server of [...replicas, ...target]) concerned.add(server);
+    for (const row of newest.logs.values()) {
+      for (const server of [...row.replicas, ...row.target, ...mayResume(row)])
+        concerned.add(server);
     }
     return Array.from(newest.members.values())
       .filter(({ ordinal }) => concerned.has(ordinal) && !isGivenUp(newest, ordinal))
@@ -78,6 +80,8 @@ export class ViewRecovery {
     });
     return {
       ...newest,
+      // A server that is left out may have served after its seal.
+      ...tableOf(Array.from(newest.logs.values(), withoutSeal)),
       epoch: newest.epoch + EPOCHS_SKIPPED,
       members: new Map(members.map((member) => [member.ordinal, member])),
       namespaces: withNumbersSkipped(newest.namespaces),

@@ -1,5 +1,5 @@
 import { FIRST_PROTOCOL } from '../common/build.js';
-import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
+import type { Ballot, BucketId, Epoch, LogId, Ordinal, Sequence, Version } from '../common/ids.js';
 import type { Users } from './access.js';
 import { hasLeft, type Member, MemberState } from './member.js';
 import type { Namespace } from './namespace.js';
@@ -31,6 +31,24 @@ export interface LogRow {
    * that they have ended. Rows that name the same ones have the same replicas and the same epoch.
    */
   readonly ending: readonly EndingLog[] | null;
+  /** Absent unless the last replicas were stopped cleanly, and the log has not served since. */
+  readonly seal?: Seal | undefined;
+}
+
+/** The end of a log, as its primary reported it at a clean stop: see `view/seals.ts`. */
+export interface Seal {
+  readonly log: LogId;
+  /** Sequence and ballot of the last entry. */
+  readonly last: Sequence;
+  readonly ballot: Ballot;
+  /** Set if that is an empty Begin entry. A copy that lacks only this entry appends it. */
+  readonly empty?:
+    | { readonly previousBallot: Ballot; readonly version: Version; readonly atMs: number }
+    | undefined;
+  /** The other servers of the last replica set that had several. Only messages use them. */
+  readonly mates: readonly Ordinal[];
+  /** True when the log was given to a server with a complete copy, which may serve by now. */
+  readonly resumed: boolean;
 }
 
 /** A log whose buckets the view has given to other logs, with the target that it had last. */

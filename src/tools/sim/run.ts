@@ -498,6 +498,7 @@ class Run {
     await this.untilMoved();
     await world.clock.pass(REST_MS);
     await this.withoutOne(faults);
+    await this.afterPlannedStop(faults);
     await this.withoutLeader(faults);
     await this.withFullDisk();
     await this.untilBuried();
@@ -517,6 +518,24 @@ class Run {
   private async withoutOne(faults: Faults): Promise<void> {
     const { world, play, random } = this;
     const fault = await faults.beginLast(everything(play), this.sabotage.lasting);
+    if (fault === null) return;
+    this.addClient(random.fork('toucher'), touchAll(play));
+    await this.untilIdle();
+    fault.end();
+    await world.clock.pass(REST_MS);
+    await this.untilMoved();
+    await world.clock.pass(REST_MS);
+  }
+
+  /** D6: checks that the other servers have every key when the one stopped last stays away. */
+  private async afterPlannedStop(faults: Faults): Promise<void> {
+    const { world, play } = this;
+    const random = this.random.fork('planned stop');
+    let isOver = false;
+    const fault = await faults.beginStopped(() => {
+      this.addClient(random, keepWriting(random, { ...play, over: () => isOver }));
+    });
+    isOver = true;
     if (fault === null) return;
     this.addClient(random.fork('toucher'), touchAll(play));
     await this.untilIdle();

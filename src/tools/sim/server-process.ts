@@ -39,6 +39,9 @@ const WHOLE_READ = 200;
 const SLOW_ANSWER_MS = 2000;
 /** `StorageServer.verify` runs after each new view, and once in this number of batches. */
 const VERIFY_EVERY = 64;
+/** Longest wait of a server that stops for the view leader, as in the real process. */
+const LEAVE_MS = 3000;
+const STOP_LOOK_MS = 20;
 
 /** The records of one log in a snapshot. */
 interface KeptPart {
@@ -151,6 +154,29 @@ export class ServerProcess implements Outbox {
   crash(lost = 0): void {
     this.alive = false;
     this.disk.crash(Math.max(lost, this.world.sabotage.lostLogRecords ?? 0));
+  }
+
+  /** Begins a clean stop, like SIGTERM. Calls `onDone` when the process would exit. */
+  stop(onDone: () => void): void {
+    const { clock } = this.world;
+    const { machine, disk } = this;
+    const endMs = clock.now + LEAVE_MS;
+    const look = (): void => {
+      if (!this.alive) return;
+      const isNeeded = (machine.needed || machine.causal.isNeeded) && clock.now < endMs;
+      if (isNeeded || disk.busy || this.isPaused) clock.after(STOP_LOOK_MS, look);
+      else {
+        this.checkpoint();
+        exitWhenStored();
+      }
+    };
+    const exitWhenStored = (): void => {
+      if (!this.alive) return;
+      if (disk.busy) clock.after(STOP_LOOK_MS, exitWhenStored);
+      else disk.log.whenDurable(() => clock.after(0, () => this.alive && onDone()));
+    };
+    this.input(() => machine.prepareToStop());
+    clock.after(STOP_LOOK_MS, look);
   }
 
   /** Suspends the process. Messages that arrive meanwhile are handled afterwards. */
@@ -467,17 +493,19 @@ export class ServerProcess implements Outbox {
     const { clock, settings } = this.world;
     clock.after(this.random.between(0.2, 1.8) * settings.checkpointEveryMs, () => {
       this.whenRunning(() => {
-        if (!this.disk.busy) {
-          this.disk.checkpoint(
-            this.machine.takeDirty(),
-            this.machine.view,
-            this.machine.integrity.copyCheck.unread,
-            () => this.alive,
-          );
-        }
+        if (!this.disk.busy) this.checkpoint();
         this.checkpointAgain();
       });
     });
+  }
+
+  private checkpoint(): void {
+    this.disk.checkpoint(
+      this.machine.takeDirty(),
+      this.machine.view,
+      this.machine.integrity.copyCheck.unread,
+      () => this.alive,
+    );
   }
 }
 

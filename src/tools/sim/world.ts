@@ -112,6 +112,12 @@ export class Host {
     world.clock.after(CLOSE_MS, () => leader.onStreamEnded(disk.ordinal));
   }
 
+  /** Stops the process cleanly, like SIGTERM. `up` stays true until it has exited. */
+  stop(): void {
+    if (this.process === null) this.kill();
+    else this.process.stop(() => this.kill());
+  }
+
   /** True while the machine runs without a server process. */
   get refuses(): boolean {
     return this.killedLife === this.life;

@@ -18,6 +18,7 @@ import { beginLeaderless } from './leaderless.js';
 import { fillDisk } from './full-disk.js';
 import { LINK_FAULTS } from './link-faults.js';
 import { OPERATOR_FAULTS, replaceDisk, retire } from './operator-faults.js';
+import { beginPlannedStop, stopInTurn } from './planned-stops.js';
 import { disturbRegrouping } from './regrouping-faults.js';
 import type { Settings } from '../settings.js';
 import { SLOW_FAULTS } from './slow-faults.js';
@@ -390,6 +391,7 @@ const COMBINED = [
   ...ELECTION_FAULTS,
   retireServer,
   restoreBesideDeposed,
+  stopInTurn,
 ];
 
 /** Every kind of fault that a run may draw. */
@@ -403,7 +405,7 @@ export const FAULT_KINDS: readonly string[] = [
     ...CLIENT_FAULTS,
     loseDisk,
   ].map(({ name }) => name),
-  ...[...LASTING_KINDS, 'leaderless', 'full disk'].map((kind) => `lasting ${kind}`),
+  ...[...LASTING_KINDS, 'leaderless', 'stopped', 'full disk'].map((kind) => `lasting ${kind}`),
 ].map((name) => `fault ${name}`);
 
 /** `whenOthersHoldAll` leaves these out once ordered clients or watchers have their namespaces. */
@@ -503,6 +505,16 @@ export class Faults {
     if (!own.chance(0.6) || only?.has(LASTING) === false) return null;
     const atMs = world.clock.now;
     const fault = await beginLeaderless(world, own, onBegin);
+    if (fault !== null) this.injected.unshift({ number: LASTING, atMs, what: fault.what });
+    return fault;
+  }
+
+  /** Stops all servers in turn after the healing phase, if the cluster can spare the last one. */
+  async beginStopped(onBegin: () => void): Promise<LastingFault | null> {
+    const { world, random, only } = this;
+    if (only?.has(LASTING) === false) return null;
+    const atMs = world.clock.now;
+    const fault = await beginPlannedStop(world, random.fork('stopped'), onBegin);
     if (fault !== null) this.injected.unshift({ number: LASTING, atMs, what: fault.what });
     return fault;
   }

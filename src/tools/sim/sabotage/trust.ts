@@ -2,6 +2,7 @@ import { LogCheck } from '../../../core/replication/log-check.js';
 import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
 import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
+import { SealedLogs } from '../../../core/view-leader/sealed-logs.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
@@ -14,9 +15,10 @@ import {
 } from '../faults/disk-faults.js';
 import { changeView, crashOne } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
+import { stopInTurn } from '../faults/planned-stops.js';
 import { together, wrap, wrapGetter } from './patch.js';
 import { type Settings, twoReplicas } from '../settings.js';
-import { replicated, type Sabotage } from './sabotage.js';
+import { quiet, replicated, type Sabotage } from './sabotage.js';
 
 /** One bucket on two servers, each of which may continue alone. No checkpoint has its commits. */
 function onePair(drawn: Settings): Settings {
@@ -29,6 +31,12 @@ function onePair(drawn: Settings): Settings {
     leader: { ...two.leader, replaceAfterMs: 60_000 },
     checkpointEveryMs: 60_000,
   };
+}
+
+/** Three servers with three replicas, of which writes need two, and six busy clients. */
+function threeServers(drawn: Settings): Settings {
+  const calm = quiet({ servers: 3, clients: 6, thinkMs: 15, faultEveryMs: 4_000 })(drawn);
+  return { ...calm, view: { ...calm.view, replicaCount: 3 } };
 }
 
 /** Sabotages of what a replica must prove before other servers rely on it. */
@@ -109,5 +117,28 @@ export const TRUST: readonly Sabotage[] = [
     settings: replicated(({ view }) => ({ view: { ...view, replicaCount: 2, minInSync: 2 } })),
     faults: [crashOne],
     install: () => wrapGetter(Primary.prototype, 'hasEnough', () => true),
+  },
+  {
+    name: 'resume-incomplete-copy',
+    breaks: 'D2: after a planned stop, a log resumes from a copy that does not end with its seal',
+    settings: threeServers,
+    faults: [stopInTurn],
+    install: () =>
+      together(
+        wrap(SealedLogs.prototype, 'isEligible', (original, _, [row, server, copy, now]) => {
+          const { last, ballot } = row.seal!;
+          return original(row, server, { ...copy, last, ballot }, now);
+        }),
+        wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
+          self.row.seal?.resumed === true ? [] : original(),
+        ),
+      ),
+  },
+  {
+    name: 'stop-without-seal',
+    breaks: 'D6: after a planned stop, the cluster needs the server that was stopped last',
+    settings: (drawn) => ({ ...threeServers(drawn), chaosMs: 2_000 }),
+    faults: [crashOne],
+    install: () => wrap(Replicas.prototype, 'sealLogs', () => undefined),
   },
 ];
