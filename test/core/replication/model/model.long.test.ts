@@ -1,10 +1,11 @@
-// D1, D2, V2: the rules of commit and failover hold in every state of a model, and each is needed.
+// D1, D2, D6, V2: the rules of commit and failover hold in every state of a model, and each is needed.
 import { expect, test } from '@jest/globals';
 
 import { search } from './model.js';
 
 const LEARNERS = { epochs: 3, hasLearners: true };
 const OLDER_DISK = { epochs: 2, hasOlderDisk: true };
+const SEAL = { epochs: 3, hasSeal: true, hasOlderDisk: true };
 
 test('no failover or admission loses a write or allows a stale read', () => {
   const milestones = ['admission', 'failover', 'single replica'];
@@ -13,6 +14,17 @@ test('no failover or admission loses a write or allows a stale read', () => {
 
 test('no start from an older disk loses a write or allows a stale read', () => {
   expect(search(OLDER_DISK)).toEqual({ trace: [], milestones: ['failover', 'restarted primary'] });
+});
+
+test('no copy that resumes a sealed log loses a write or allows a stale read', () => {
+  const milestones = [
+    'admission',
+    'failover',
+    'restarted primary',
+    'resumed log',
+    'single replica',
+  ];
+  expect(search(SEAL)).toEqual({ trace: [], milestones });
 });
 
 test('a secondary that does not confirm its row trusts a deposed primary', () => {
@@ -34,6 +46,10 @@ test.each([
   ['comparison', OLDER_DISK],
   ['counted learner', LEARNERS],
   ['complete learner', LEARNERS],
+  ['complete copy', SEAL],
+  ['end of service', SEAL],
+  ['grace before the seal', SEAL],
+  ['removal of the seal', SEAL],
 ] as const)('the search finds a violation without the %s', (without, options) => {
   expect(search({ ...options, without }).trace).not.toEqual([]);
 });

@@ -6,15 +6,26 @@
 // has waited for the grace as a new primary.
 //
 // Not modelled: liveness, clock drift, splits and merges, snapshots, accepted losses, a fetch that
-// stops halfway, and an older disk together with learners or with a set of one.
+// stops halfway, an older disk together with learners or in a set of one, and two sealed replicas
+// that serve again without the view leader.
 
 export interface Options {
   readonly epochs: number;
   readonly hasLearners?: boolean;
   /** One server restarts once, with any prefix of its log and any earlier view. */
   readonly hasOlderDisk?: boolean;
+  /** One primary seals its log and stops, and may return. The first set has two servers. */
+  readonly hasSeal?: boolean;
   /** The rule that is left out. */
-  readonly without?: 'confirmed row' | 'comparison' | 'counted learner' | 'complete learner';
+  readonly without?:
+    | 'confirmed row'
+    | 'comparison'
+    | 'counted learner'
+    | 'complete learner'
+    | 'complete copy'
+    | 'end of service'
+    | 'grace before the seal'
+    | 'removal of the seal';
 }
 
 const NAMES = ['A', 'B', 'C'] as const;
@@ -56,12 +67,25 @@ interface Server extends Role {
   readonly isRowConfirmed: boolean;
 }
 
+interface Seal {
+  readonly server: Name;
+  readonly log: Log;
+  /** The log without its last entry, if that is a Begin entry; otherwise the whole log. */
+  readonly needed: Log;
+  /** `reported`: on its way to the view leader. `void`: removed, or used. */
+  readonly stage: 'reported' | 'stored' | 'void';
+  readonly isStopped: boolean;
+}
+
 interface State {
   /** By epoch. */
   readonly rows: readonly Row[];
   readonly servers: Readonly<Record<Name, Server>>;
   readonly proposed: Name | null;
   readonly restarted: Name | null;
+  readonly seal: Seal | null;
+  /** The epoch in which a server resumed the sealed log, or 0. */
+  readonly resumedEpoch: number;
   readonly hasWritten: boolean;
   readonly committed: Log;
   readonly hasForked: boolean;
@@ -92,6 +116,8 @@ const INITIAL: State = {
   servers: { A: { ...SECONDARY, begin: 1, isServing: true }, B: SECONDARY, C: SECONDARY },
   proposed: null,
   restarted: null,
+  seal: null,
+  resumedEpoch: 0,
   hasWritten: false,
   committed: 'a',
   hasForked: false,
@@ -137,17 +163,61 @@ function begun(state: State, name: Name, log: Log): State {
   return appended(changed(state, name, { ...role, log, isVerified: true }), name);
 }
 
-function* viewLeaderSteps(state: State, { epochs, hasOlderDisk }: Options): Steps {
+function withRow(state: State, replicas: readonly Name[]): State {
+  const seal =
+    state.seal?.stage === 'stored' ? { ...state.seal, stage: 'void' as const } : state.seal;
+  return { ...state, rows: [...state.rows, { replicas, sent: '' }], proposed: null, seal };
+}
+
+function* viewLeaderSteps(state: State, { epochs, hasOlderDisk, hasSeal }: Options): Steps {
   const { rows, servers, proposed } = state;
   if (rows.length === epochs) return;
   const present = rows.at(-1)!.replicas;
   const hasReported = (one: Name) =>
-    present.includes(one) && servers[one].epoch === rows.length - 1;
+    present.includes(one) && servers[one].epoch === rows.length - 1 && servers[one].isVerified;
   for (const replicas of SETS) {
     if (!replicas.every((one) => present.includes(one) || one === proposed)) continue;
-    if (replicas.length === 1 && (hasOlderDisk || !hasReported(replicas[0]!))) continue;
-    const next = { ...state, rows: [...rows, { replicas, sent: '' }], proposed: null };
-    yield [`epoch ${rows.length} is ${replicas.join('')}`, next];
+    if (replicas.length === 1 && ((hasOlderDisk && !hasSeal) || !hasReported(replicas[0]!)))
+      continue;
+    yield [`epoch ${rows.length} is ${replicas.join('')}`, withRow(state, replicas)];
+  }
+}
+
+/** A primary reports the end of its log, and takes no further step until it returns. */
+function* stopSteps(state: State, name: Name, { without }: Options): Steps {
+  const { log, begin, isServing } = state.servers[name];
+  if (state.seal !== null || begin === 0) return;
+  if (!isServing && without !== 'grace before the seal') return;
+  const needed = log.length === begin ? log.slice(0, -1) : log;
+  const isStopped = without !== 'end of service';
+  const seal = { server: name, log, needed, stage: 'reported', isStopped } as const;
+  yield [`${name} seals ${log}`, { ...changed(state, name, isStopped ? NO_ROLE : {}), seal }];
+}
+
+function* sealSteps(state: State, { epochs, without }: Options): Steps {
+  const { rows, servers, seal } = state;
+  if (seal === null) return;
+  const epoch = rows.length - 1;
+  const { replicas } = rows[epoch]!;
+  const { server } = seal;
+  if (seal.isStopped) {
+    const stage = without === 'removal of the seal' ? seal.stage : 'void';
+    const back = { ...state, seal: { ...seal, stage, isStopped: false } };
+    yield [`${server} registers again`, changed(back, server, { epoch, isVerified: false })];
+  }
+  if (seal.stage === 'reported' && replicas[0] === server && servers[server].epoch === epoch) {
+    // The seal brings a new bucket epoch, in which the entries that were sent before are refused.
+    const fenced = rows.with(epoch, { replicas, sent: '' });
+    yield ['the seal is stored', { ...state, rows: fenced, seal: { ...seal, stage: 'stored' } }];
+  }
+  if (seal.stage !== 'stored' || rows.length === epochs) return;
+  for (const one of replicas.length > 1 ? replicas : NAMES) {
+    const { log, epoch: reported } = servers[one];
+    if (one === server || reported !== epoch) continue;
+    const isComplete = log === seal.log || log === seal.needed;
+    if (!isComplete && without !== 'complete copy') continue;
+    const next = { ...withRow(state, [one]), resumedEpoch: epoch + 1 };
+    yield [`${one} resumes ${log}`, isComplete ? changed(next, one, { log: seal.log }) : next];
   }
 }
 
@@ -217,10 +287,10 @@ function* servingSteps(state: State, name: Name, { epochs, hasLearners, without 
   }
 }
 
-function* followerSteps(state: State, name: Name, { hasLearners }: Options): Steps {
+function* followerSteps(state: State, name: Name, { hasLearners, hasSeal }: Options): Steps {
   const { epoch, log, isVerified, isRowConfirmed } = state.servers[name];
   const { replicas, sent } = rowOf(state, name);
-  if (!replicas.includes(name) && !hasLearners) return;
+  if (!replicas.includes(name) && !hasLearners && !hasSeal) return;
   const primary = state.servers[replicas[0]!];
   const isLed = primary.epoch === epoch && primary.begin > 0;
   if (!isVerified && !(isLed && isRowConfirmed)) return;
@@ -263,14 +333,22 @@ function* restartSteps(state: State, name: Name, { without }: Options): Steps {
 
 function* steps(state: State, options: Options): Steps {
   yield* viewLeaderSteps(state, options);
+  yield* sealSteps(state, options);
   for (const name of NAMES) {
+    if (state.seal?.server === name && state.seal.isStopped) continue;
     const { begin, isServing } = state.servers[name];
     yield* viewSteps(state, name);
     if (rowOf(state, name).replicas[0] !== name) yield* followerSteps(state, name, options);
     else if (begin === 0) yield* comparisonSteps(state, name, options);
     else yield* commitSteps(state, name);
     if (isServing) yield* servingSteps(state, name, options);
-    if (options.hasOlderDisk && state.restarted === null) yield* restartSteps(state, name, options);
+    if (options.hasSeal) yield* stopSteps(state, name, options);
+    // The search with a seal stays small, because the disk changes only during the stop.
+    const mayRestart =
+      !options.hasSeal || (state.seal?.stage === 'stored' && state.seal.server !== name);
+    if (options.hasOlderDisk && state.restarted === null && mayRestart) {
+      yield* restartSteps(state, name, options);
+    }
   }
 }
 
@@ -295,9 +373,11 @@ function violationIn(state: State): string | null {
 }
 
 /** Names what a state has achieved, so that no search passes by doing nothing. */
-function* milestonesOf({ rows, committed, restarted, servers }: State): Generator<string> {
+function* milestonesOf(state: State): Generator<string> {
+  const { rows, committed, restarted, servers, resumedEpoch } = state;
   if (rows.length === 1 || epochOf(committed) < rows.length - 1) return;
   const { replicas } = rows.at(-1)!;
+  if (resumedEpoch === rows.length - 1) yield 'resumed log';
   if (replicas[0] !== 'A') yield 'failover';
   if (replicas.length === 1) yield 'single replica';
   if (replicas.some((one) => !rows.at(-2)!.replicas.includes(one))) yield 'admission';
@@ -314,6 +394,8 @@ function keyOf(state: State, { hasOlderDisk }: Options): string {
     restarted,
     committed,
     state.servedEpoch,
+    state.resumedEpoch,
+    ...Object.values(state.seal ?? {}),
     +state.hasWritten,
     +state.hasForked,
   ];
@@ -338,7 +420,8 @@ function keyOf(state: State, { hasOlderDisk }: Options): string {
 export function search(options: Options): { trace: string[]; milestones: string[] } {
   const seen = new Set<string>();
   const milestones = new Set<string>();
-  const level = [{ state: INITIAL, trace: [] as string[] }];
+  const pair = { ...INITIAL, rows: [{ replicas: ['A', 'B'] as const, sent: 'a' }] };
+  const level = [{ state: options.hasSeal ? pair : INITIAL, trace: [] as string[] }];
   while (level.length > 0) {
     for (const { state, trace } of level.splice(0)) {
       for (const [description, next] of steps(state, options)) {
