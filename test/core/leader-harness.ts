@@ -17,6 +17,7 @@ import type { OperatorCommands } from '../../src/core/view-leader/operator-comma
 import {
   learnersOf,
   type LogRow,
+  type Seal,
   type View,
   type ViewParameters,
 } from '../../src/core/view/view.js';
@@ -68,6 +69,9 @@ export class LeaderHarness implements LeaderOutbox {
   readonly census = new Map<number, BucketCount[]>();
   /** The copies that it holds without being in sync, and the servers that it hears. */
   readonly copies = new Map<number, HeldCopy[]>();
+  /** `Heartbeat.seals` and `Heartbeat.settling` of each server. */
+  readonly seals = new Map<number, Seal[]>();
+  readonly settling = new Map<number, number[]>();
   readonly heard = new Map<number, number[]>();
   readonly full = new Set<number>();
   readonly stalls = new Map<number, CommitStall>();
@@ -165,6 +169,8 @@ export class LeaderHarness implements LeaderOutbox {
       begun: this.begunAt(server),
       unverified: this.unverified.get(server) ?? [],
       copies: this.copies.get(server) ?? [],
+      seals: this.seals.get(server) ?? [],
+      settling: this.settling.get(server) ?? [],
       heard: this.heard.get(server) ?? [],
       isFull: this.full.has(server),
       bytes: this.bytes.get(server) ?? 0,

@@ -1,6 +1,6 @@
 import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat, HeldCopy } from '../protocol/messages.js';
-import { ABSENT_MS, type RowChange } from '../view/replica-set-changes.js';
+import type { RowChange } from '../view/replica-set-changes.js';
 import { entriesToSeal, mayResume, needsSeal, standIns } from '../view/seals.js';
 import { bucketsIn, type LogRow, type Seal } from '../view/view.js';
 import type { NextView } from './next-view.js';
@@ -13,7 +13,6 @@ interface SealContext {
   isLive(server: Ordinal): boolean;
   /** True while a server that is down because it stops cleanly may still take entries. */
   isStopping(server: Ordinal, now: number): boolean;
-  absentMs(server: Ordinal, now: number): number;
 }
 
 /** Stores the seals of logs, and gives a sealed log to a complete copy: see `view/seals.ts`. */
@@ -48,7 +47,7 @@ export class SealedLogs {
   }
 
   /** Returns true if a log was resumed. */
-  onHeartbeat(from: Ordinal, beat: Heartbeat, now: number): boolean {
+  onHeartbeat(from: Ordinal, beat: Heartbeat): boolean {
     for (const seal of beat.seals) this.store(from, beat, seal);
     if (beat.leaving) return false;
     let isResumed = false;
@@ -58,7 +57,7 @@ export class SealedLogs {
       if (beat.epoch < this.draft.epochOf(row.log)) continue;
       const copy = beat.copies.find(({ log }) => log === row.log);
       if (row.replicas.includes(from) && beat.hasCompared(row.log, row.epoch)) this.unseal(row);
-      else if (copy !== undefined && this.isEligible(row, from, copy, now)) {
+      else if (copy !== undefined && this.isEligible(row, from, copy)) {
         this.resume(row, from);
         isResumed = true;
       }
@@ -76,14 +75,10 @@ export class SealedLogs {
     draft.setSeal(row, { ...seal, resumed: false }, `server ${from} has sealed its logs`);
   }
 
-  private isEligible(row: LogRow, server: Ordinal, copy: HeldCopy, now: number): boolean {
+  private isEligible(row: LogRow, server: Ordinal, copy: HeldCopy): boolean {
     const { draft, leader } = this;
     if (!mayResume(row).includes(server) || !leader.isLive(server)) return false;
-    // Two replicas that start together keep their set.
-    const patienceMs = row.replicas.length > 1 ? ABSENT_MS : 0;
-    const isAway = (one: Ordinal): boolean =>
-      !draft.isUp(one) && leader.absentMs(one, now) >= patienceMs;
-    if (!row.replicas.every((one) => one === server || isAway(one))) return false;
+    if (row.replicas.some((one) => one !== server && draft.isUp(one))) return false;
     return entriesToSeal(row.seal!, copy.last, copy.ballot) !== null;
   }
 

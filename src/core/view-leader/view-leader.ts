@@ -170,7 +170,6 @@ export class ViewLeader {
       reports: this.reports,
       isLive: this.isLive,
       isStopping: (server, at) => this.isStopping(server, at),
-      absentMs: (server, at) => this.absentMs(server, at),
     });
     const delayMs = this.draft.isFounded ? 0 : (settings.foundingDelayMs ?? 0);
     this.founding = new FoundingGuard(view.clusterId, now + delayMs);
@@ -507,7 +506,7 @@ export class ViewLeader {
     if (isNews || this.isSettling || before.unverified.length !== beat.unverified.length) {
       this.takeOutDown();
     }
-    if (this.seals.onHeartbeat(from, beat, now)) this.settleRows();
+    if (this.seals.onHeartbeat(from, beat)) this.settleRows();
     for (const log of beat.unverified) this.recoverWithLearner(log, from, now);
     if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
     for (const log of beat.begun) this.draft.begin(log);

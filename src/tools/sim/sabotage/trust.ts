@@ -125,9 +125,9 @@ export const TRUST: readonly Sabotage[] = [
     faults: [stopInTurn],
     install: () =>
       together(
-        wrap(SealedLogs.prototype, 'isEligible', (original, _, [row, server, copy, now]) => {
+        wrap(SealedLogs.prototype, 'isEligible', (original, _, [row, server, copy]) => {
           const { last, ballot } = row.seal!;
-          return original(row, server, { ...copy, last, ballot }, now);
+          return original(row, server, { ...copy, last, ballot });
         }),
         wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
           self.row.seal?.resumed === true ? [] : original(),
