@@ -36,7 +36,7 @@ export const stopInTurn: Injector = (world, random) => {
     clock.after(endMs + random.between(0, 500) + (isLast ? lateMs : 0), startWhenStopped);
   }
   const names = hosts.map(({ node }) => node).join(', ');
-  return `stop hosts ${names}, ${gapMs} ms apart; the last one is back ${lateMs} ms after the others`;
+  return `stop hosts ${names}, ${gapMs} ms apart; the last one returns ${lateMs} ms late`;
 };
 
 /**

@@ -33,9 +33,9 @@ function onePair(drawn: Settings): Settings {
   };
 }
 
-/** Three servers with three replicas, of which writes need two, and six busy clients. */
+/** Three servers with three replicas, of which writes need two, and three clients. */
 function threeServers(drawn: Settings): Settings {
-  const calm = quiet({ servers: 3, clients: 6, thinkMs: 15, faultEveryMs: 4_000 })(drawn);
+  const calm = quiet({ servers: 3, clients: 3, thinkMs: 100, faultEveryMs: 4_000 })(drawn);
   return { ...calm, view: { ...calm.view, replicaCount: 3 } };
 }
 
