@@ -50,6 +50,7 @@ export function standIns(row: LogRow): Ordinal[] {
   return mates.filter((server) => mayResume(row).includes(server));
 }
 
-export function withoutSeal({ seal: _, ...row }: LogRow): LogRow {
-  return row;
+export function withoutSeal(row: LogRow): LogRow {
+  const { seal: _, ...unsealed } = row;
+  return unsealed;
 }

@@ -1,5 +1,5 @@
 import type { Prng } from '../../checkers/prng.js';
-import { MemberState, type View } from '../../../core/view/view.js';
+import { stageOf, type View } from '../../../core/view/view.js';
 import type { Injector } from './injector.js';
 import type { LastingFault } from './lasting-faults.js';
 import type { Host, World } from '../world.js';
@@ -86,9 +86,8 @@ export async function beginPlannedStop(
 
 /** True if the view leader no longer waits for a server, so that copies or writes have begun. */
 function hasGivenUp({ members, rows }: View): boolean {
-  const isReplaced = ({ state, givenUp }: { state: number; givenUp: number }): boolean =>
-    state === MemberState.Replaced && givenUp === 0;
-  return rows.some(({ floor }) => floor < 2) || Array.from(members.values()).some(isReplaced);
+  const isReplaced = Array.from(members.values()).some((one) => stageOf(one) === 'replaced');
+  return isReplaced || rows.some(({ floor }) => floor < 2);
 }
 
 function shuffled(hosts: readonly Host[], random: Prng): Host[] {
