@@ -28,7 +28,7 @@ async function untilInSync(cluster: LocalCluster, count: number): Promise<void> 
 }
 
 async function start(daemon: Daemon): Promise<void> {
-  daemon.spawn();
+  daemon.spawn(['--listen', daemon.lastPorts!.listen]);
   await daemon.ready();
 }
 
