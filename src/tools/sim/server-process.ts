@@ -85,6 +85,8 @@ export interface ServerWorld {
 export class ServerProcess implements Outbox {
   readonly machine: StorageServer;
   alive = true;
+  /** True after `stop`, also if the process is paused and has not noticed it. */
+  isStopping = false;
   /** For faults: called when a record is logged. */
   onPersist: ((record: LogRecord) => void) | null = null;
   private pausedUntilMs = 0;
@@ -175,6 +177,7 @@ export class ServerProcess implements Outbox {
       if (disk.busy) clock.after(STOP_LOOK_MS, exitWhenStored);
       else disk.log.whenDurable(() => clock.after(0, () => this.alive && onDone()));
     };
+    this.isStopping = true;
     this.input(() => machine.prepareToStop());
     clock.after(STOP_LOOK_MS, look);
   }

@@ -30,7 +30,7 @@ export const stopInTurn: Injector = (world, random) => {
       else host.kill();
     });
     const startWhenStopped = (): void => {
-      if (host.process?.machine.replicas.isLeaving === true) clock.after(LOOK_MS, startWhenStopped);
+      if (host.process?.isStopping === true) clock.after(LOOK_MS, startWhenStopped);
       else host.start();
     };
     clock.after(endMs + random.between(0, 500) + (isLast ? lateMs : 0), startWhenStopped);
