@@ -272,6 +272,33 @@ groups:
           summary: 'The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left.'
           runbook_url: docs/alerts.md#kvsdiskalmostfull
 
+      - alert: KvsNoSpaceForCopies
+        expr: kvs_replicas_without_space > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} replicas in {{ $labels.job }} are not copied, because no disk has space for them.'
+          runbook_url: docs/alerts.md#kvsnospaceforcopies
+
+      - alert: KvsNoSpaceForRepair
+        expr: kvs_server_loss_irreparable == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'If {{ $labels.server }} were lost, the other disks would have no space for its copies.'
+          runbook_url: docs/alerts.md#kvsnospaceforrepair
+
+      - alert: KvsDiskFillsEarly
+        expr: kvs_server_fills_early == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The disk of {{ $labels.server }} fills much sooner than the others.'
+          runbook_url: docs/alerts.md#kvsdiskfillsearly
+
       - alert: KvsNamespaceFull
         expr: kvs_namespace_size_bytes >= kvs_namespace_max_size_bytes
         for: 1m

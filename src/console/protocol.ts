@@ -174,6 +174,8 @@ export interface ClientsReport {
 }
 
 export interface PreviewReport {
+  /** The copies that do not fit on the disks; '' if all fit. */
+  readonly shortage: string;
   readonly replicas: number;
   readonly replicasLeast: number;
   readonly records: number;

@@ -137,6 +137,21 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
     underReplicated,
   );
   page.gauge('kvs_buckets_unavailable', 'Buckets without a replica that serves them', unavailable);
+  page.gauge(
+    'kvs_replicas_without_space',
+    'Replicas of buckets that should be copied, and that no disk has space for',
+    status && status.space.lackingReplicas,
+  );
+  page.gauge(
+    'kvs_server_loss_irreparable',
+    '1 if the other disks have no space for the copies of the server',
+    byServer(({ member }) => status!.space.irreparable.includes(member.ordinal)),
+  );
+  page.gauge(
+    'kvs_server_fills_early',
+    '1 if the disk of the server fills much sooner than the others',
+    byServer(({ member }) => status!.space.fillingEarly.includes(member.ordinal)),
+  );
   page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.warnings.length);
   page.gauge(
     'kvs_backup_age_seconds',

@@ -64,8 +64,8 @@ export function answerPreview<Response>(
     done(preconditionError(answer.code, answer.message));
     return;
   }
-  const { moves, loads, replicasLeast, seconds } = answer.preview;
-  done(null, responseWith({ moves: [...moves], loads: [...loads], replicasLeast, seconds }));
+  const { moves, loads, ...rest } = answer.preview;
+  done(null, responseWith({ moves: [...moves], loads: [...loads], ...rest }));
 }
 
 export function shardsOf(

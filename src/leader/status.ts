@@ -7,7 +7,10 @@ import { memberToWire } from '../wire/convert-view.js';
 import { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderList } from './roles.js';
 
-export function statusToWire(status: LeaderStatus, roles: LeaderList): GetStatusResponse {
+export function statusToWire(
+  { space: _, ...status }: LeaderStatus,
+  roles: LeaderList,
+): GetStatusResponse {
   return {
     ...status,
     members: status.members.map((row) => {

@@ -440,6 +440,7 @@ export class ServerProcess {
     let [lookedMs, lookedBytes, adjustedMs] = [machine.now, 0, -Infinity];
     const lookBytes = LOOK_SHARE * this.options.minFreeBytes;
     disk.onLook = (freeBytes, extraBytes) => {
+      machine.diskSpace.isTight = storage.isTight(freeBytes - extraBytes);
       const mayWait = machine.ticks.isResting && !storage.isShort;
       if (mayWait && machine.now - adjustedMs < RESERVE_MS) return;
       adjustedMs = machine.now;

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 
+import { thisMachine } from '../runtime/machine-name.js';
 import { divideMemory } from '../core/common/cache-budget.js';
 import { setAside } from '../storage/data-directory.js';
 import { loadEngine } from '../storage/leveldb.js';
@@ -44,6 +45,7 @@ async function start(options: ServerOptions): Promise<RunningServer> {
     engine: { ...scaled.engine, memoryBytes: rowBytes, blockBytes },
     ownsProcess: true,
     minFreeBytes: options.minFreeBytes,
+    machine: thisMachine(),
     trustsTables: options.ifDamaged === 'salvage',
   };
   // Opens the storage while the rest of the program is loaded.

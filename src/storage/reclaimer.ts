@@ -1,6 +1,7 @@
-import type { DiskUse } from '../core/protocol/messages.js';
+import type { DiskUse } from '../core/protocol/disk-use.js';
 import { bytesIn, freeBytesAt } from './disk-space.js';
 import type { Engine } from './engine/engine.js';
+import type { Reserve } from './reserve.js';
 import { sized } from './test-sizes.js';
 
 const LOOK_MS = sized('reclaimMs', 5000);
@@ -43,6 +44,7 @@ export class Reclaimer {
   constructor(
     private readonly engine: Engine,
     private readonly logDirectory: string,
+    private readonly reserve: Reserve,
   ) {}
 
   start(): void {
@@ -76,8 +78,9 @@ export class Reclaimer {
       const { tableBytes, neededBytes, valueBytes } = await engine.space();
       const logBytes = await bytesIn(logDirectory);
       const freeBytes = await freeBytesAt(logDirectory);
+      const reserved = await this.reserve.measure();
       this.tableBytes = tableBytes;
-      this.use = { dataBytes: tableBytes + valueBytes, logBytes, freeBytes };
+      this.use = { dataBytes: tableBytes + valueBytes, logBytes, freeBytes, ...reserved };
       if (this.isDue(tableBytes, neededBytes)) this.compacting ??= this.compact();
     } catch {
       // The storage was closed meanwhile, or the disk is broken, which the next write reports.

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { open, stat, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 
+import type { DiskUse } from '../core/protocol/disk-use.js';
 import { freeBytesAt } from './disk-space.js';
 
 export const RESERVE = 'reserve';
@@ -52,10 +53,12 @@ export class Reserve {
   /** The adjustment for a newer measurement. It ends the growth that an older one allowed. */
   private next: (() => Promise<void>) | null = null;
   private isClosed = false;
+  private fileSystem: string | null = null;
 
   constructor(
-    directory: string,
+    private readonly directory: string,
     private readonly minFreeBytes: number,
+    private readonly machine = '',
   ) {
     this.file = join(directory, RESERVE);
   }
@@ -67,6 +70,13 @@ export class Reserve {
   adjust(freeBytes: number, usedBytes: number, tableBytes = 0, extraBytes = 0): Promise<void> {
     this.next = () => this.resize(freeBytes, usedBytes, tableBytes, extraBytes);
     return (this.adjusting ??= this.follow());
+  }
+
+  async measure(): Promise<Pick<DiskUse, 'reserveBytes' | 'minFreeBytes' | 'fileSystem'>> {
+    // The host name stands in for a boot id, and may be long.
+    this.fileSystem ??= `${(await stat(this.directory)).dev} ${this.machine}`.slice(0, 63);
+    const { size } = await stat(this.file).catch(() => ({ size: 0 }));
+    return { reserveBytes: size, minFreeBytes: this.minFreeBytes, fileSystem: this.fileSystem };
   }
 
   async close(): Promise<void> {

@@ -2,7 +2,8 @@ import { join } from 'node:path';
 
 import type { Entry } from '../core/protocol/entry.js';
 import type { BucketId, LogId, Sequence } from '../core/common/ids.js';
-import type { DiskUse, ReplicaMeta } from '../core/protocol/messages.js';
+import { type DiskUse, isTight } from '../core/protocol/disk-use.js';
+import type { ReplicaMeta } from '../core/protocol/messages.js';
 import type { LogRecord, Unread } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
@@ -31,6 +32,8 @@ export interface StorageSettings {
   readonly trustsTables?: boolean;
   /** Determines the size of the `Reserve`. Default: there is none. */
   readonly minFreeBytes?: number;
+  /** Names the running kernel, among whose devices the file system is: see `DiskUse`. */
+  readonly machine?: string;
   /** Default: `CHECKPOINT_BYTES`. */
   readonly checkpointBytes?: number;
 }
@@ -144,7 +147,7 @@ export async function openStorage(
     const { pauseAfter } = store.housekeeping;
     const uses = (): number => store.housekeeping.uses + store.layeredBytes;
     if (!trustsTables) scrub.start(() => store.tables(), uses, pauseAfter);
-    const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes) };
+    const guards = { mark, scrub, reserve: new Reserve(path, minFreeBytes, settings.machine) };
     const storage = new Storage(
       directory,
       guards,
@@ -222,7 +225,7 @@ export class Storage {
     this.checkpointedEnd = this.replayFrom;
     this.durable = { end: this.replayFrom, rows: 0, large: 0 };
     for (const [bucket, meta] of metas) this.applied.set(bucket, meta.sequence);
-    this.reclaimer = new Reclaimer(store, join(directory.path, LOG));
+    this.reclaimer = new Reclaimer(store, join(directory.path, LOG), guards.reserve);
     this.reclaimer.start();
   }
 
@@ -292,6 +295,13 @@ export class Storage {
     const rowBytes = Math.max(store.layeredBytes - durable.rows, this.log.end - durable.end);
     const growthBytes = largeBytes + store.growthBytes(Math.max(0, rowBytes - largeBytes));
     return Math.max(0, Math.ceil(FORMAT_FACTOR * growthBytes - minFreeBytes / 2));
+  }
+
+  /** True if the disk has no space for new copies (M4). */
+  isTight(freeBytes: number): boolean {
+    const { use, isShort } = this;
+    // On a disk that is short of space, the log is as short as it can be.
+    return use !== null && isTight({ ...use, freeBytes, ...(isShort && { logBytes: 0 }) });
   }
 
   /** Call it with each measurement of the free space: see `Reserve`. */

@@ -6,7 +6,7 @@ import type { HeartbeatRequest } from './gen/kvs/v1/leader.js';
 export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
   if (message.type === 'paceReport') return { message: { $case: 'paceReport', value: message } };
   if (message.type === 'reconfigure') return { message: { $case: 'reconfigure', value: message } };
-  const { type: _type, isRepairing, isFull, isBusy, stall, ...same } = message;
+  const { type: _type, isRepairing, isFull, isTight, isBusy, stall, ...same } = message;
   return {
     message: {
       $case: 'heartbeat',
@@ -29,6 +29,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         copies: message.copies.map((one) => ({ ...one })),
         heard: [...message.heard],
         full: isFull,
+        tight: isTight,
         busy: isBusy,
         usages: message.usages.map((one) => ({ ...one })),
         disk: message.disk ?? undefined,
@@ -45,8 +46,8 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
   const { $case, value } = required(request.message, 'message');
   if ($case === 'paceReport') return { type: $case, ...value };
   if ($case === 'reconfigure') return { type: $case, ...value };
-  const { repairing: isRepairing, full: isFull, busy: isBusy, ...same } = value;
+  const { repairing: isRepairing, full: isFull, tight: isTight, busy: isBusy, ...same } = value;
   const { disk = null, stall = null } = value;
   const seals = value.seals.map(sealFromWire);
-  return Heartbeat.of({ ...same, isRepairing, isFull, isBusy, disk, stall, seals });
+  return Heartbeat.of({ ...same, isRepairing, isFull, isTight, isBusy, disk, stall, seals });
 }

@@ -84,6 +84,9 @@ export class LeaderHarness implements LeaderOutbox {
   readonly handsOverTo = new Map<number, number[]>();
   /** Size of the records on each server. */
   readonly bytes = new Map<number, number>();
+  /** Sizes of buckets, and of the servers' file systems. A server with a disk reports both. */
+  readonly bucketBytes = new Map<number, number>();
+  readonly disks = new Map<number, { readonly sizeBytes: number; readonly name?: string }>();
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
   /** Logs that cannot begin, because a transaction in a former log is in doubt. */
@@ -179,9 +182,30 @@ export class LeaderHarness implements LeaderOutbox {
       lateMs: this.lateMs.get(server) ?? 0,
       highestVersion: this.highestVersions.get(server) ?? 0,
       absorbedEpoch: this.absorbed.get(server) ?? 0,
+      ...this.spaceOf(server),
     });
     this.leader.step(server, beat, this.now, this);
     this.leader.flush(this.now, this.now, this);
+  }
+
+  private spaceOf(server: number): Partial<Heartbeat> {
+    const own = this.disks.get(server);
+    if (own === undefined) return {};
+    const { sizeBytes, name = `${server}` } = own;
+    const census = Array.from(this.bucketBytes, ([bucket, bytes]) => {
+      return { bucket, bytes, records: 1000 };
+    });
+    const bytesOn = (one: number): number =>
+      census
+        .filter(({ bucket }) => this.view.rows[bucket]?.replicas.includes(one))
+        .reduce((sum, { bytes }) => sum + bytes, 0);
+    let freeBytes = sizeBytes;
+    for (const [one, disk] of this.disks) {
+      if (one === server || disk.name === name) freeBytes -= bytesOn(one);
+    }
+    const bytes = bytesOn(server);
+    const sizes = { dataBytes: bytes, logBytes: 0, reserveBytes: 0, minFreeBytes: 2 ** 28 };
+    return { census, bytes, disk: { ...sizes, freeBytes, fileSystem: name } };
   }
 
   /** Ends a process on a machine that continues to run. */

@@ -87,7 +87,17 @@ describe('to the view leader', () => {
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),
-          disk: fc.option(fc.record({ dataBytes: whole, logBytes: whole, freeBytes: whole })),
+          isTight: fc.boolean(),
+          disk: fc.option(
+            fc.record({
+              dataBytes: whole,
+              logBytes: whole,
+              reserveBytes: whole,
+              freeBytes: whole,
+              minFreeBytes: whole,
+              fileSystem: fc.string({ maxLength: 20 }),
+            }),
+          ),
           stall: fc.option(fc.record({ buckets: some(small), awaited: some(small), ms: whole })),
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),

@@ -242,9 +242,12 @@ export async function showPreview(
   const ids = new Map(members.map(({ member }) => [member?.ordinal, member?.id]));
   const nameOf = (ordinal: number): string => `${ids.has(ordinal) ? '' : 'new '}server ${ordinal}`;
   const { output } = session;
+  const warnings = (answer.shortage === '' ? [] : warningLines(answer.shortage)).map(
+    ([name = '', text]) => `${name.padEnd(9)} ${text}`,
+  );
   await output.result(
     { ...more, ...previewFields(answer, (ordinal) => ids.get(ordinal)) },
-    [...lines, previewScreen(output, answer, nameOf)].join('\n'),
+    [...lines, previewScreen(output, answer, nameOf), ...warnings].join('\n'),
   );
 }
 
@@ -263,6 +266,7 @@ function previewFields(
     records,
     bytes,
     seconds,
+    shortage: answer.shortage || null,
     max_over_mean: evenness(loads.map(({ replicasAfter }) => replicasAfter)),
     max_over_mean_before: evenness(loads.map(({ replicasBefore }) => replicasBefore)),
     moves,
@@ -273,6 +277,8 @@ function previewFields(
       replicas_after: rest.replicasAfter,
       primaries_before: rest.primariesBefore,
       primaries_after: rest.primariesAfter,
+      bytes_before: rest.bytesBefore,
+      bytes_after: rest.bytesAfter,
     })),
   };
 }
@@ -297,13 +303,15 @@ function previewScreen(output: Output, answer: Preview, nameOf: NameOf): string 
     ),
     '',
     output.table(
-      ['SERVER', 'REPLICAS', 'THEN', 'PRIMARIES', 'THEN'],
+      ['SERVER', 'REPLICAS', 'THEN', 'PRIMARIES', 'THEN', 'SIZE', 'THEN'],
       loads.map((load) => [
         nameOf(load.server),
         count(load.replicasBefore),
         count(load.replicasAfter),
         count(load.primariesBefore),
         count(load.primariesAfter),
+        size(load.bytesBefore),
+        size(load.bytesAfter),
       ]),
     ),
   ];

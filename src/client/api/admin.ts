@@ -314,7 +314,12 @@ export interface Preview {
     readonly replicasAfter: number;
     readonly primariesBefore: number;
     readonly primariesAfter: number;
+    /** Size of the keys and values of those copies. */
+    readonly bytesBefore: number;
+    readonly bytesAfter: number;
   }[];
+  /** Says which copies do not fit on the disks, and what to do; `''` if all fit. */
+  readonly shortage: string;
   /** The fewest copies of buckets that any plan with these loads would move. */
   readonly replicasLeast: number;
   /** Estimated duration at the present rate; 0 if the rate is unlimited. */

@@ -125,6 +125,7 @@ function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled
           ['Fullest over mean', `${before} → ${after}`],
         ]}
       />
+      {data.shortage !== '' && <p class="waits">{data.shortage}.</p>}
       {lost > 0 && <p class="waits">Afterwards there are {count(lost)} fewer bucket copies.</p>}
       {rows.length === 0 ? (
         <Empty>Nothing would move.</Empty>

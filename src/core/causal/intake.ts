@@ -3,6 +3,7 @@ import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { CausalChange } from '../protocol/causal-change.js';
 import { recordWireBytes, type CausalRecord, isLost } from '../protocol/causal-record.js';
 import type { Environment } from '../protocol/server-context.js';
+import { isNewTo } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
 
 /** Estimated size of a tombstone without its key. */
@@ -93,6 +94,13 @@ export class Intake {
   /** True if the bucket lacks values that it cannot store now. */
   lags(bucket: BucketId): boolean {
     return this.isClosed && this.lagging.has(bucket);
+  }
+
+  /** True if the bucket is new here, and its copy would take the space of clients (M4). */
+  waitsForSpace(bucket: BucketId): boolean {
+    const { diskSpace, view, self } = this.host;
+    const row = diskSpace.isTight ? view.rows[bucket] : undefined;
+    return row !== undefined && isNewTo(row, self);
   }
 
   /** True if a comparison with the server would come too soon after one that left values out. */

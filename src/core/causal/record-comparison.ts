@@ -196,6 +196,7 @@ export class RecordComparison {
   /** Fetches what we lack from `from`, and sends it what it lacks. */
   start(bucket: CausalBucket, from: Ordinal): void {
     if (this.rounds.has(bucket.id) || this.intake.pauses(bucket.id, from)) return;
+    if (this.intake.waitsForSpace(bucket.id)) return;
     this.lastRound += 1;
     const round: Round = {
       with: from,
@@ -237,6 +238,8 @@ export class RecordComparison {
     for (const [bucket, atMs] of this.answeredMs) {
       if (now - atMs >= patienceMs) this.answeredMs.delete(bucket);
     }
+    for (const bucket of this.rounds.keys())
+      if (this.intake.waitsForSpace(bucket)) this.stop(bucket);
     for (const [bucket, round] of this.rounds) {
       const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
       if (round.asked === null || now - round.sentMs < pauseMs) continue;

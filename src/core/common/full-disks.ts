@@ -5,6 +5,8 @@ export const CHUNKS_WHILE_FULL = 64;
 
 /** Servers whose disks have no space for more data: this one, and those that answer its beacons. */
 export class FullDisks {
+  /** True while the own disk has no space for new copies, although clients may still write. */
+  isTight = false;
   /** With the bytes that each was allowed since it became full. */
   private readonly full = new Map<Ordinal, number>();
   private readonly short = new Set<Ordinal>();

@@ -97,6 +97,8 @@ export type AdminErrorCode =
   | 'NO_SERVERS'
   /** The command needs the placement policy `shards`. */
   | 'NO_SHARDS'
+  /** The disks have no space for the copies that the command would make. */
+  | 'NO_SPACE'
   /** The view leader is taking its view from the servers. */
   | 'RECOVERING'
   /** The view leader has ended the registration of a server, which then repeats it. */

@@ -1,6 +1,7 @@
 import type { CausalMessage } from './causal-messages.js';
 import type { CausalRecord } from './causal-record.js';
 import type { CommitStall } from './commit-stall.js';
+import type { DiskUse } from './disk-use.js';
 import type { Entry, GroupMember } from './entry.js';
 import type { EntryRun } from './entry-run.js';
 import type {
@@ -528,16 +529,6 @@ export function isUnfinished({ last }: HeldCopy): boolean {
   return last === 0;
 }
 
-/** The space of a server's data directory. */
-export interface DiskUse {
-  /** The records with their history, and garbage that is not collected yet. */
-  readonly dataBytes: number;
-  /** The write-ahead log, including the part that is kept for watches and for other servers. */
-  readonly logBytes: number;
-  /** Free space of the file system. */
-  readonly freeBytes: number;
-}
-
 /** Server to view leader, every heartbeat interval. */
 export class Heartbeat {
   readonly type = 'heartbeat';
@@ -587,6 +578,8 @@ export class Heartbeat {
   readonly heard: readonly Ordinal[] = [];
   /** Its disk has no space for more data. */
   readonly isFull: boolean = false;
+  /** Its disk has no space for new copies: see `isTight` in `disk-use.ts`. */
+  readonly isTight: boolean = false;
   /** It has no processor time left. */
   readonly isBusy: boolean = false;
   /** Shares of its resources that users have nearly used up. */

@@ -5,7 +5,7 @@ import type { CopyPage, CopyPosition } from '../protocol/messages.js';
 import { DamagedBucket, damageMark, endOfPage, fingerprintIn } from '../protocol/outbox.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
-import { isUp, type LogRow, movesWait } from '../view/view.js';
+import { isNewTo, isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { hasWritten, PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
@@ -161,7 +161,8 @@ export class Backfill {
   /** Equal for logs that a donor can read together. */
   private sourceOf(state: ReplicaState): string {
     const row = this.rowOf(state);
-    return `${state.pool}/${this.isMove(state)}/${row.replicas.toSorted((a, b) => a - b).join()}`;
+    const kind = `${this.isMove(state)}/${isNewTo(row, this.host.self)}`;
+    return `${state.pool}/${kind}/${row.replicas.toSorted((a, b) => a - b).join()}`;
   }
 
   /**
@@ -186,6 +187,8 @@ export class Backfill {
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
       if (now < pass.retryMs || pass.reached !== null || !this.continues(pass)) continue;
+      // New copies leave the last space to clients (M4).
+      if (diskSpace.isTight && isNewTo(this.rowOf(pass.first), self)) continue;
       if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;

@@ -1,3 +1,4 @@
+import type { DiskUse } from '../protocol/disk-use.js';
 import { causalStore } from '../protocol/causal-record.js';
 import type { CommitStall } from '../protocol/commit-stall.js';
 import { causalCounts } from '../replication/follower-progress.js';
@@ -5,7 +6,6 @@ import type { LogHostWith } from '../replication/replication-context.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import {
   type BucketCount,
-  type DiskUse,
   Heartbeat,
   type LogSize,
   type TransferCount,
@@ -172,6 +172,7 @@ export class HeartbeatSender {
         copies: replicas.copies(),
         heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
         isFull: host.diskSpace.isFull(self),
+        isTight: host.diskSpace.isTight,
         isBusy: host.isBusy,
         disk,
         stall,

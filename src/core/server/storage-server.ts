@@ -1,3 +1,4 @@
+import type { DiskUse } from '../protocol/disk-use.js';
 import { assert } from '../common/assert.js';
 import { Backfill } from '../replication/backfill.js';
 import { Donor } from '../replication/donor.js';
@@ -19,7 +20,6 @@ import {
   type PeerMessage,
   Prepare,
   PrepareAck,
-  type DiskUse,
   RefusedBecause,
 } from '../protocol/messages.js';
 import type { Operation, Result } from '../common/operation.js';

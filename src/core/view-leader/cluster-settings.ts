@@ -1,5 +1,5 @@
 import type { NextView } from './next-view.js';
-import { cannot, type OperatorRefusal } from './operator-refusal.js';
+import { cannot, type OperatorRefusal, type Planning } from './operator-refusal.js';
 import type { BucketId, Version } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { AHEAD_MS, floorAfterLoss, floorAfterReport, isAhead } from '../common/version-floor.js';
@@ -31,7 +31,7 @@ export class ClusterSettings {
 
   constructor(
     private readonly draft: NextView,
-    private readonly plan: () => void,
+    private readonly planner: Planning,
     /** Returns the monotonic and the wall clock as of the last flush, ms. */
     private readonly time: () => { readonly now: number; readonly wallMs: number },
   ) {}
@@ -46,9 +46,12 @@ export class ClusterSettings {
     // The draft may have a change that this one takes back.
     const effects = effectsOf(changed, { ...draft.view, parameters });
     if (dryRun || effects.length === 0) return { ok: true, effects };
+    const addsCopies = changed.replicaCount > parameters.replicaCount;
+    const tooLarge = addsCopies ? this.planner.spaceObjection(draft.candidates(), changed) : null;
+    if (tooLarge !== null) return tooLarge;
     draft.setParameters(changed, `settings changed: ${settingsIn(changed, parameters)}`);
     if (changed.minInSync !== parameters.minInSync) this.settleFloors(changed.minInSync);
-    if (changed.replicaCount !== parameters.replicaCount) this.plan();
+    if (changed.replicaCount !== parameters.replicaCount) this.planner.plan();
     return { ok: true, effects };
   }
 

@@ -24,21 +24,30 @@ export class HomeTables {
   private readonly homes = new Map<BucketId, Home>();
 
   constructor(private readonly draft: NextView) {
-    if (draft.parameters.policy !== 'ring') return;
-    const hasStandIns = draft.members().some(({ state }) => state === MemberState.Replaced);
     const holders = draft.holders();
     const servers = draft.candidates().filter(({ ordinal }) => holders.has(ordinal));
-    if (servers.length === 0) return;
-    for (const pool of poolsOf(draft)) {
-      const { first, replicaCount } = pool;
-      const table = this.targetsOf(pool);
-      // A new view leader leaves the stand-ins of the former one in place.
+    this.recall(targetsIn(draft.rows()), servers);
+  }
+
+  /**
+   * Makes a table the home of the pools for which a plan with these servers could have made it.
+   * Returns false if that is so for none.
+   */
+  recall(whole: PlacementTable, servers: readonly Member[]): boolean {
+    const { draft, homes } = this;
+    homes.clear();
+    if (draft.parameters.policy !== 'ring' || servers.length === 0) return false;
+    const hasStandIns = draft.members().some(({ state }) => state === MemberState.Replaced);
+    for (const { first, replicaCount } of poolsOf(draft)) {
+      const table = whole.slice(first, first + draft.parameters.bucketCount);
+      // The stand-ins stay in place.
       const isHome = hasStandIns
         ? isRoughlyEven(servers, table, replicaCount)
         : table.length > 0 &&
           holdsSame(place(servers, { ...draft.parameters, replicaCount }, table), table);
-      if (isHome) this.homes.set(first, { table, servers });
+      if (isHome) homes.set(first, { table, servers });
     }
+    return homes.size > 0;
   }
 
   /** Lets the policy decide the next table. */
@@ -58,15 +67,21 @@ export class HomeTables {
     return true;
   }
 
-  /** Returns the servers of each bucket. The caller adopts those from bucket `adoptedFrom` on. */
-  place(adoptedFrom: BucketId): Ordinal[][] {
+  /**
+   * Returns the servers of each bucket. The caller adopts those from bucket `adoptedFrom` on.
+   * `previous`: the table from which as little as possible is to differ.
+   */
+  place(
+    adoptedFrom: BucketId,
+    previous: PlacementTable = targetsIn(this.draft.rows()),
+  ): Ordinal[][] {
     const { draft } = this;
     const servers = draft.candidates().map((server) => {
       return { ...server, isBusy: draft.isBusy(server.ordinal), isUp: draft.isUp(server.ordinal) };
     });
     return poolsOf(draft).flatMap((pool) => {
       const parameters = { ...draft.parameters, replicaCount: pool.replicaCount };
-      const present = this.targetsOf(pool);
+      const present = previous.slice(pool.first, pool.first + parameters.bucketCount);
       const home = this.homeOf(pool, servers);
       let table = place(servers, parameters, home ?? (present.length > 0 ? present : null));
       if (home !== null && !holdsSame(table, home)) {

@@ -1,7 +1,7 @@
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { NextView } from './next-view.js';
-import type { Ordinal } from '../common/ids.js';
-import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.js';
+import type { PlacementTable } from '../placement/placement.js';
+import { cannot, type OperatorRefusal, type Planning, unknownServer } from './operator-refusal.js';
 import { replicasWanted } from '../view/key-location.js';
 import { type Removal, type RemovalContext, ServerRemoval } from './server-removal.js';
 import { serversForWrites, shardMembers } from './shard-commands.js';
@@ -9,10 +9,11 @@ import {
   bucketsIn,
   isDrained,
   isExpected,
-  learnersOf,
+  type LogRow,
   type Member,
   MemberState,
   stageOf,
+  targetsIn,
 } from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
 
@@ -32,7 +33,11 @@ export interface Steering {
 }
 
 /** What the view leader provides for operator commands. */
-interface CommandContext extends RemovalContext {
+interface CommandContext extends RemovalContext, Planning {
+  /** Like `plan`, after a drain was undone: prefers the table from before the drain. */
+  planReturn(): void;
+  /** Refuses a table if the disks have no space for all of it. */
+  tableObjection(table: PlacementTable): OperatorRefusal | null;
   readonly change: RebalanceProgress;
   /** Cancels the plan that is due. Returns false if none was. */
   forgetPlan(): boolean;
@@ -75,13 +80,14 @@ export class OperatorCommands {
     const refusal = undo
       ? null
       : (this.shardObjection(member) ??
-        this.tooFewToWrite(others.length, `without server ${ordinal}`));
+        this.tooFewToWrite(others.length, `without server ${ordinal}`) ??
+        (drained ? null : this.leader.spaceObjection(others, draft.parameters)));
     if (refusal !== null) return refusal;
     if (drained === undo) {
       const what = undo ? `server ${ordinal} is no longer drained` : `server ${ordinal} is drained`;
       draft.setMember({ ...member, drained: !undo }, what);
-      if (undo) this.keep(ordinal);
-      this.leader.plan();
+      if (undo) this.leader.planReturn();
+      else this.leader.plan();
     }
     const held = draft.rows().filter(({ replicas }) => replicas.includes(ordinal));
     return { ok: true, buckets: bucketsIn(held) };
@@ -116,17 +122,6 @@ export class OperatorCommands {
     return cannot('TOO_FEW_SERVERS', `${needs}; ${have}`);
   }
 
-  /** Makes the server a target of buckets that it still holds, in place of a learner. */
-  private keep(server: Ordinal): void {
-    for (const row of this.draft.rows()) {
-      const { replicas, target, floor } = row;
-      const learner = learnersOf(row)[0];
-      if (learner === undefined || !replicas.includes(server) || target.includes(server)) continue;
-      const kept = target.map((ordinal) => (ordinal === learner ? server : ordinal));
-      this.draft.setRow(row, { replicas, target: kept, floor, sets: true }, '');
-    }
-  }
-
   /** Moves all data to these servers, in one view change (V4). They need not all run yet. */
   change(ids: readonly string[]): Changing {
     const { draft } = this;
@@ -144,18 +139,20 @@ export class OperatorCommands {
       if (!wanted.some(({ ordinal }) => draft.isUp(ordinal))) {
         return cannot('NO_SERVERS', 'none of these servers is up');
       }
-      const left = placed.filter(({ ordinal }) => chosen.has(ordinal)).length;
+      const left = placed.filter(({ ordinal }) => chosen.has(ordinal));
       const which = 'with these servers';
-      const refusal = this.tooFewFor(left, which) ?? this.tooFewToWrite(left, which);
+      const refusal =
+        this.tooFewFor(left.length, which) ??
+        this.tooFewToWrite(left.length, which) ??
+        this.leader.spaceObjection(left, draft.parameters);
       if (refusal !== null) return refusal;
     }
     for (const member of leaving) draft.setMember({ ...member, drained: true }, '');
-    for (const member of wanted.filter(({ drained }) => drained)) {
-      draft.setMember({ ...member, drained: false }, '');
-      this.keep(member.ordinal);
-    }
+    const returning = wanted.filter(({ drained }) => drained);
+    for (const member of returning) draft.setMember({ ...member, drained: false }, '');
     draft.because(`servers ${Array.from(chosen).join(', ')} are to hold the data`);
-    this.leader.plan();
+    if (returning.length > 0 && leaving.length === 0) this.leader.planReturn();
+    else this.leader.plan();
     return { ok: true, replicas: this.leader.change.missing() + this.leader.deferred() };
   }
 
@@ -165,6 +162,12 @@ export class OperatorCommands {
       const hint = 'ask for the former shards instead: shards reshard, or shards add-member';
       return cannot('NOT_WITH_SHARDS', `a change of shards is not taken back; ${hint}`);
     }
+    const back = (row: LogRow): LogRow =>
+      this.mayReturn(row) ? { ...row, target: row.before } : row;
+    const refusal = cancel
+      ? this.leader.tableObjection(targetsIn(this.draft.rows().map(back)))
+      : null;
+    if (refusal !== null) return refusal;
     const resumes = paused === false && parameters.rebalancePaused;
     if (paused === !parameters.rebalancePaused) {
       const reason = paused ? 'rebalance paused' : 'rebalance resumed';
@@ -192,11 +195,8 @@ export class OperatorCommands {
     // A plan that is due may be needed to replace lost replicas.
     const isForgotten = isWhole && draft.isFounded && leader.forgetPlan();
     for (const row of draft.rows()) {
-      // Additional replicas are needed for safety, so they stay planned.
-      if (row.before.length === 0 || row.before.length < row.target.length) continue;
-      const former = row.before.map((ordinal) => draft.member(ordinal));
-      if (former.some((one) => !isExpected(one) || isDrained(one))) continue;
-      for (const member of former) {
+      if (!this.mayReturn(row)) continue;
+      for (const member of row.before.map((ordinal) => draft.member(ordinal))) {
         if (member?.drained === true) draft.setMember({ ...member, drained: false }, '');
       }
       const change = withTarget(row, row.before);
@@ -207,6 +207,13 @@ export class OperatorCommands {
     if (isForgotten && !draft.change.cancelled) {
       draft.setChange({ ...draft.change, cancelled: true });
     }
+  }
+
+  private mayReturn({ before, target }: LogRow): boolean {
+    // Additional replicas are needed for safety, so they stay planned.
+    if (before.length === 0 || before.length < target.length) return false;
+    const former = before.map((ordinal) => this.draft.member(ordinal));
+    return former.every((one) => isExpected(one) && !isDrained(one));
   }
 }
 

@@ -7,13 +7,23 @@ import { HomeTables } from './home-tables.js';
 import { replacePredecessors } from './predecessors.js';
 import { holdsSame, type PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
-import type { Census } from './preview.js';
+import type { Fitted, Shortfall } from '../placement/fit.js';
+import { type Census, DiskBudget } from './disk-budget.js';
+import { type OperatorRefusal, type Planning, unchanged } from './operator-refusal.js';
+import { tableFor } from './preview.js';
+import { shortageText, type SpaceReport, spaceReport } from './space-warnings.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
 import type { ShardCommands } from './shard-commands.js';
 import { orderedBuckets } from '../view/key-location.js';
 import { slownessOf } from '../view/slow-members.js';
-import { MemberState, targetsIn, type ViewParameters } from '../view/view.js';
+import {
+  isExpected,
+  type Member,
+  MemberState,
+  targetsIn,
+  type ViewParameters,
+} from '../view/view.js';
 
 /** In a large cluster, loads change often, and each look at them takes time. */
 const SHARE_EVERY_MS = 10_000;
@@ -21,9 +31,19 @@ const WEIGH_EVERY_MS = 60_000;
 /** A full learner drops its copy when the present records take less than this part of it. */
 const SHRUNK_PART = 0.9;
 
-/** Asks the placement policy where data should be, and founds and regroups logs for that. */
-export class Planner {
+const CHECK_SPACE_MS = 2000;
+/** A plan that did not fit is made again once its shortfall is below this share. */
+const SHORTFALL_SHARE = 0.9;
+/** Number of former tables to which an undone drain can return. */
+const FORMER_TABLES = 4;
+
+/**
+ * Asks the placement policy where data should be, keeps the part of that which fits on the disks,
+ * and founds and regroups logs for it.
+ */
+export class Planner implements Planning {
   readonly regrouping: Regrouping;
+  readonly disks: DiskBudget;
   /** Reason why nothing can be placed; '' when there is none. */
   lacks = '';
   /** Set it to true when a server reports another load. */
@@ -34,7 +54,12 @@ export class Planner {
   private weighDueMs = -Infinity;
   /** When the next plan is due, monotonic ms. */
   private dueMs = Infinity;
+  private spaceDueMs = -Infinity;
   private readonly homes: HomeTables;
+  /** The policy's last table and the part of it that was planned; null if all of it was. */
+  private partial: { readonly wanted: PlacementTable; readonly planned: Fitted } | null = null;
+  /** The tables before the last commands, newest first. */
+  private formerTables: PlacementTable[] = [];
 
   constructor(
     private readonly draft: NextView,
@@ -42,7 +67,9 @@ export class Planner {
     private readonly shards: () => ShardCommands,
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
     private readonly guard: Pick<FoundingGuard, 'objection'>,
+    census: Census,
   ) {
+    this.disks = new DiskBudget(draft, census);
     this.regrouping = new Regrouping(draft);
     this.homes = new HomeTables(draft);
   }
@@ -64,12 +91,14 @@ export class Planner {
   /** Does what is due. */
   act(now: number): void {
     if (now < this.dueMs) this.shareLoad(now);
+    else if (this.draft.isFounded && !this.disks.isKnown) return;
     else if (replacePredecessors(this.draft, this.reports)) this.adopt();
   }
 
   /** Leaves all data where it is. Returns true if a plan was to come. */
   forgetPlan(): boolean {
-    const { isWaiting } = this;
+    const isWaiting = this.isWaiting || this.partial !== null;
+    this.partial = null;
     this.dueMs = Infinity;
     this.regrouping.forgetPlan();
     this.homes.forget();
@@ -78,12 +107,71 @@ export class Planner {
 
   /** Plans for a command of an operator: the policy places all copies, also those of stand-ins. */
   readonly plan = (): void => {
+    const present = targetsIn(this.draft.rows());
+    this.formerTables = [present, ...this.formerTables].slice(0, FORMER_TABLES);
     this.homes.forget();
     this.adopt();
   };
 
-  /** Makes the table for the present servers the target. */
-  private adopt(): void {
+  /**
+   * Plans after a drain was undone. Returns to the newest former table that has exactly the present
+   * servers. The view has the one from before the running change, also for another view leader.
+   */
+  planReturn(): void {
+    const { draft, homes } = this;
+    const before = targetsIn(
+      draft.rows().map((row) => (row.before.length > 0 ? { ...row, target: row.before } : row)),
+    );
+    const servers = draft.candidates();
+    const former = [before, ...this.formerTables].find((table) => {
+      const holders = new Set(table.flat());
+      return holders.size === servers.length && servers.every((one) => holders.has(one.ordinal));
+    });
+    if (former !== undefined && draft.parameters.policy === 'shards') this.shards().restore(former);
+    homes.recall(former ?? [], servers);
+    this.adopt(former ? [...former, ...before.slice(former.length)] : before);
+  }
+
+  spaceObjection(servers: readonly Member[], parameters: ViewParameters): OperatorRefusal | null {
+    const { draft, disks } = this;
+    const volumes = disks.volumes();
+    if (volumes.size === 0 || !draft.isFounded) return null;
+    const wanted = tableFor(servers, { parameters, namespaces: draft.namespaces }, draft.rows());
+    const { lacking } = disks.fit(wanted, servers, volumes);
+    if (lacking.replicas <= (this.partial?.planned.lacking.replicas ?? 0)) return null;
+    return unchanged('NO_SPACE', shortageText(lacking, volumes));
+  }
+
+  /** Refuses a table if the disks have no space for all of it. */
+  tableObjection(table: PlacementTable): OperatorRefusal | null {
+    const { draft, disks } = this;
+    const { lacking, displaced } = disks.fit(table, draft.members().filter(isExpected));
+    const shortfall = [lacking, displaced].find(({ replicas }) => replicas > 0);
+    return shortfall ? unchanged('NO_SPACE', shortageText(shortfall, disks.volumes())) : null;
+  }
+
+  /** Returns the findings about space, for `status`. */
+  spaceReport(): SpaceReport {
+    return spaceReport(this.draft, this.disks, this.partial?.planned ?? null);
+  }
+
+  /** Plans again if a learner has run out of space, or if clearly more of the last plan fits. */
+  checkSpace(now: number): void {
+    if (now < this.spaceDueMs) return;
+    this.spaceDueMs = now + CHECK_SPACE_MS;
+    const { draft, disks, partial } = this;
+    const overrun = disks.findOverruns(now);
+    if (overrun.length > 0) {
+      for (const one of overrun) draft.because(`server ${one} has no space for its new copies`);
+      draft.markFault();
+      this.adopt();
+    } else if (partial !== null && !this.isWaiting) {
+      if (fitsMore(disks.fit(partial.wanted, draft.candidates()), partial.planned)) this.adopt();
+    }
+  }
+
+  /** Makes the table for the present servers the target, as far as it fits. */
+  private adopt(previous?: PlacementTable): void {
     this.dueMs = Infinity;
     this.loadsChanged = false;
     const { draft } = this;
@@ -93,7 +181,10 @@ export class Planner {
     if (servers === 0 || this.lacks !== '') return;
     const founding = !draft.isFounded;
     this.regrouping.leaving.restore();
-    const table = this.homes.place(0);
+    const wanted = this.homes.place(0, previous);
+    const planned = this.disks.fit(wanted, draft.candidates());
+    const { table } = planned;
+    this.partial = isWhole(planned) ? null : { wanted, planned };
     this.regrouping.plan(table);
     this.found(table);
     if (draft.changesRows) {
@@ -127,26 +218,27 @@ export class Planner {
    * follow the log up to these deletes. A plan leaves it out, so it deletes its copy once that is
    * released (M2), and gets a place again when it has free space.
    */
-  private hasMissedDeletes(server: Ordinal, census: Census): boolean {
+  private hasMissedDeletes(server: Ordinal): boolean {
     const { draft } = this;
+    const { census, bytesOf } = this.disks;
     if (!draft.isClosed(server) || !draft.isUp(server) || census.size < draft.buckets) return false;
     const rows = draft.rows().filter(({ target }) => target.includes(server));
     if (rows.some(({ replicas, floor }) => replicas.length < floor)) return false;
     const bytes = rows
       .flatMap(({ buckets }) => buckets)
-      .reduce((sum, bucket) => sum + (census.get(bucket)?.bytes ?? 0), 0);
+      .reduce((sum, bucket) => sum + bytesOf(bucket), 0);
     return bytes < SHRUNK_PART * (this.reports.get(server)?.bytes ?? 0);
   }
 
   /** Frees full learners. In a healthy cluster at rest, evens out the bytes of the servers. */
-  weigh(now: number, census: Census): void {
+  weigh(now: number): void {
     if (now < this.weighDueMs) return;
     this.weighDueMs = now + WEIGH_EVERY_MS;
-    const { draft } = this;
+    const { draft, disks } = this;
+    const { census, bytesOf } = disks;
     const { policy, bucketCount, rebalancePaused } = draft.parameters;
     if (rebalancePaused || draft.change.cancelled) return;
-    if (Array.from(draft.holders()).some((one) => this.hasMissedDeletes(one, census)))
-      this.planAt(now);
+    if (Array.from(draft.holders()).some((one) => this.hasMissedDeletes(one))) this.planAt(now);
     if (policy !== 'ring' || this.change.runs || this.isWaiting || census.size < draft.buckets)
       return;
     const isHealthy = (one: Ordinal): boolean =>
@@ -157,9 +249,10 @@ export class Planner {
     const table = evenBytes(targetsIn(draft.rows()), {
       bucketCount,
       ordered: orderedBuckets(draft),
-      bytesOf: (bucket) => census.get(bucket)?.bytes ?? 0,
+      bytesOf,
     });
-    if (table === null || !this.homes.replace(table)) return;
+    if (table === null || !isWhole(disks.fit(table, draft.candidates()))) return;
+    if (!this.homes.replace(table)) return;
     this.regrouping.plan(table);
     draft.because('ordered namespaces move to emptier servers');
     this.change.plan();
@@ -187,6 +280,21 @@ export class Planner {
       draft.addLog({ buckets, replicas, target, floor, founded: 0, before: [] });
     }
   }
+}
+
+function isWhole({ lacking, displaced }: Fitted): boolean {
+  return lacking.replicas + displaced.replicas === 0;
+}
+
+/** True if the difference is worth a plan. A few more buckets at a time would never let it rest. */
+function fitsMore(now: Fitted, planned: Fitted): boolean {
+  const sizeOf = (...all: Shortfall[]): number =>
+    all.reduce((sum, { replicas, bytes }) => sum + replicas + bytes, 0);
+  return (
+    sizeOf(now.lacking) < SHORTFALL_SHARE * sizeOf(planned.lacking) ||
+    sizeOf(now.lacking, now.displaced) <
+      SHORTFALL_SHARE * sizeOf(planned.lacking, planned.displaced)
+  );
 }
 
 /** States what happens when one of two copies is away, and the alternative; else returns ''. */

@@ -1,11 +1,21 @@
 import { byDomain } from '../view/failure-domains.js';
-import type { BucketId, Ordinal } from '../common/ids.js';
-import type { BucketCount } from '../protocol/messages.js';
+import { getOrAdd } from '../common/get-or-add.js';
+import type { Ordinal } from '../common/ids.js';
+import type { Census, DiskBudget } from './disk-budget.js';
+import { shortageText } from './space-warnings.js';
+import type { Spaces } from '../view/key-location.js';
 import type { PlacementTable } from '../placement/placement.js';
 import { placePools } from '../placement/place-pools.js';
 import { shardFor, spreadShards } from '../placement/shards.js';
-import { mayChangeShard } from './shard-commands.js';
-import { candidates, type Member, MemberState, type View } from '../view/view.js';
+import { filledUp, mayChangeShard } from './shard-commands.js';
+import {
+  candidates,
+  type LogRow,
+  type Member,
+  MemberState,
+  targetsIn,
+  type View,
+} from '../view/view.js';
 import type { OperatorRefusal } from './operator-refusal.js';
 
 /** Most new servers in a preview. */
@@ -20,6 +30,15 @@ const NEW_SERVER = {
   pinned: false,
   givenUp: 0,
   certificate: '',
+};
+
+const NO_LOAD = {
+  replicasBefore: 0,
+  replicasAfter: 0,
+  primariesBefore: 0,
+  primariesAfter: 0,
+  bytesBefore: 0,
+  bytesAfter: 0,
 };
 
 /** Hypothetical membership for a preview. */
@@ -48,6 +67,9 @@ export interface PreviewLoad {
   readonly replicasAfter: number;
   readonly primariesBefore: number;
   readonly primariesAfter: number;
+  /** Size of the keys and values of those replicas. */
+  readonly bytesBefore: number;
+  readonly bytesAfter: number;
 }
 
 /** What would move, and how even the loads would be. Nothing is changed. */
@@ -58,15 +80,14 @@ export interface Preview {
   readonly replicasLeast: number;
   /** Duration at the present rate; 0 without a fixed rate. */
   readonly seconds: number;
+  /** Says which copies do not fit on the disks; '' if all do. `moves` leaves them out. */
+  readonly shortage: string;
 }
 
 export type PreviewAnswer = { readonly ok: true; readonly preview: Preview } | OperatorRefusal;
 
-/** Size of each bucket; buckets without an entry are empty, or not counted yet. */
-export type Census = ReadonlyMap<BucketId, BucketCount>;
-
 /** What the placement policy would do, with the records and bytes that the primaries counted. */
-export function previewOf(view: View, census: Census, supposed: Supposition): PreviewAnswer {
+export function previewOf(view: View, disks: DiskBudget, supposed: Supposition): PreviewAnswer {
   const known = Array.from(view.members.values());
   const { added, without, only } = supposed;
   if (added > MOST_ADDED) {
@@ -86,17 +107,30 @@ export function previewOf(view: View, census: Census, supposed: Supposition): Pr
   if (servers.length === 0 || view.rows.length === 0) {
     return { ok: false, code: 'NO_SERVERS', message: 'no server would be left to hold anything' };
   }
-  const targets = view.rows.map(({ target }) => target);
-  const moved = spreadShards(servers, mayChangeShard);
-  const spread = servers.map((one) => ({ ...one, shard: moved.get(one.ordinal) ?? one.shard }));
-  const table = placePools(spread, view, targets);
-  const moves = movesTo(table, view, census);
-  const loads = loadsOf(table, view);
+  const volumes = disks.volumes();
+  const wanted = tableFor(servers, view, Array.from(view.logs.values()));
+  const { table, lacking } = disks.fit(wanted, servers, volumes);
+  const moves = movesTo(table, view, disks.census);
+  const loads = loadsOf(table, view, disks);
+  const shortage = lacking.replicas === 0 ? '' : shortageText(lacking, volumes);
   const replicasLeast = loads.reduce(
     (sum, load) => sum + Math.max(0, load.replicasAfter - load.replicasBefore),
     0,
   );
-  return { ok: true, preview: { moves, loads, replicasLeast, seconds: secondsFor(moves, view) } };
+  const seconds = secondsFor(moves, view);
+  return { ok: true, preview: { moves, loads, replicasLeast, seconds, shortage } };
+}
+
+/** Returns the table that a plan would make for these servers, regardless of their space. */
+export function tableFor(
+  servers: readonly Member[],
+  spaces: Spaces,
+  rows: readonly LogRow[],
+): PlacementTable {
+  const filled = filledUp(servers, spaces.parameters.shardCount, rows);
+  const moved = spreadShards(filled, mayChangeShard);
+  const spread = filled.map((one) => ({ ...one, shard: moved.get(one.ordinal) ?? one.shard }));
+  return placePools(spread, spaces, targetsIn(rows));
 }
 
 /** Sums up all moves of a preview. */
@@ -168,22 +202,24 @@ function movesTo(table: PlacementTable, view: View, census: Census): PreviewMove
   return Array.from(counts.values()).toSorted((a, b) => a.from - b.from || a.to - b.to);
 }
 
-function holding(table: PlacementTable, server: Ordinal): PlacementTable {
-  return table.filter((set) => set.includes(server));
-}
-
-function loadsOf(table: PlacementTable, view: View): PreviewLoad[] {
-  const before = view.rows.map(({ replicas }) => replicas);
-  const servers = new Set([...before.flat(), ...table.flat()]);
-  return Array.from(servers)
-    .toSorted((a, b) => a - b)
-    .map((server) => ({
-      server,
-      replicasBefore: holding(before, server).length,
-      replicasAfter: holding(table, server).length,
-      primariesBefore: before.filter((set) => set[0] === server).length,
-      primariesAfter: table.filter((set) => set[0] === server).length,
-    }));
+function loadsOf(table: PlacementTable, view: View, { bytesOf }: DiskBudget): PreviewLoad[] {
+  const loads = new Map<Ordinal, { -readonly [Field in keyof PreviewLoad]: number }>();
+  const count = (sets: PlacementTable, when: 'Before' | 'After'): void => {
+    for (const [bucket, set] of sets.entries()) {
+      for (const server of set) {
+        const load = getOrAdd(loads, server, () => ({ ...NO_LOAD, server }));
+        load[`replicas${when}`] += 1;
+        load[`primaries${when}`] += Number(server === set[0]);
+        load[`bytes${when}`] += bytesOf(bucket);
+      }
+    }
+  };
+  count(
+    view.rows.map(({ replicas }) => replicas),
+    'Before',
+  );
+  count(table, 'After');
+  return Array.from(loads.values()).toSorted((a, b) => a.server - b.server);
 }
 
 /** Duration of the moves, with all servers sending at the same time, each at the rate. */

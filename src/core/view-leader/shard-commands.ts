@@ -1,7 +1,7 @@
 import { crowding } from '../view/failure-domains.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
-import { cannot, type OperatorRefusal } from './operator-refusal.js';
+import { cannot, type OperatorRefusal, type Planning } from './operator-refusal.js';
 import {
   evenSplit,
   seededSplit,
@@ -10,7 +10,8 @@ import {
   spreadShards,
   WANTED_MEMBERS,
 } from '../placement/shards.js';
-import { candidates, type Member, MemberState, type View } from '../view/view.js';
+import type { PlacementTable } from '../placement/placement.js';
+import { candidates, type LogRow, type Member, MemberState, type View } from '../view/view.js';
 
 export type ShardSpread = 'even' | 'seeded';
 export const SPREADS: readonly ShardSpread[] = ['even', 'seeded'];
@@ -21,7 +22,7 @@ export type ShardAnswer = { readonly ok: true } | OperatorRefusal;
 export class ShardCommands {
   constructor(
     private readonly draft: NextView,
-    private readonly plan: () => void,
+    private readonly planner: Planning,
   ) {}
 
   /**
@@ -72,21 +73,15 @@ export class ShardCommands {
       return cannot('TOO_FEW_SERVERS', `server ${member.ordinal} cannot leave: ${why}`);
     }
     const what = `server ${member.ordinal} joins shard ${shard}`;
-    this.draft.setMember({ ...member, shard, pinned: true }, what);
-    this.plan();
-    return { ok: true };
+    return this.change([{ ...member, shard, pinned: true }], null, what);
   }
 
   /** Changes the number of shards, and spreads the present servers over them again. */
   reshard(shardCount: number): ShardAnswer {
     const split = this.splitInto(shardCount);
     if (typeof split === 'string') return cannot('TOO_FEW_SERVERS', split);
-    const { draft } = this;
-    const what = `resharded from ${draft.parameters.shardCount} to ${shardCount}`;
-    draft.setParameters({ ...draft.parameters, shardCount }, what);
-    this.assign(split);
-    this.plan();
-    return { ok: true };
+    const what = `resharded from ${this.draft.parameters.shardCount} to ${shardCount}`;
+    return this.change(this.membersIn(split), shardCount, what);
   }
 
   /** The view with another number of shards, or why there cannot be as many. */
@@ -132,15 +127,42 @@ export class ShardCommands {
     const { draft } = this;
     const { shardCount } = draft.parameters;
     if (shardCount === 1) return cannot('LAST_SHARD', 'it is the only shard: it has all the data');
-    for (const member of draft.members()) {
-      if (member.shard === shard)
-        draft.setMember({ ...member, shard: 0, pinned: false, drained: true }, '');
+    const changed = draft.members().flatMap((member) => {
+      if (member.shard === shard) return { ...member, shard: 0, pinned: false, drained: true };
       // The last shard takes the number that is free, so that the others keep theirs.
-      else if (member.shard === shardCount) draft.setMember({ ...member, shard }, '');
-    }
-    const parameters = { ...draft.parameters, shardCount: shardCount - 1 };
-    draft.setParameters(parameters, `shard ${shard} is removed`);
-    this.plan();
+      return member.shard === shardCount ? { ...member, shard } : [];
+    });
+    return this.change(changed, shardCount - 1, `shard ${shard} is removed`);
+  }
+
+  /** Puts the servers that no operator has placed back into their shards in this table. */
+  restore(former: PlacementTable): void {
+    const { draft } = this;
+    const { shardCount, bucketCount } = draft.parameters;
+    const sets = Array.from({ length: shardCount }, (_, at) => {
+      return former[Math.ceil((at * bucketCount) / shardCount)] ?? [];
+    });
+    const split = new Map(sets.flatMap((set, at) => set.map((one) => [one, at + 1] as const)));
+    const servers = candidates(draft.members());
+    const isSame = ({ ordinal, shard, pinned }: Member): boolean =>
+      pinned ? split.get(ordinal) === shard : split.has(ordinal);
+    // The table may be of other servers, or of another number of shards.
+    if (sets.flat().length !== servers.length || !servers.every(isSame)) return;
+    for (const { ordinal, shard } of servers)
+      if (split.get(ordinal) === shard) split.delete(ordinal);
+    this.assign(split);
+  }
+
+  /** Changes members and the number of shards, unless the disks have no space for the result. */
+  private change(changed: readonly Member[], count: number | null, reason: string): ShardAnswer {
+    const { draft, planner } = this;
+    const parameters = { ...draft.parameters, shardCount: count ?? draft.parameters.shardCount };
+    const members = new Map([...draft.members(), ...changed].map((one) => [one.ordinal, one]));
+    const refusal = planner.spaceObjection(candidates(Array.from(members.values())), parameters);
+    if (refusal !== null) return refusal;
+    if (count !== null) draft.setParameters(parameters, reason);
+    for (const member of changed) draft.setMember(member, reason);
+    planner.plan();
     return { ok: true };
   }
 
@@ -161,35 +183,26 @@ export class ShardCommands {
   }
 
   private assign(split: ShardTable): void {
-    for (const [ordinal, shard] of split) {
+    for (const member of this.membersIn(split)) this.draft.setMember(member, '');
+  }
+
+  private membersIn(split: ShardTable): Member[] {
+    return Array.from(split).flatMap(([ordinal, shard]) => {
       const member = this.draft.member(ordinal);
-      if (member !== undefined) this.draft.setMember({ ...member, shard, pinned: false }, '');
-    }
+      return member === undefined ? [] : { ...member, shard, pinned: false };
+    });
   }
 
-  /** Gives shards with fewer than two servers one that another shard can spare. */
   private fillUp(): void {
-    const wanted = this.wanted;
-    for (;;) {
-      const sizes = this.sizes();
-      const short = sizes.findIndex((size) => size < wanted);
-      if (short < 0) return;
-      const members = shardMembers(this.draft.members(), sizes.length);
-      const cost = (server: Member): number =>
-        crowding(server, members[short]!) - crowding(server, members[server.shard - 1]!);
-      const [spare] = members
-        .flatMap((shard) => (shard.length > wanted ? shard.toReversed() : []))
-        .filter(({ state }) => state === MemberState.Up)
-        .toSorted((a, b) => Number(a.pinned) - Number(b.pinned) || cost(a) - cost(b));
-      if (spare === undefined) return;
-      const what = `server ${spare.ordinal} joins shard ${short + 1}`;
-      this.draft.setMember({ ...spare, shard: short + 1, pinned: false }, what);
+    const { draft } = this;
+    for (const member of filledUp(draft.members(), draft.parameters.shardCount, draft.rows())) {
+      if (member === draft.member(member.ordinal)) continue;
+      draft.setMember(member, `server ${member.ordinal} joins shard ${member.shard}`);
     }
   }
 
-  /** Servers that each shard should have, if there are enough: writes may need more than two. */
   private get wanted(): number {
-    return Math.max(WANTED_MEMBERS, serversForWrites(this.draft));
+    return wantedMembers(this.draft.rows());
   }
 
   private sizes(): number[] {
@@ -198,6 +211,33 @@ export class ShardCommands {
       if (shard > 0 && shard <= sizes.length) sizes[shard - 1]! += 1;
     }
     return sizes;
+  }
+}
+
+/** Servers that each shard should have, if there are enough: writes may need more than two. */
+function wantedMembers(rows: readonly LogRow[]): number {
+  return rows.reduce((most, { floor }) => Math.max(most, floor), WANTED_MEMBERS);
+}
+
+/** Returns the members after shards with too few servers have got those that others can spare. */
+export function filledUp(
+  before: readonly Member[],
+  shardCount: number,
+  rows: readonly LogRow[],
+): readonly Member[] {
+  const wanted = wantedMembers(rows);
+  for (let all = before; ;) {
+    const members = shardMembers(all, shardCount);
+    const short = members.findIndex(({ length }) => length < wanted);
+    if (short < 0) return all;
+    const cost = (server: Member): number =>
+      crowding(server, members[short]!) - crowding(server, members[server.shard - 1]!);
+    const [spare] = members
+      .flatMap((shard) => (shard.length > wanted ? shard.toReversed() : []))
+      .filter(({ state }) => state === MemberState.Up)
+      .toSorted((a, b) => Number(a.pinned) - Number(b.pinned) || cost(a) - cost(b));
+    if (spare === undefined) return all;
+    all = all.map((one) => (one === spare ? { ...one, shard: short + 1, pinned: false } : one));
   }
 }
 

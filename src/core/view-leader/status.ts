@@ -11,7 +11,9 @@ import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
 import { type CommitStall, describeStall } from '../protocol/commit-stall.js';
-import type { BucketCount, DiskUse, TransferCount } from '../protocol/messages.js';
+import type { DiskUse } from '../protocol/disk-use.js';
+import type { BucketCount, TransferCount } from '../protocol/messages.js';
+import type { SpaceReport } from './space-warnings.js';
 import { sizeText } from '../common/size-text.js';
 import type { NamespaceSize } from '../protocol/namespace-sizes.js';
 import { namespaceNamed } from '../view/namespace.js';
@@ -30,7 +32,9 @@ import {
   bucketsIn,
   ChangePhase,
   isDraining,
+  isNewTo,
   learnersOf,
+  type LogRow,
   type Member,
   MemberState,
   onlyMoves,
@@ -125,6 +129,7 @@ export interface LeaderStatus {
   readonly viewChange: ViewChangeStatus;
   readonly lastMove: RebalanceProgress['lastMove'];
   readonly brake: string;
+  readonly space: SpaceReport;
   readonly warnings: readonly string[];
 }
 
@@ -133,6 +138,7 @@ export interface StatusInputs extends Observations {
   readonly brake: string;
   /** Reason why nothing can be placed; '' when there is none. */
   readonly lacks: string;
+  readonly space: SpaceReport;
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
   /** True if servers will lose copies once their logs are split. */
@@ -169,6 +175,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     ...slowServers(view, inputs),
     stalledMove(account, inputs),
     ...fullDisks(view, inputs),
+    ...inputs.space.warnings,
     ...fullNamespaces(view, inputs),
     skewWarning(members),
     ...fullShares(inputs),
@@ -198,6 +205,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     viewChange: viewChange(account, inputs),
     lastMove: inputs.change.lastMove,
     brake,
+    space: inputs.space,
     warnings,
   };
 }
@@ -420,12 +428,12 @@ function work(
 }
 
 /** Reason why nothing moves; '' when there is none. */
-function obstacle(account: Account, { waiting, change, reports }: StatusInputs): string {
+function obstacle(account: Account, { waiting, change, reports, space }: StatusInputs): string {
   const { view, learning } = account;
   const joins = account.missing.length === 0 ? 'joins are gathered' : 'servers are missing';
-  if (learning.length === 0) return waiting ? joins : '';
+  if (learning.length === 0) return waiting ? joins : space.obstacle;
   const down = copiesWaitFor(account);
-  if (!learning.some(account.canCopy)) return down;
+  if (!learning.some(account.canCopy)) return space.obstacle || down;
   const moves = learning.filter(onlyMoves);
   if (view.parameters.rebalancePaused && moves.length > 0) {
     const what = `rebalancing is paused: ${bucketsIn(moves)} buckets stay where they are`;
@@ -440,8 +448,13 @@ function obstacle(account: Account, { waiting, change, reports }: StatusInputs):
     learnersOf(row).filter((one) => isHeldBack(view, row, one)),
   );
   if (slow.length > 0) return `servers are slow: ${Array.from(new Set(slow)).join(', ')}`;
-  const isFull = (server: Ordinal): boolean => reports.get(server)?.isFull === true;
-  const full = new Set(learning.flatMap((row) => learnersOf(row).filter(isFull)));
+  const lacksSpace = (row: LogRow, server: Ordinal): boolean => {
+    const { isFull = false, isTight = false } = reports.get(server) ?? {};
+    return isFull || (isTight && isNewTo(row, server));
+  };
+  const full = new Set(
+    learning.flatMap((row) => learnersOf(row).filter((one) => lacksSpace(row, one))),
+  );
   if (full.size > 0) return `disks of servers are nearly full: ${Array.from(full).join(', ')}`;
   return '';
 }
@@ -474,7 +487,8 @@ function viewChange(account: Account, inputs: StatusInputs): ViewChangeStatus {
     rateBytes: parameters.rebalanceRateBytes,
   };
   const active = change.phase === ChangePhase.Prime ? 'counting' : 'moving';
-  const rest = waiting ? 'waiting' : isDropping(view, inputs) ? 'dropping' : 'idle';
+  const done = isDropping(view, inputs) ? 'dropping' : 'idle';
+  const rest = waiting ? 'waiting' : inputs.space.obstacle === '' ? done : 'blocked';
   const phase = missing ? (learning.some(account.canCopy) ? active : 'blocked') : rest;
   const worked = { ...status, elapsedMs: Math.max(0, status.elapsedMs - inputs.change.waitedMs) };
   return { ...status, phase, secondsLeft: missing ? secondsLeft(worked) : 0 };

@@ -179,16 +179,20 @@ export class ViewLeader {
       () => this.shards,
       this.reports,
       this.founding,
+      this.census,
     );
     this.planner = planner;
     this.namespaces = new NamespaceCommands(this.draft, () => planner.foundPools(), planner.plan);
     this.users = new UserCommands(this.draft);
-    this.clusterSettings = new ClusterSettings(this.draft, planner.plan, () => {
+    this.clusterSettings = new ClusterSettings(this.draft, planner, () => {
       return { now: this.flushedMs, wallMs: this.flushedMs + this.wallOffsetMs };
     });
-    this.shards = new ShardCommands(this.draft, planner.plan);
+    this.shards = new ShardCommands(this.draft, planner);
     this.operator = new OperatorCommands(this.draft, {
       plan: planner.plan,
+      planReturn: () => planner.planReturn(),
+      spaceObjection: (servers, supposed) => planner.spaceObjection(servers, supposed),
+      tableObjection: (table) => planner.tableObjection(table),
       settleRows: () => this.settleRows(),
       isLive: this.isLive,
       skipLostVersions: (buckets) => this.clusterSettings.skipLostVersions(buckets),
@@ -377,7 +381,10 @@ export class ViewLeader {
     this.slow.tick(wallMs);
     const isDue = this.planner.isDue(now) && this.brake === '';
     if (isDue && !this.reachability.isUndecided(now)) this.planner.act(now);
-    if (this.brake === '') this.planner.weigh(now, this.census);
+    if (this.brake === '') {
+      this.planner.checkSpace(now);
+      this.planner.weigh(now);
+    }
     this.settle();
     this.change.tick(now);
     endDrains(this.draft, this.reports);
@@ -424,6 +431,7 @@ export class ViewLeader {
     dropForgotten(view, this.reports, this.starts, this.hungUp, this.leaving, this.remaining);
     const { detector, deaths, skews, reachability, slow } = this;
     for (const part of [detector, deaths, skews, reachability, slow]) part.forgetServers(view);
+    this.planner.disks.forgetServers(view);
     this.sizes.forgetDeleted(view);
   }
 
@@ -440,6 +448,7 @@ export class ViewLeader {
       now,
       brake: this.brake,
       lacks: this.planner.lacks,
+      space: this.planner.spaceReport(),
       waiting: this.planner.isWaiting,
       reports: this.reports,
       defersDrops: this.planner.regrouping.defersDrops,
@@ -485,6 +494,7 @@ export class ViewLeader {
     }
     const before = this.reports.get(from);
     this.reports.set(from, beat);
+    this.planner.disks.onHeartbeat(from, beat);
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat, now);
     if (beat.wallMs > 0) {
@@ -810,7 +820,7 @@ export class ViewLeader {
   }
 
   private previewOf(view: View, supposed: Supposition): PreviewAnswer {
-    return previewOf(view, this.census, supposed);
+    return previewOf(view, this.planner.disks, supposed);
   }
 
   /**

@@ -372,6 +372,12 @@ export function learnersOf(row: LogRow): Ordinal[] {
   return row.target.filter((ordinal) => !row.replicas.includes(ordinal));
 }
 
+/** True if the server is a learner that the running view change has added to the log. */
+export function isNewTo({ replicas, target, before }: LogRow, server: Ordinal): boolean {
+  if (before.length === 0 || before.includes(server)) return false;
+  return target.includes(server) && !replicas.includes(server);
+}
+
 /**
  * False when a server that stops has nothing to wait for: the view leader has noted that it is
  * down, and no log of which it still is a replica has another one that is up.

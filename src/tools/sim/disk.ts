@@ -1,4 +1,5 @@
 import type { Ordinal } from '../../core/common/ids.js';
+import type { DiskUse } from '../../core/protocol/disk-use.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import type { Unread } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
@@ -26,6 +27,26 @@ export interface DiskCopy {
   readonly incarnation: number;
 }
 
+/** With less free space, a simulated server refuses writes. */
+export const MIN_FREE_BYTES = 8000;
+
+/** A file system of a limited size, which data directories can share. */
+export class FileSystem {
+  sizeBytes = 0;
+  private readonly disks: Disk[] = [];
+
+  constructor(readonly name: string) {}
+
+  add(disk: Disk): void {
+    this.disks.push(disk);
+    disk.fileSystem = this;
+  }
+
+  get freeBytes(): number {
+    return this.disks.reduce((free, disk) => free - disk.dataBytes, this.sizeBytes);
+  }
+}
+
 /** The data directory of one server, which outlives the processes that open it. */
 export class Disk {
   readonly log: SimulatedLog;
@@ -38,6 +59,10 @@ export class Disk {
   retains = false;
   /** True if there is no space for more data. */
   isFull = false;
+  /** Null: the disk has ample space, unless it `isFull`. */
+  fileSystem: FileSystem | null = null;
+  /** Size of the files for each byte of the records. */
+  fileRatio = 1;
   /** Number of starts that the disk has recorded. An old copy has a lower one. */
   incarnation = 0;
   /** Actual number of starts. */
@@ -54,6 +79,23 @@ export class Disk {
   ) {
     this.log = new SimulatedLog(clock, random, speed);
     this.store = new SimulatedStore(random);
+  }
+
+  get dataBytes(): number {
+    return Math.round(this.fileRatio * this.store.bytes);
+  }
+
+  /** Measures the space. The log takes none. */
+  use(): DiskUse {
+    const { fileSystem } = this;
+    return {
+      dataBytes: fileSystem === null ? 0 : this.dataBytes,
+      logBytes: 0,
+      reserveBytes: 0,
+      freeBytes: this.isFull ? 0 : Math.max(0, Math.round(fileSystem?.freeBytes ?? 2 ** 40)),
+      minFreeBytes: MIN_FREE_BYTES,
+      fileSystem: fileSystem?.name ?? this.id,
+    };
   }
 
   /** Reads what a former process left, as the real server does. */

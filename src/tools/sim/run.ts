@@ -73,6 +73,7 @@ import { GROUP_KINDS } from '../checkers/groups.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
 import { LongMove } from './long-move.js';
+import { SmallDisks } from './small-disks.js';
 import { Stops } from './stops.js';
 import { WALL_SET_BACK, World } from './world.js';
 
@@ -97,6 +98,8 @@ const WITH_RANGE_OWNER = 0.4;
 const WITH_BACKUPS = 0.3;
 /** Share of the runs that end with a long move in a second cluster. */
 const WITH_LONG_MOVE = 0.1;
+/** Share of the runs that end with moves in a second cluster, whose disks are small. */
+const WITH_SMALL_DISKS = 0.08;
 /** Share of the runs that end with contending transactions in a second cluster. */
 const WITH_CONTENTION = 0.05;
 /** Share of the runs that end with stops of a whole second cluster. */
@@ -239,6 +242,7 @@ class Run {
       await failed.during(() => this.live(faults));
       this.judge();
       await this.moveLong();
+      this.moveOnSmallDisks();
       this.contend();
       this.stopAll();
     } catch (error) {
@@ -285,6 +289,7 @@ class Run {
     if (this.hasHostile) coverage.expect(...HOSTILE_KINDS);
     coverage.expect(
       'fault long move',
+      'fault small disks',
       'fault contention',
       'fault stops',
       WALL_SET_BACK,
@@ -452,6 +457,14 @@ class Run {
     if (isDrawn) this.world.coverage.count('fault long move');
     if (isDrawn || sabotage.longMove)
       violations.push(...(await new LongMove(random, sabotage).run()));
+  }
+
+  private moveOnSmallDisks(): void {
+    const { sabotage, violations } = this;
+    const random = this.random.fork('small disks');
+    const isDrawn = sabotage === HONEST && random.chance(WITH_SMALL_DISKS);
+    if (isDrawn) this.world.coverage.count('fault small disks');
+    if (isDrawn || sabotage.smallDisks) violations.push(...new SmallDisks(random, sabotage).run());
   }
 
   private stopAll(): void {

@@ -1,4 +1,5 @@
 import type { CausalChange } from '../../core/protocol/causal-change.js';
+import { isTight } from '../../core/protocol/disk-use.js';
 import type { Entry } from '../../core/protocol/entry.js';
 import type { BucketId, LogId, Ordinal, Sequence } from '../../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../../core/protocol/messages.js';
@@ -206,7 +207,10 @@ export class ServerProcess implements Outbox {
 
   noteDiskSpace(): void {
     const { machine, disk } = this;
-    machine.diskSpace.note(machine.self, disk.isFull);
+    const use = disk.use();
+    machine.disk = use;
+    machine.diskSpace.isTight = isTight(use);
+    machine.diskSpace.note(machine.self, use.freeBytes < use.minFreeBytes);
   }
 
   /** Changes the wall clock, as soon as the machine is awake. */
@@ -452,6 +456,7 @@ export class ServerProcess implements Outbox {
     this.whenRunning(() => {
       this.readWall();
       this.permissions?.look();
+      if (this.disk.fileSystem !== null) this.noteDiskSpace();
       action(this.nowMs);
       if (this.flushing) return;
       this.flushing = true;

@@ -163,7 +163,7 @@ export class Stops {
   }
 }
 
-function orderedFields(key: Key, ordered: OrderedRequest) {
+export function orderedFields(key: Key, ordered: OrderedRequest) {
   const kind = ordered.type === 'read' ? OperationKind.OrderedRead : OperationKind.OrderedWrite;
   return { kind, key: keyIn(namespaceOf(key), ''), ordered };
 }

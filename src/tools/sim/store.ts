@@ -127,6 +127,8 @@ export class SimulatedStore implements StateStore {
   /** Writes that are not flushed yet. */
   private pending: Write[] = [];
   private flushed = 0;
+  /** The last value of `bytes`, and the state that it is of. */
+  private measured = { live: this.live, writes: 0, bytes: 0 };
   private readonly damaged = new Set<string>();
   private peeked: Uint8Array[] = [];
   /** Keys of `live` in order, for the buckets that were read in order. */
@@ -223,6 +225,16 @@ export class SimulatedStore implements StateStore {
 
   clear(bucket: BucketId): void {
     this.write({ bucket, key: null, record: null });
+  }
+
+  /** Size of all keys and values. */
+  get bytes(): number {
+    const { live, writes, measured } = this;
+    if (measured.live !== live || measured.writes !== writes) {
+      const bytes = Array.from(live.keys()).reduce((sum, id) => sum + this.counts(id).bytes, 0);
+      this.measured = { live, writes, bytes };
+    }
+    return this.measured.bytes;
   }
 
   counts(bucket: BucketId): RecordCounts {

@@ -31,3 +31,26 @@ test('a drain waits for a dead holder until it is removed, and then the server m
   const { servers } = await client.admin.status();
   expect(servers.filter(({ empty }) => empty)).toMatchObject([{ id }]);
 }, 300_000);
+
+test('a drain that is undone before data has moved leaves each key on its servers', async () => {
+  const cluster = newCluster(temporaryDirectory());
+  await cluster.start(4);
+  await cluster.settled(4);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const keys = Array.from({ length: 200 }, (_, at) => `key ${at}`);
+  await Promise.all(keys.map((key) => client.set(key, key)));
+  const places = (): Promise<string[]> =>
+    Promise.all(
+      keys.map(async (key) => (await client.admin.locate(key)).replicas.toSorted().join()),
+    );
+  const before = await places();
+  const { id } = cluster.servers[3]!.ports!;
+
+  await client.admin.rebalance.steer({ paused: true });
+  await client.admin.servers.drain(id);
+  await cluster.waitForStatus('the plan', WAIT_MS, (now) => now.viewChange!.replicasPlanned > 0);
+  await client.admin.servers.drain(id, { undo: true });
+  // The move is still paused, so it ends only if nothing is left to copy.
+  await cluster.settled(4);
+  expect(await places()).toEqual(before);
+}, 300_000);

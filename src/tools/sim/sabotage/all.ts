@@ -18,6 +18,7 @@ import { REPLICATION } from './replication.js';
 import type { Sabotage } from './sabotage.js';
 import { SHARING } from './sharing.js';
 import { SLOWNESS } from './slowness.js';
+import { SPACE } from './space.js';
 import { STORAGE } from './storage.js';
 import { TRUST } from './trust.js';
 import { VIEWS } from './views.js';
@@ -30,6 +31,7 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...IDENTITY,
   ...COMMIT,
   ...STORAGE,
+  ...SPACE,
   ...SHARING,
   ...CHANGES,
   ...CAUSAL,

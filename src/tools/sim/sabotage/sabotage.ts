@@ -38,6 +38,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly hostile?: boolean;
   /** True if a `LongMove` is needed. Other sabotages run without it. */
   readonly longMove?: boolean;
+  /** True if `SmallDisks` are needed. Other sabotages run without them. */
+  readonly smallDisks?: boolean;
   /** True if a `Contention` is needed. Other sabotages run without it. */
   readonly contention?: boolean;
   /** True if `Stops` are needed. Other sabotages run without them. */
