@@ -62,8 +62,6 @@ export class DiskBudget {
   /** Since when each learner has waited for space, monotonic ms. */
   private tightMs = new Map<Ordinal, number>();
   private readonly overruns = new Map<Ordinal, Overrun>();
-  /** The last result of `findOverruns`. */
-  private abandoned: readonly Ordinal[] = [];
 
   constructor(
     private readonly draft: NextView,
@@ -127,7 +125,7 @@ export class DiskBudget {
 
   /**
    * Finds learners that have run out of space, because the estimate was wrong or another program
-   * has filled the disk. Returns those that are to lose their new copies, by a plan that follows.
+   * has filled the disk. Returns those that are to lose their new copies.
    */
   findOverruns(now: number): Ordinal[] {
     const tight = Array.from(this.reports.keys()).filter((one) => this.isTight(one));
@@ -135,7 +133,6 @@ export class DiskBudget {
     const waiting = tight.filter((one) => rows.some((row) => isNewTo(row, one)));
     this.tightMs = new Map(waiting.map((one) => [one, this.tightMs.get(one) ?? now]));
     const overrun = waiting.filter((one) => now - this.tightMs.get(one)! >= TIGHT_MS);
-    this.abandoned = overrun;
     if (overrun.length + this.overruns.size === 0) return [];
     for (const disks of this.fileSystems()) {
       const capacityBytes = capacityOf(Array.from(disks.values()));
@@ -215,7 +212,7 @@ export class DiskBudget {
       const member = draft.member(one);
       if (hasLeft(member) || draft.isClosed(one)) return false;
       if (!isNewTo(row, one)) return true;
-      return isExpected(member) && !member?.drained && !this.abandoned.includes(one);
+      return isExpected(member) && !member?.drained;
     });
   }
 }

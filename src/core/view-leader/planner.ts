@@ -16,9 +16,11 @@ import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
 import type { ShardCommands } from './shard-commands.js';
 import { orderedBuckets } from '../view/key-location.js';
+import { withTarget } from '../view/replica-set-changes.js';
 import { slownessOf } from '../view/slow-members.js';
 import {
   isExpected,
+  isNewTo,
   type Member,
   MemberState,
   targetsIn,
@@ -162,11 +164,22 @@ export class Planner implements Planning {
     const { draft, disks, partial } = this;
     const overrun = disks.findOverruns(now);
     if (overrun.length > 0) {
-      for (const one of overrun) draft.because(`server ${one} has no space for its new copies`);
+      for (const server of overrun) this.cancelCopies(server);
       draft.markFault();
       this.adopt();
     } else if (partial !== null && !this.isWaiting) {
       if (fitsMore(disks.fit(partial.wanted, draft.candidates()), partial.planned)) this.adopt();
+    }
+  }
+
+  /** A plan alone would not do it, because a log that is to be split waits for its learners. */
+  private cancelCopies(server: Ordinal): void {
+    const { draft } = this;
+    this.regrouping.leaving.restore();
+    for (const row of draft.rows().filter((one) => isNewTo(one, server))) {
+      const leaving = row.replicas.filter((one) => !row.target.includes(one)).slice(0, 1);
+      const target = row.target.flatMap((one) => (one === server ? leaving : one));
+      draft.setRow(row, withTarget(row, target)!, `server ${server} has no space for new copies`);
     }
   }
 

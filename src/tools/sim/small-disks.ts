@@ -19,10 +19,13 @@ import { type Host, World } from './world.js';
 const CAUSAL = 1;
 const HISTORY = { ms: 3_600_000, bytes: 1e6 };
 const VALUE = new Uint8Array(200);
-/** Keys of each kind of namespace. A causal bucket is copied in one message, so these are few. */
+/**
+ * Keys of each kind of namespace. A causal bucket and a block of history are copied in one message,
+ * which must be small beside `MIN_FREE_BYTES`, as on a real disk.
+ */
 const KEYS = [
   [0, 300],
-  [FIRST_ORDERED, 30],
+  [FIRST_ORDERED, 6],
   [CAUSAL, 8],
 ] as const;
 const EVENTS = 3;

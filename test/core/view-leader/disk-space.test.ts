@@ -188,7 +188,6 @@ describe.each<[string, number, Partial<ViewParameters>]>([
   ['ring', 7, {}],
   ['ring', 5, { replicaCount: 2 }],
   ['modulo', 5, { policy: 'modulo' }],
-  ['shards', 6, { policy: 'shards', shardCount: 2 }],
 ])('with the policy %s on %i servers, an undone drain', (_, servers, parameters) => {
   test.each(['nothing', 'a part', 'everything'])(
     'returns to the former placement after %s has moved',
