@@ -40,6 +40,8 @@ export function changeFields(change: ViewChangeStatus): Record<string, unknown> 
     from_epoch: change.number,
     cancelled: change.cancelled,
     bytes_planned: change.bytesPlanned,
+    records_checked: change.recordsChecked,
+    records_to_check: change.recordsToCheck,
     eta: change.secondsLeft < 0 ? null : change.secondsLeft,
     waits_for: change.waitsFor,
     paused: change.paused,
@@ -55,6 +57,7 @@ export function changeLine(change: ViewChangeStatus): string {
   if (phase === 'blocked') return `waits: ${waitsFor || 'servers are down'}`;
   // The counts are still those of the former change.
   if (phase === 'waiting') return `planning${waits}`;
+  if (phase === 'dropping' && change.recordsToCheck > 0) return checkLine(change);
   const { replicasPlanned, replicasMoved, recordsPlanned, recordsMoved } = change;
   const records = `${count(recordsMoved)} of ${plural(recordsPlanned, 'record')}`;
   // A server that returns has its replicas, and needs only what it has missed.
@@ -76,6 +79,14 @@ export function changeLine(change: ViewChangeStatus): string {
     secondsLeft < 0 ? '' : `, ${secondsLeft.toFixed(0)} s left`,
     waits,
   ].join('');
+}
+
+/** Describes the read of the remaining copies, which precedes the deletion of the former ones. */
+function checkLine({ recordsChecked, recordsToCheck }: ViewChangeStatus): string {
+  const share = recordsChecked / recordsToCheck;
+  const records = `${count(recordsChecked)} of ${plural(recordsToCheck, 'record')}`;
+  const why = 'before former copies are deleted';
+  return `checking ${bar(share)} ${records} read (${Math.floor(share * 100)} %) ${why}`;
 }
 
 export function movedFields(done: FinishedMove): Record<string, unknown> {

@@ -58,6 +58,8 @@ export interface MoveReport {
   readonly recordsMoved: number;
   readonly bytesPlanned: number;
   readonly bytesMoved: number;
+  readonly recordsChecked: number;
+  readonly recordsToCheck: number;
   readonly elapsedMs: number;
   readonly secondsLeft: number;
   readonly waitsFor: string;

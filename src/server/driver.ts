@@ -465,7 +465,7 @@ export class Driver implements Outbox {
     );
   }
 
-  digest(token: number, buckets: readonly BucketId[], options?: DigestOptions): void {
+  digest(token: number, buckets: readonly BucketId[], options: DigestOptions): void {
     const digested = this.storage.store.digest(buckets, options);
     this.completes(token, digested, (found) => ({ type: 'digested', token, ...found }));
   }

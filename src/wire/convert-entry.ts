@@ -21,6 +21,9 @@ export function entryToWire(entry: Entry): wire.Entry {
     client: fromBinary(entry.client),
     key: fromBinary(entry.key),
     value: asBuffer(entry.value),
+    digested: entry.digested?.storeId ?? 0,
+    digestedStart: fromBinary(entry.digested?.start ?? ''),
+    digestedEnd: fromBinary(entry.digested?.end ?? ''),
     transaction: entry.transaction === null ? undefined : bodyToWire(entry.transaction),
     replaced: entry.replaced.map(({ key, value, version }) => {
       return { key: fromBinary(key), value: asBuffer(value), version, ttlMs: 0 };
@@ -70,7 +73,10 @@ export function entryFromWire(entry: wire.Entry): Entry {
   draft.revision = entry.revision;
   draft.deleted = entry.deleted;
   draft.intent = entry.intent;
-  draft.digested = entry.digested;
+  if (kind === EntryKind.Digest) {
+    const [start, end] = [toBinary(entry.digestedStart), toBinary(entry.digestedEnd)];
+    draft.digested = { storeId: entry.digested, start, end };
+  }
   draft.atMs = entry.atMs;
   draft.client = toBinary(entry.client);
   draft.clientSequence = entry.clientSequence;

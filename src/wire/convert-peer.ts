@@ -128,6 +128,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
     toWire: ({ records, end, ...rest }) => {
       return {
         ...rest,
+        start: fromBinary(rest.start),
         end: fromBinary(end),
         matches: Buffer.from(rest.matches),
         damaged: rest.damaged.map(recordToWire),
@@ -138,12 +139,16 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
       type: 'copyPage',
       ...rest,
       damaged: rest.damaged.map(recordFromWire),
+      start: toBinary(rest.start),
       end: toBinary(end),
       records: records.map(recordFromWire),
     }),
   },
   snapshotAck: plain('snapshotAck'),
-  digestReport: plain('digestReport'),
+  digestReport: {
+    toWire: (message) => ({ ...message, end: fromBinary(message.end) }),
+    fromWire: (message) => ({ type: 'digestReport', ...message, end: toBinary(message.end) }),
+  },
   releaseRequest: {
     toWire: ({ since, buckets }) => ({ since, buckets: [...buckets], damaged: [] }),
     fromWire: ({ since, buckets }) => ({ type: 'releaseRequest', since, buckets }),

@@ -1,6 +1,12 @@
 import { Buffer } from 'node:buffer';
 
-import { Entry, entryBytes, EntryKind, type TransactionBody } from '../core/protocol/entry.js';
+import {
+  type DigestedRange,
+  Entry,
+  entryBytes,
+  EntryKind,
+  type TransactionBody,
+} from '../core/protocol/entry.js';
 import { EntryRun } from '../core/protocol/entry-run.js';
 import type { Ballot, Sequence } from '../core/common/ids.js';
 import { decoded } from './binary.js';
@@ -58,8 +64,15 @@ function writeEntry(out: ProtobufWriter, entry: Entry): void {
   out.number(112, entry.revision);
   out.number(120, entry.deleted);
   out.farNumber(16, entry.intent);
-  out.farNumber(17, entry.digested);
+  if (entry.digested !== null) writeDigested(out, entry.digested);
   out.end(start, guess);
+}
+
+function writeDigested(out: ProtobufWriter, { storeId, start, end }: DigestedRange): void {
+  out.reserve(OVERHEAD_BYTES + start.length + end.length);
+  out.farNumber(17, storeId);
+  if (start !== '') out.farAscii(24, start);
+  if (end !== '') out.farAscii(25, end);
 }
 
 function writeReplaced(out: ProtobufWriter, { replaced }: Entry): void {

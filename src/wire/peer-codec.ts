@@ -87,7 +87,7 @@ function writePrepare(out: ProtobufWriter, message: Prepare): void {
 
 function writePage(out: ProtobufWriter, message: CopyPage): void {
   const { records, end, matches } = message;
-  let guess = PAGE_BYTES + end.length + matches.length;
+  let guess = PAGE_BYTES + message.start.length + end.length + matches.length;
   out.reserve(OVERHEAD_BYTES + guess);
   for (const { key, value } of records) guess += RECORD_BYTES + key.length + value.length;
   const outer = out.begin(Tag.messages, guess);
@@ -98,8 +98,10 @@ function writePage(out: ProtobufWriter, message: CopyPage): void {
   out.bytes(34, matches);
   out.number(40, message.total);
   for (const record of records) writeRecord(out, record);
-  out.reserve(OVERHEAD_BYTES);
+  out.reserve(OVERHEAD_BYTES + message.start.length);
   out.number(64, message.sequence);
+  out.binary(122, message.start);
+  out.farNumber(16, Number(message.hasNext));
   out.end(inner, guess);
   out.end(outer, guess);
 }
@@ -260,6 +262,8 @@ function readPage(input: ProtobufReader): CopyPage | null {
   const { end } = input;
   let id = 0;
   let isRefused = false;
+  let hasNext = false;
+  let start = '';
   let bound = '';
   let matches: Uint8Array = EMPTY_VALUE;
   let total = 0;
@@ -285,6 +289,12 @@ function readPage(input: ProtobufReader): CopyPage | null {
       case 64:
         sequence = input.varint();
         break;
+      case 122:
+        start = input.binary();
+        break;
+      case 128:
+        hasNext = input.varint() !== 0;
+        break;
       case Tag.records: {
         input.end = input.lengthEnd();
         const record = readRecord(input);
@@ -297,11 +307,14 @@ function readPage(input: ProtobufReader): CopyPage | null {
         return null;
     }
   }
-  if (bound.length > MOST.bound || matches.length > MOST.matches) return null;
+  if (Math.max(start.length, bound.length) > MOST.bound || matches.length > MOST.matches)
+    return null;
   return {
     type: 'copyPage',
     id,
     isRefused,
+    hasNext,
+    start,
     end: bound,
     records,
     matches,

@@ -97,7 +97,7 @@ export class ProtobufWriter {
     this.end(start, 0);
   }
 
-  /** Writes ASCII text, for a field above 15. */
+  /** Writes ASCII text, or a string of bytes, for a field above 15. */
   farAscii(field: number, text: string): void {
     this.varint(field * 8 + 2);
     this.varint(text.length);

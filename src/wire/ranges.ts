@@ -123,7 +123,8 @@ const SERVERS = many(MOST_MEMBERS, SERVER);
 const SERVER_IDS = many(MOST_MEMBERS, TEXT);
 const LOGS = many(MOST_BUCKETS, LOG);
 /** Logs and the causal records of each bucket, which count as buckets of their own. */
-const STORE_IDS = many(2 * MOST_BUCKETS, whole(0, causalStore(MOST_BUCKETS)));
+const STORE_ID = whole(0, causalStore(MOST_BUCKETS));
+const STORE_IDS = many(2 * MOST_BUCKETS, STORE_ID);
 const EACH_BUCKET = many(MOST_BUCKETS);
 const ROW_BOUND = size(0, ROW_NAME.most + 1);
 const RECORDS = many(65_536);
@@ -415,6 +416,8 @@ const LEADER = {
     keptForDamage: LOGS,
     settling: LOGS,
     seals: EACH_BUCKET,
+    recordsChecked: NUMBER,
+    recordsToCheck: NUMBER,
     handsOverTo: SERVERS,
     lastCausalWrite: NUMBER,
     absorbedEpoch: EPOCH,
@@ -556,7 +559,9 @@ const PEERS = {
     revision: NUMBER,
     deleted: NUMBER,
     intent: NUMBER,
-    digested: BUCKET,
+    digested: STORE_ID,
+    digestedStart: ROW_BOUND,
+    digestedEnd: ROW_BOUND,
   },
   EntryWrite: { key: ROW_NAME, value: ROW },
   TransactionBody: {
@@ -640,6 +645,7 @@ const PEERS = {
     start: ROW_BOUND,
     end: ROW_BOUND,
     bytes: whole(0, 2 ** 22),
+    totalBytes: whole(0, 2 ** 24),
     seed: NUMBER,
     hashes: many(RECORDS.most, NUMBER),
     buckets: many(1, BUCKET),
@@ -648,6 +654,7 @@ const PEERS = {
   },
   CopyPage: {
     id: NUMBER,
+    start: ROW_BOUND,
     end: ROW_BOUND,
     matches: size(0, RECORDS.most),
     total: NUMBER,
@@ -677,7 +684,12 @@ const PEERS = {
   DecideAck: TRANSACTION,
   DecisionQuery: { ...TRANSACTION, participants: PARTICIPANTS, members: GROUP },
   Release: { since: EPOCH, buckets: STORE_IDS, damaged: STORE_IDS },
-  DigestReport: { bucket: BUCKET, sequence: NUMBER, digest: TEXT },
+  DigestReport: {
+    bucket: BUCKET,
+    sequence: NUMBER,
+    digest: size(0, 65 * MOST_BUCKETS),
+    end: ROW_BOUND,
+  },
   CausalRecord: {
     ...STAMP,
     value: VALUE,

@@ -117,6 +117,8 @@ const status: GetStatusResponse = {
     bytesPlanned: 8192,
     bytesMoved: 2048,
     replicasLeast: 3,
+    recordsChecked: 0,
+    recordsToCheck: 0,
     elapsedMs: 1500,
     number: 4,
     cancelled: false,

@@ -37,17 +37,11 @@ import type {
   StateStore,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
-import {
-  DamagedBucket,
-  isDamageMark,
-  MOST_DAMAGED,
-  type ScanPage,
-} from '../../src/core/protocol/outbox.js';
+import { DamagedBucket, isDamageMark, type ScanPage } from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
-import { isStoredAsLost } from '../../src/core/protocol/causal-record.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
-import { countsIn, fingerprintOf, pageOf } from '../../src/tools/sim/store.js';
+import { countsIn, digestOf, fingerprintOf, pageOf } from '../../src/tools/sim/store.js';
 
 import { rowOf, viewOf } from './views.js';
 
@@ -327,22 +321,9 @@ export class Node implements Outbox {
     });
   }
 
-  digest(token: number, buckets: readonly BucketId[], { isAwaited }: DigestOptions = {}): void {
-    const range = { start: '', end: '', records: Infinity };
-    const request = { ...range, bytes: Infinity, passesDamage: true };
-    const pages = buckets.map((bucket): ScanPage => {
-      const page = this.store.scan({ ...request, buckets: [bucket] });
-      const lost = page.records
-        .filter((one) => isAwaited === true && !isDamageMark(one) && isStoredAsLost(bucket, one))
-        .map(({ key }) => new DamagedBucket(bucket, `${key} is lost`, key));
-      return lost.length === 0 ? page : { ...page, damage: [...(page.damage ?? []), ...lost] };
-    });
-    const digests = pages.map(({ records, damage }) => {
-      const texts = records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
-      return damage === undefined ? `${texts.join(';')}.` : '';
-    });
-    const damage = pages.flatMap((page) => page.damage ?? []).slice(0, MOST_DAMAGED);
-    this.completes(() => ({ type: 'digested', token, digests, damage }));
+  digest(token: number, buckets: readonly BucketId[], options: DigestOptions): void {
+    const found = digestOf(this.store, buckets, options);
+    this.completes(() => ({ type: 'digested', token, ...found }));
   }
 
   /** Every input here ends a batch. */

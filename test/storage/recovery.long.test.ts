@@ -24,7 +24,16 @@ import { FIRST_LOG } from '../../src/core/view/log-layout.js';
 import { MemberState, tableOf, type View } from '../../src/core/view/view.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { openStorage, type Storage } from '../../src/storage/storage.js';
-import { pageAfter, bytes, meta, noFatal, refill, temporaryDirectory, view } from './support.js';
+import {
+  pageAfter,
+  bytes,
+  meta,
+  noFatal,
+  refill,
+  temporaryDirectory,
+  view,
+  WHOLE,
+} from './support.js';
 import { sweep } from '../support/suite.js';
 
 const SETTINGS = {
@@ -224,7 +233,7 @@ async function checkCrash(path: string, source: Storage, held: Held): Promise<vo
     expect(state.buckets).toEqual(held.logs.get(id)?.buckets);
     // Reads every row, and counts them.
     for (const bucket of state.buckets)
-      expect((await storage.store.digest([bucket])).damage).toEqual([]);
+      expect((await storage.store.digest([bucket], WHOLE)).damage).toEqual([]);
   }
   for (const [id, { last, empty }] of held.logs) if (!empty) expect(logs.get(id)?.last).toBe(last);
   await storage.close();

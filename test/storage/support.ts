@@ -14,7 +14,12 @@ import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { compareContents } from '../support/equality.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import type { ReplicaMeta } from '../../src/core/protocol/messages.js';
-import type { KeptPageRequest, LogRecord, PageRequest } from '../../src/core/protocol/outbox.js';
+import type {
+  DigestOptions,
+  KeptPageRequest,
+  LogRecord,
+  PageRequest,
+} from '../../src/core/protocol/outbox.js';
 import { NO_CHANGE, type View, type ViewDelta } from '../../src/core/view/view.js';
 
 compareContents();
@@ -192,3 +197,13 @@ export function refill(
   for (const record of records) engine.put(bucket, record);
   return engine.settled();
 }
+
+/** The options of a digest that reads all records at one instant. */
+export const WHOLE: DigestOptions = {
+  purpose: 'scrub',
+  start: '',
+  end: '',
+  records: Infinity,
+  bytes: Infinity,
+  ms: Infinity,
+};

@@ -76,6 +76,8 @@ describe('to the view leader', () => {
           begun: some(log),
           unverified: some(small),
           unreleased: some(small),
+          recordsChecked: whole,
+          recordsToCheck: whole,
           handsOverTo: some(small),
           lastCausalWrite: small,
           absorbedEpoch: small,

@@ -79,10 +79,12 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
     some(fc.record({ key: binary, value: bytes, version: whole })),
   );
   const details = fc.record(
-    { revision: whole, deleted: whole, intent: whole, digested: small },
+    { revision: whole, deleted: whole, intent: whole },
     { requiredKeys: [] },
   );
-  const content = [binary, value, carried, replaced, details] as const;
+  const range = fc.record({ storeId: small, start: binary, end: binary });
+  const digested = kind === EntryKind.Digest ? range : fc.constant(null);
+  const content = [binary, value, carried, replaced, details, digested] as const;
   return fc
     .tuple(whole, whole, whole, whole, whole, client, whole, whole, ...content)
     .map(([sequence, ballot, version, previous, atMs, id, number, resolvedBelow, ...rest]) =>
@@ -101,6 +103,7 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
         transaction: rest[2],
         replaced: rest[3],
         ...rest[4],
+        digested: rest[5],
       }),
     );
 });
@@ -406,7 +409,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
   }),
   releaseRequest: of('releaseRequest', { since: small, buckets: some(small) }),
   release: of('release', { since: small, buckets: some(small), damaged: some(small) }),
-  digestReport: of('digestReport', { bucket: small, sequence: whole, digest: text }),
+  digestReport: of('digestReport', { bucket: small, sequence: whole, digest: text, end: binary }),
   prepare: fc
     .tuple(small, whole, small, whole, whole, fc.boolean(), some(entry))
     .map(([bucket, ballot, previous, previousBallot, commit, settle, list]) => {
@@ -475,6 +478,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     start: binary,
     end: binary,
     bytes: few,
+    totalBytes: few,
     seed: whole,
     hashes: some(whole),
     buckets: fc.array(fc.nat(63), { maxLength: 1 }),
@@ -484,6 +488,8 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
   copyPage: of('copyPage', {
     id: whole,
     isRefused: flag,
+    hasNext: flag,
+    start: binary,
     end: binary,
     records: some(stored),
     matches: bytes,

@@ -45,7 +45,8 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
   const toggle = () => action.run(() => call('pause', { paused: !paused }).then(reload));
   const waits = phase === 'blocked' || (phase === 'moving' && waitsFor !== '');
   const moving = runs && cancelled ? 'Moving back' : (PHASES[phase] ?? 'Idle');
-  const state = paused ? 'Paused' : waits ? 'Waiting' : moving;
+  const isChecking = phase === 'dropping' && move.recordsToCheck > 0;
+  const state = isChecking ? 'Checking copies' : paused ? 'Paused' : waits ? 'Waiting' : moving;
   // While joins are gathered, the counts are still those of the former change.
   const hasCounts = number > 0 && phase !== 'waiting';
   const hasWork = phase !== 'blocked' && move.replicasPlanned + move.recordsPlanned > 0;
@@ -69,9 +70,10 @@ export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: 
       <Refused refusal={action.refusal} />
       {!runs && <Note>All data is where the placement policy wants it.</Note>}
       {hasCounts && <Why cluster={cluster} causes={causesOf(number, epochs)} />}
-      {hasCounts && runs && hasWork && <Progress move={move} />}
+      {isChecking && <Check move={move} />}
+      {hasCounts && runs && hasWork && !isChecking && <Progress move={move} />}
       {hasCounts && !runs && <Result move={move} />}
-      {runs && waitsFor !== '' && (
+      {runs && waitsFor !== '' && !isChecking && (
         <p class="waits">
           <strong>The move waits.</strong>{' '}
           {capitalized(withNumbers(waitsFor, cluster.servers)).replaceAll('`', '')}
@@ -119,6 +121,23 @@ function Progress({ move }: { move: MoveReport }) {
           ...(rateBytes > 0 ? [['Limit per server', `${size(rateBytes)}/s`] as const] : []),
         ]}
       />
+    </>
+  );
+}
+
+function Check({ move: { recordsChecked, recordsToCheck } }: { move: MoveReport }) {
+  const share = recordsChecked / recordsToCheck;
+  const percent = Math.floor(100 * share);
+  return (
+    <>
+      <div class="progress" role="progressbar" aria-label="Checked data" aria-valuenow={percent}>
+        <Meter share={share} />
+        <strong>{percent} % checked</strong>
+      </div>
+      <Note>
+        Former copies are deleted when the remaining ones were read without damage. The slowest
+        server has read {count(recordsChecked)} of {plural(recordsToCheck, 'record')}.
+      </Note>
     </>
   );
 }

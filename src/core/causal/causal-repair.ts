@@ -8,6 +8,7 @@ import {
   toStored,
 } from '../protocol/causal-record.js';
 import { DamagedBucket, type Outlook } from '../protocol/outbox.js';
+import { RecordPass } from '../protocol/record-pass.js';
 import type { HostWith } from '../protocol/server-context.js';
 import { isUp } from '../view/view.js';
 import { CausalBucket } from './bucket.js';
@@ -187,8 +188,7 @@ export class CausalRepair {
     const { host } = this;
     host.parking.retryAll();
     if (!this.miscounted.delete(bucket.id)) return;
-    const token = host.expect(() => undefined);
-    host.outbox.digest(token, [causalStore(bucket.id)], { recounts: true });
+    new RecordPass(host, [causalStore(bucket.id)], 'recount').run(() => undefined);
   }
 
   private held(id: BucketId, key: Key): StoredRecord | 'damaged' | undefined {

@@ -2,6 +2,7 @@ import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import { causalStore, isCausalStore, strongStore } from '../protocol/causal-record.js';
 import type { Release, ReleaseRequest } from '../protocol/messages.js';
 import type { DueReads, Unread } from '../protocol/outbox.js';
+import { RecordPass } from '../protocol/record-pass.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { HostWith } from '../protocol/server-context.js';
 import type { LogRow, View } from '../view/view.js';
@@ -129,6 +130,8 @@ export class CopyCheck {
   private readonly wanted = new Set<BucketId>();
   /** Those of the pass under way that have not become due again since; null without a pass. */
   private reading: Set<BucketId> | null = null;
+  /** The last two passes while stores are wanted: strong and causal records have one each. */
+  private passes: RecordPass[] = [];
   /** Those whose damage a pass has named. The next pass waits for their repair. */
   private readonly searched = new Set<BucketId>();
   /** Buckets whose target has a server only until a move ends: see `LeavingReplicas`. */
@@ -151,6 +154,15 @@ export class CopyCheck {
         storeIds: Array.from(this.due.keys()).filter((one) => this.due.get(one) === due),
       };
     });
+  }
+
+  /** Records that were read for the releases that wait, and all that must be; 0 if none waits. */
+  get progress(): { recordsChecked: number; recordsToCheck: number } {
+    const { passes, wanted, host } = this;
+    const recordsChecked = passes.reduce((sum, { records }) => sum + records, 0);
+    let left = this.reading === null ? 0 : -passes.at(-1)!.records;
+    for (const storeId of wanted) left += host.store.counts(storeId).records;
+    return { recordsChecked, recordsToCheck: recordsChecked + Math.max(0, left) };
   }
 
   /** Call before `view` is logged, so that no crash keeps it without the reads that it causes. */
@@ -234,19 +246,19 @@ export class CopyCheck {
       .filter((storeId) => isCausalStore(storeId) === isCausalStore(first))
       .toSorted((a, b) => a - b);
     const reading = (this.reading = new Set(storeIds));
-    const token = host.expect((completion) => {
+    const pass = new RecordPass(host, storeIds, 'release');
+    this.passes = [...this.passes.slice(-1), pass];
+    pass.run((intact) => {
       this.reading = null;
       for (const storeId of storeIds) wanted.delete(storeId);
-      if (completion.type !== 'digested') return;
+      if (wanted.size === 0) this.passes = [];
       // The pass may have seen repairs that are not durable yet.
       const unrepaired = new Set(host.integrity.damaged);
       for (const storeId of storeIds) if (unrepaired.has(storeId)) this.searched.add(storeId);
-      const intact = storeIds.filter((storeId, at) => {
-        return completion.digests[at] !== '' && reading.has(storeId) && !unrepaired.has(storeId);
-      });
-      this.mark(intact, 'none');
+      const read = Array.from(intact).filter((one) => reading.has(one) && !unrepaired.has(one));
+      this.mark(read, 'none');
+      this.read();
     });
-    host.outbox.digest(token, storeIds, { isAwaited: true });
   }
 }
 

@@ -10,6 +10,7 @@ import {
   fingerprintIn,
   type Outlook,
 } from '../protocol/outbox.js';
+import { RecordPass } from '../protocol/record-pass.js';
 import { isBlock } from '../records/history-block.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { LogHostWith } from '../replication/replication-context.js';
@@ -412,8 +413,7 @@ export class Repair {
     }
     this.hasNews = true;
     this.comparedMs.set(bucket, Infinity);
-    const token = host.expect(() => this.comparedMs.set(bucket, host.now));
-    host.outbox.digest(token, [bucket], { recounts: true });
+    new RecordPass(host, [bucket], 'recount').run(() => this.comparedMs.set(bucket, host.now));
     return false;
   }
 
@@ -474,7 +474,7 @@ export class Repair {
     this.fetches.set(state, { id, work, donor, keys, written, untilMs, page: null });
     const fingerprints = keys.map((key) => host.store.fingerprint(work.bucket, key));
     const range = { buckets: [work.bucket], keys, fingerprints, start, end: '' };
-    const rest = { bytes: host.throttle.mostChunkBytes, seed: 0, hashes: [] };
+    const rest = { bytes: host.throttle.mostChunkBytes, totalBytes: 0, seed: 0, hashes: [] };
     host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, ...rest });
   }
 

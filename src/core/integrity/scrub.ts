@@ -1,25 +1,36 @@
 import { hasBucket } from '../view/bucket-spans.js';
 import type { DigestedLog } from '../protocol/integrity.js';
-import { type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
+import { type DigestedRange, type Entry, EntryKind, NO_REQUEST } from '../protocol/entry.js';
 import type { HostWith } from '../protocol/server-context.js';
-import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
+import type { Ballot, BucketId, Key, LogId, Ordinal, Sequence } from '../common/ids.js';
+import type { KeyRange } from '../common/ordered.js';
 import { ScrubRest } from '../common/scrub-rest.js';
 import type { Difference, DigestReport } from '../protocol/messages.js';
-import { causalStore } from '../protocol/causal-record.js';
+import { causalStore, isCausalStore, strongStore } from '../protocol/causal-record.js';
+import { RecordPass } from '../protocol/record-pass.js';
+import { earlierEnd, isBefore } from '../records/range-lists.js';
 import type { ServedPrimary } from '../operations/serving.js';
+import type { ReplicaState } from '../replication/replica-state.js';
 import { ChangePhase, isUp, learnersOf } from '../view/view.js';
 
-/** The last comparison of one bucket, at its primary. */
-interface Round {
+/** The check of one group of buckets, at their primary. */
+interface Walk {
+  readonly state: ReplicaState;
+  readonly group: readonly BucketId[];
+  range: DigestedRange;
+  /** Null until the entry for the range is logged. */
+  step: Step | null;
+  /** When the last entry was logged, monotonic ms. */
+  loggedMs: number;
+}
+
+/** A digest entry, and the reports of the replicas, the primary included. */
+interface Step {
   readonly sequence: Sequence;
   /** Ballot that logged the entry. All replicas of its row were in sync before it. */
   readonly ballot: Ballot;
-  /** Digest of the primary's records, or null if not computed yet. */
-  own: string | null;
-  readonly others: Map<Ordinal, string>;
+  readonly reports: Map<Ordinal, DigestReport>;
 }
-
-type Choice = { readonly primary: ServedPrimary; readonly bucket: BucketId };
 
 /** Maximum number of differences in a heartbeat. */
 const REPORTED = 32;
@@ -44,9 +55,13 @@ const MOST_RUNNING = 16;
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 /**
- * Checks the stored records (D7). At intervals the primary of the next group of buckets logs a
- * digest entry. Each replica that applies it reads all their records as of that entry, which
- * verifies every checksum, and digests each bucket. The primary compares the digests.
+ * Checks the stored records (D7). At intervals a primary *walks* over the keys of its next group of
+ * buckets, with one digest entry for each step. Each replica that applies it reads the first
+ * records of the entry's range as of that entry, which verifies every checksum, and digests each
+ * bucket. The primary compares the digests, and continues where the first replica has stopped.
+ *
+ * A step has limits, because the store frees nothing old meanwhile. Equal replicas stop at the same
+ * key, unless one is too slow. Otherwise the step is repeated up to the earliest of their ends.
  *
  * Damaged records go to `Repair`. A difference only raises an alarm, because it is unknown which
  * replica is right.
@@ -58,15 +73,20 @@ export class Scrub {
   /** Buckets whose logs are to be searched for further damage. */
   private readonly damaged = new Set<BucketId>();
   private isSearching = false;
-  private readonly rounds = new Map<BucketId, Round>();
-  private readonly different = new Map<string, Difference>();
-  /** When the last digest began, and the number of intervals until the next one. */
+  private walk: Walk | null = null;
+  /** The last entry of the last walk that this process has completed in each log. */
+  private readonly completed = new WeakMap<ReplicaState, Sequence>();
+  /** `keys`: where they were found, without the keys that were equal since. */
+  private readonly different = new Map<string, { what: Difference; keys: KeyRange }>();
+  /** When the last walk began, and the number of intervals until the next one. */
   private lastMs: number;
   private intervals = 1;
   /** Number of digests that this server is computing, for any log. */
   private running = 0;
-  /** The bucket digested last; null before the first one. */
-  private last: BucketId | null = null;
+  /** The first log that may have the next walk; null before the first one. */
+  private turn: LogId | null = null;
+  /** Number of walks that began at a group of this server's choice. */
+  private chosen = 0;
 
   constructor(
     private readonly host: HostWith<'peers'>,
@@ -79,10 +99,12 @@ export class Scrub {
   /** Differences found by the last comparisons of our buckets. */
   get differences(): Difference[] {
     const { rows } = this.host.view;
-    const present = Array.from(this.different.values()).filter(({ bucket, server }) => {
-      const replicas = rows[bucket]?.replicas;
-      return replicas?.[0] === this.host.self && replicas.includes(server);
-    });
+    const present = Array.from(this.different.values(), ({ what }) => what).filter(
+      ({ bucket, server }) => {
+        const replicas = rows[bucket]?.replicas;
+        return replicas?.[0] === this.host.self && replicas.includes(server);
+      },
+    );
     return present.slice(0, REPORTED);
   }
 
@@ -97,50 +119,117 @@ export class Scrub {
     this.onUse();
   }
 
-  /** Call when the records of the bucket are deleted here. */
-  onForgotten(bucket: BucketId): void {
-    this.rounds.delete(bucket);
-  }
-
   /** Verifies the checksums of all records in the logs of the `damaged` buckets, on this server. */
   private search(): void {
     const rows = new Set(Array.from(this.damaged).flatMap((one) => this.host.view.rows[one] ?? []));
     const buckets = Array.from(rows).flatMap((row) => row.buckets);
     this.damaged.clear();
     this.isSearching = true;
-    this.digest(
-      buckets.toSorted((a, b) => a - b),
-      () => (this.isSearching = false),
-    );
+    this.running += 1;
+    const sorted = buckets.toSorted((a, b) => a - b);
+    new RecordPass(this.host, sorted, 'search').run(() => {
+      this.isSearching = false;
+      this.running -= 1;
+    });
   }
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
     if (this.damaged.size > 0 && !this.isSearching) this.search();
     if (this.rest.isResting(now, this.uses)) this.lastMs = now;
+    if (this.walk !== null) this.advance(this.walk);
     const pauseMs = settings.digestEveryMs * this.intervals;
-    if (now - this.lastMs < pauseMs) return;
+    if (this.walk !== null || now - this.lastMs < pauseMs) return;
     if (now - this.lastMs < pauseMs * WHILE_BUSY && (this.running > 0 || this.isMoving)) return;
     this.lastMs = now;
     this.intervals = 1;
-    const next = this.choose(primaries);
-    if (next === undefined) return;
-    const { primary, bucket } = next;
-    const group = this.groupOf(bucket, primary.state);
-    this.last = group.at(-1)!;
+    if (primaries.size > 0) this.begin(primaries);
+  }
+
+  /** Begins the next walk. A log has all its groups checked before the next log has its turn. */
+  private begin(primaries: ReadonlySet<ServedPrimary>): void {
+    const all = Array.from(primaries).toSorted((a, b) => a.state.id - b.state.id);
+    const turn = this.turn ?? chosenOf(all, this.incarnation - 1).state.id;
+    const primary = all.find(({ state }) => state.id >= turn) ?? all[0]!;
+    const { state } = primary;
+    this.turn = state.id + 1;
     if (!primary.ready || !primary.writable) {
-      // A round that leaves out a group earns no rest.
+      // A round that leaves out a log earns no rest.
       this.onUse();
       return;
     }
-    if (this.choose(primaries)!.bucket <= this.last) this.rest.onRoundEnd(now);
-    this.intervals = this.intervalsAfter(group);
+    const { lastDigest: last, buckets } = state;
+    const isResumed = last !== undefined && last.sequence !== this.completed.get(state);
+    let range = { storeId: buckets[0]!, start: '', end: '' };
+    if (isResumed) range = { ...last.digested!, end: '' };
+    else if (last === undefined) {
+      range.storeId = chosenOf(buckets, this.incarnation - 1 + this.chosen++);
+    } else {
+      const before = this.groupOf(bucketOf(last.digested!), state).at(-1)!;
+      range.storeId = buckets.find((bucket) => bucket > before) ?? buckets[0]!;
+    }
+    const group = this.groupOf(bucketOf(range), state);
+    if (group.at(-1) !== buckets.at(-1)) this.turn = state.id;
+    else if (primary === all.at(-1)) this.rest.onRoundEnd(this.host.now);
+    // Little may be left of a resumed walk, and a process may not outlive the pause after it.
+    this.intervals = isResumed ? 0 : this.intervalsAfter(group);
+    this.walk = { state, group, range, step: null, loggedMs: this.host.now };
+    this.advance(this.walk);
+  }
+
+  /** Logs the next entry of the walk, when the replicas have reported on the last one. */
+  private advance(walk: Walk): void {
+    const { now, settings, view } = this.host;
+    const { state, group, step } = walk;
+    const primary = this.primaryOf(group[0]!);
+    if (primary?.state !== state) return this.giveUp();
+    const patienceMs = Math.max(WHILE_BUSY * settings.digestEveryMs, 4 * settings.digestLimits.ms);
+    const isLate = now - walk.loggedMs >= patienceMs;
+    if (step?.ballot === primary.ballot) {
+      const { replicas = [] } = view.rows[group[0]!] ?? {};
+      if (!isLate && !replicas.every((one) => step.reports.has(one))) return;
+      const next = this.conclude(walk, step);
+      if (next === null) {
+        this.completed.set(state, step.sequence);
+        this.walk = null;
+        return;
+      }
+      walk.range = next;
+    }
+    walk.step = null;
+    if (!primary.ready || !primary.writable) return isLate ? this.giveUp() : undefined;
     const { ballot, serving } = primary;
-    const { version } = primary.state;
-    const details = { digested: bucket };
-    const entry = serving.log(EntryKind.Digest, version, details, NO_REQUEST, '', null, null);
-    for (const one of group)
-      this.rounds.set(one, { sequence: entry.sequence, ballot, own: null, others: new Map() });
+    const details = { digested: walk.range };
+    const entry = serving.log(EntryKind.Digest, state.version, details, NO_REQUEST, '', null, null);
+    walk.step = { sequence: entry.sequence, ballot, reports: new Map() };
+    walk.loggedMs = now;
+  }
+
+  /** Leaves the rest of the walk to the log's next turn, here or on its next primary. */
+  private giveUp(): void {
+    this.walk = null;
+    this.onUse();
+  }
+
+  /** Compares the reports of a step. Returns the range of the next one; null after the last one. */
+  private conclude({ group, range }: Walk, { reports }: Step): DigestedRange | null {
+    const { self, store } = this.host;
+    const { storeId, start } = range;
+    const own = reports.get(self);
+    if (own === undefined) return range;
+    const all = Array.from(reports.values());
+    const end = all.reduce((first, one) => earlierEnd(first, one.end), range.end);
+    // Equal digests prove the keys up to the earliest end, wherever the others have stopped.
+    const isComparable = (one: DigestReport): boolean =>
+      one.digest === '' || one.digest === own.digest || (one.end === end && own.end === end);
+    if (own.digest !== '' && !all.every(isComparable)) return { storeId, start, end };
+    for (const [server, other] of reports) {
+      if (server !== self) this.compare(group, { start, end }, own, server, other);
+    }
+    if (end !== '') return { storeId, start: end, end: '' };
+    const hasCausal = group.some((bucket) => store.counts(causalStore(bucket)).records > 0);
+    if (isCausalStore(storeId) || !hasCausal) return null;
+    return { storeId: causalStore(storeId), start: '', end: '' };
   }
 
   /** Returns the buckets of a log that are checked together with this one. */
@@ -176,95 +265,87 @@ export class Scrub {
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
-  onEntry(state: DigestedLog, { sequence, digested: bucket }: Entry): void {
+  onEntry(state: DigestedLog, { sequence, digested }: Entry): void {
     const { host } = this;
-    if (sequence <= state.blurredUpTo || state.isPartial || this.running >= MOST_RUNNING) return;
+    const { storeId, start, end } = digested!;
+    const bucket = bucketOf(digested!);
+    const report = (found: Pick<DigestReport, 'digest' | 'end'>): void => {
+      if (host.view.rows[bucket]?.replicas.includes(host.self) !== true) return;
+      host.peers.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, ...found });
+    };
     const group = this.groupOf(bucket, state);
-    this.digest(group, (digests) => {
-      for (const [at, digest] of digests.entries()) this.onDigested(group[at]!, sequence, digest);
-    });
-    // Causal records may differ between replicas, so only their checksums are verified.
-    const storeIds = group.map(causalStore);
-    if (storeIds.every((storeId) => host.store.counts(storeId).records === 0)) return;
-    this.digest(storeIds, () => undefined);
-  }
-
-  private digest(buckets: readonly BucketId[], done: (digests: readonly string[]) => void): void {
-    const { host } = this;
+    const isExact = sequence > state.blurredUpTo && !state.isPartial;
+    if (!isExact || this.running >= MOST_RUNNING) return report({ digest: '', end });
+    // Causal records may differ between replicas, so only their checksums and number are verified.
+    const isCausal = isCausalStore(storeId);
     this.running += 1;
-    const token = host.expect((completion) => {
+    const token = host.expect((part) => {
       this.running -= 1;
-      done(completion.type === 'digested' ? completion.digests : []);
+      if (part.type !== 'digested') report({ digest: '', end });
+      else report({ digest: isCausal ? '' : part.digests.join(' '), end: part.end });
     });
-    host.outbox.digest(token, buckets);
+    const limits = host.settings.digestLimits;
+    // A repeated step gets more time, so that the slowest replica reaches its former end again.
+    const ms = (end === '' ? 1 : 2) * limits.ms;
+    const storeIds = isCausal ? group.map(causalStore) : group;
+    host.outbox.digest(token, storeIds, { purpose: 'scrub', start, end, ...limits, ms });
   }
 
-  onReport(from: Ordinal, { bucket, sequence, digest }: DigestReport): void {
-    const round = this.round(bucket, sequence);
-    if (round === undefined || from === this.host.self) return;
+  onReport(from: Ordinal, report: DigestReport): void {
+    const { walk, host } = this;
+    const { bucket, sequence, end } = report;
+    if (walk?.step?.sequence !== sequence || bucket !== bucketOf(walk.range)) return;
     // A learner that adopted its admission before us had newer records at that entry.
-    if (this.host.view.rows[bucket]?.replicas.includes(from) !== true) return;
-    round.others.set(from, digest);
-    this.compare(bucket, round);
+    if (host.view.rows[bucket]?.replicas.includes(from) !== true) return;
+    if (!isBefore(walk.range.start, end)) return;
+    walk.step.reports.set(from, report);
+    this.advance(walk);
   }
 
-  private onDigested(bucket: BucketId, sequence: Sequence, digest: string): void {
-    const { host } = this;
-    const replicas = host.view.rows[bucket]?.replicas ?? [];
-    if (digest === '' || !replicas.includes(host.self)) return;
-    if (replicas[0] !== host.self) {
-      host.peers.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
-      return;
-    }
-    const round = this.round(bucket, sequence);
-    if (round === undefined) return;
-    round.own = digest;
-    this.compare(bucket, round);
-  }
-
-  /** Returns the round of that entry, if the replica set has not changed since. */
-  private round(bucket: BucketId, sequence: Sequence): Round | undefined {
-    const round = this.rounds.get(bucket);
-    if (round?.sequence !== sequence) return undefined;
-    return this.primaryOf(bucket)?.ballot === round.ballot ? round : undefined;
-  }
-
-  private compare(bucket: BucketId, { own, others, sequence }: Round): void {
-    if (own === null) return;
-    for (const [server, digest] of others) {
-      others.delete(server);
+  /** Compares the digests that the primary and another replica have of these keys. */
+  private compare(
+    group: readonly BucketId[],
+    keys: KeyRange,
+    { digest: own, sequence }: DigestReport,
+    server: Ordinal,
+    { digest: other }: DigestReport,
+  ): void {
+    const [ours, theirs] = [own.split(' '), other.split(' ')];
+    for (const [at, bucket] of group.entries()) {
+      if (!ours[at] || !theirs[at]) continue;
       const name = `${bucket}/${server}`;
-      const differs = digest !== own;
-      if (differs === this.different.has(name)) continue;
-      if (differs) this.different.set(name, { bucket, sequence, server });
-      else this.different.delete(name);
+      const known = this.different.get(name);
+      const differs = ours[at] !== theirs[at];
+      const left = differs ? unionOf(keys, known?.keys) : known && restOf(known.keys, keys);
+      if (left === undefined) this.different.delete(name);
+      else this.different.set(name, { what: { bucket, sequence, server }, ...known, keys: left });
+      if ((left === undefined) === (known === undefined)) continue;
       const { self, outbox } = this.host;
       const what = differs ? 'other records' : 'the same records again';
       const detail = `server ${server} and its primary, server ${self}, hold ${what}`;
       outbox.alarm({ kind: differs ? 'differs' : 'agrees', bucket, server, sequence, detail });
     }
   }
+}
 
-  /** Returns the next bucket after the last digested one, and its primary. */
-  private choose(primaries: ReadonlySet<ServedPrimary>): Choice | undefined {
-    let next: Choice | undefined;
-    for (const primary of primaries) {
-      for (const bucket of primary.state.buckets) {
-        if (next === undefined || this.turn(bucket) < this.turn(next.bucket)) {
-          next = { primary, bucket };
-        }
-      }
-    }
-    return next;
-  }
+function bucketOf({ storeId }: DigestedRange): BucketId {
+  return isCausalStore(storeId) ? strongStore(storeId) : storeId;
+}
 
-  /**
-   * Buckets after the last one come first. Each process begins at another bucket, because a round
-   * over much data may take longer than the process lives.
-   */
-  private turn(bucket: BucketId): number {
-    const share = ((this.incarnation - 1) * GOLDEN_RATIO) % 1;
-    const last = this.last ?? Math.floor(share * this.host.view.rows.length) - 1;
-    return bucket > last ? bucket - last : bucket + 2 ** 20;
-  }
+/** Picks another item for each `count`, because a round may outlast a process, or a log. */
+function chosenOf<Item>(items: readonly Item[], count: number): Item {
+  return items[Math.floor(((count * GOLDEN_RATIO) % 1) * items.length)]!;
+}
+
+/** Returns the smallest range that has both. */
+function unionOf(one: KeyRange, other = one): KeyRange {
+  const start: Key = one.start < other.start ? one.start : other.start;
+  return { start, end: earlierEnd(one.end, other.end) === one.end ? other.end : one.end };
+}
+
+/** Returns the range without its first keys, as far as `equal` has them; undefined if it has all. */
+function restOf(range: KeyRange, equal: KeyRange): KeyRange | undefined {
+  if (equal.start > range.start || !isBefore(range.start, equal.end)) return range;
+  if (earlierEnd(range.end, equal.end) === range.end) return undefined;
+  return { start: equal.end, end: range.end };
 }

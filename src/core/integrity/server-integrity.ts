@@ -111,7 +111,6 @@ export class ServerIntegrity implements Integrity {
   /** Call when the records of the bucket are deleted here. */
   readonly onForgotten = (bucket: BucketId): void => {
     this.forgottenAt.set(bucket, this.callbacks.lastToken());
-    this.scrub.onForgotten(bucket);
     this.repair.onForgotten(bucket);
   };
 

@@ -13,7 +13,7 @@ export const EntryKind = {
   Decision: 5,
   /** Drops confirmed decisions. The key of each of its writes is the name of a group. */
   Forget: 6,
-  /** Changes nothing: every replica digests its records as they are here. */
+  /** Changes nothing: every replica digests a range of its records as they are here. */
   Digest: 7,
   /**
    * A decision to commit, which also applies the writes of this bucket. If no other bucket takes
@@ -119,6 +119,15 @@ export function committedWrites(
   return committed;
 }
 
+/** The keys that a digest entry names. Replicas read only their first part: see `Scrub`. */
+export interface DigestedRange {
+  /** A bucket or causal store of the group that is checked. */
+  readonly storeId: BucketId;
+  readonly start: Key;
+  /** Not included; '' is after all keys. */
+  readonly end: Key;
+}
+
 /**
  * One entry of a replicated log. It states effects, never conditions, so that replay needs no
  * decisions. One class with a fixed shape, since every write makes one.
@@ -140,8 +149,8 @@ export class Entry {
   readonly deleted: number;
   /** For a resolve, the sequence of the intent, which has the writes. */
   readonly intent: Sequence;
-  /** For a digest, a bucket of the group that is checked. */
-  readonly digested: BucketId;
+  /** Null unless the entry is a digest. */
+  readonly digested: DigestedRange | null;
   /** Clock of the log (`LogClock`), by which leases and retries age. */
   readonly atMs: number;
   readonly client: ClientId;
@@ -162,7 +171,7 @@ export class Entry {
     this.revision = 0;
     this.deleted = 0;
     this.intent = 0;
-    this.digested = 0;
+    this.digested = null;
     this.atMs = 0;
     this.client = '';
     this.clientSequence = 0;

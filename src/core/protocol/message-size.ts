@@ -34,8 +34,8 @@ export function messageBytes(message: PeerMessage): number {
     return 100 + 40 * positions.length + 8 * hashes.length + start.length + end.length;
   }
   if (message.type === 'copyPage') {
-    const { records, matches, end } = message;
-    return 100 + 20 * records.length + sizeOf(records) + matches.length + end.length;
+    const { records, matches, start, end } = message;
+    return 100 + 20 * records.length + sizeOf(records) + matches.length + start.length + end.length;
   }
   return 100;
 }

@@ -286,7 +286,7 @@ export interface CopyPosition {
   readonly ballot: Ballot;
 }
 
-/** Requests the first page of a range from a donor: see `backfill.ts` and `integrity/repair.ts`. */
+/** Requests the first pages of a range from a donor: see `backfill.ts`, `integrity/repair.ts`. */
 export interface CopyRequest {
   readonly type: 'copyRequest';
   readonly id: number;
@@ -296,6 +296,8 @@ export interface CopyRequest {
   readonly end: Key;
   /** See `PageRequest.bytes`. */
   readonly bytes: number;
+  /** Further pages follow as far as they fit into this size. Each counts as at least `bytes`. */
+  readonly totalBytes: number;
   /** `recordHash` of each record that the learner has in the range. */
   readonly seed: number;
   readonly hashes: readonly number[];
@@ -310,9 +312,13 @@ export interface CopyRequest {
 export interface CopyPage {
   readonly type: 'copyPage';
   readonly id: number;
+  /** Start of the part of the range that the page covers. */
+  readonly start: Key;
+  /** True if the next page follows without another request. */
+  readonly hasNext: boolean;
   /** True if the sender cannot serve the request now. */
   readonly isRefused: boolean;
-  /** End of the part of the range that the page covers. */
+  /** End of that part. */
   readonly end: Key;
   /** The records in that part that the learner lacks. */
   readonly records: readonly StoredRecord[];
@@ -347,7 +353,10 @@ export interface DigestReport {
   readonly type: 'digestReport';
   readonly bucket: BucketId;
   readonly sequence: Sequence;
+  /** The digests of the group's buckets, with spaces between them; '' if there are none. */
   readonly digest: string;
+  /** End of the part of the entry's range that the sender has read. */
+  readonly end: Key;
 }
 
 /** Identity of a transaction: the client and its request number. */
@@ -550,6 +559,9 @@ export class Heartbeat {
   readonly isRepairing: boolean = false;
   /** See `CopyRelease.unreleased`. */
   readonly unreleased: readonly LogId[] = [];
+  /** See `CopyCheck.progress`. */
+  readonly recordsChecked: number = 0;
+  readonly recordsToCheck: number = 0;
   /** See `CausalServer.handsOverTo`. */
   readonly handsOverTo: readonly Ordinal[] = [];
   /** See `CausalServer.lastWrite`. */

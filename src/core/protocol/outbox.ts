@@ -59,14 +59,39 @@ export type DueReads = ReadonlyMap<BucketId, Unread['due']>;
 /** Most damaged records that a digest names: the first ones in the order of keys. */
 export const MOST_DAMAGED = 16_384;
 
-export interface DigestOptions {
-  /** True: the store corrects its counts. Otherwise a wrong number of records is damage. */
-  readonly recounts?: boolean;
-  /**
-   * True if a release waits for it, so that it must not share its time with scrubs. Lost causal
-   * records then count as damaged.
-   */
-  readonly isAwaited?: boolean;
+/**
+ * Why records are digested. Only the digests of a `scrub` depend on their content.
+ * - scrub: replicas are compared, and damage is found
+ * - search: further damage is found near a damaged record
+ * - release: a view change waits, so the read has no pauses; lost causal records count as damaged
+ * - recount: the store corrects its counts; otherwise a wrong number of records is damage
+ */
+export type DigestPurpose = 'scrub' | 'search' | 'release' | 'recount';
+
+/**
+ * Selects the first part of a range. The part ends with the record that reaches `records` or
+ * `bytes`, so at the same key on equal replicas, unless its time is over before.
+ *
+ * Parts with the same purpose that follow each other without a gap, from the first key to the last
+ * one, are a *pass*. At its end the store checks the number of records.
+ */
+export interface DigestOptions extends KeyRange {
+  readonly purpose: DigestPurpose;
+  readonly records: number;
+  readonly bytes: number;
+  /** The store begins no further read after this time, because it keeps old rows meanwhile. */
+  readonly ms: number;
+}
+
+/** What the store has found in the first part of a range. */
+export interface Digested {
+  /** One for each bucket, which is equal for equal records; '' if it is damaged. */
+  readonly digests: readonly string[];
+  /** End of the part. It is after the start. */
+  readonly end: Key;
+  /** Number of records in the part. */
+  readonly records: number;
+  readonly damage?: readonly DamagedBucket[];
 }
 
 /** A log that continues from ended ones. */
@@ -240,13 +265,8 @@ export type Completion =
       readonly token: number;
       readonly entries: readonly Entry[] | null;
     }
-  /** Answer to `digest`: one for each bucket, which is equal for equal records; '' if damaged. */
-  | {
-      readonly type: 'digested';
-      readonly token: number;
-      readonly digests: readonly string[];
-      readonly damage?: readonly DamagedBucket[];
-    }
+  /** Answer to `digest`. */
+  | ({ readonly type: 'digested'; readonly token: number } & Digested)
   /** Instead of any other answer: a record failed its checksum. */
   | {
       readonly type: 'damaged';
@@ -299,7 +319,7 @@ export interface Outbox {
    */
   readLog(token: number, log: LogId, from: Sequence, limitBytes: number, isFormer?: boolean): void;
   /** Digests the keys, versions and values of these buckets, as they are at the call. */
-  digest(token: number, buckets: readonly BucketId[], options?: DigestOptions): void;
+  digest(token: number, buckets: readonly BucketId[], options: DigestOptions): void;
   alarm(alarm: Alarm): void;
   /** Reports deleted keys for the audit log, when their entry is logged. */
   deleted(deletion: IndirectDeletion): void;

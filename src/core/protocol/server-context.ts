@@ -46,8 +46,10 @@ export interface ServerSettings {
   readonly transfersAtOnce: number;
   /** Bytes of a snapshot chunk. Pages of records have a multiple: see `TransferThrottle`. */
   readonly chunkBytes: number;
-  /** Interval at which one bucket is compared between its replicas. */
+  /** Interval at which a group of buckets is compared between its replicas. */
   readonly digestEveryMs: number;
+  /** Limits of one digest of the scrub: see `DigestOptions`. They are equal on all servers. */
+  readonly digestLimits: { readonly records: number; readonly bytes: number; readonly ms: number };
   /** Most bytes of one log that are sent to a replica without an acknowledgement. */
   readonly windowBytes: number;
   /** Memory for the caches of all logs: see `CacheBudget`. */
@@ -73,6 +75,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   transfersAtOnce: 8,
   chunkBytes: 64 * 1024,
   digestEveryMs: 10_000,
+  digestLimits: { records: 8192, bytes: 16 * 1024 * 1024, ms: 15_000 },
   windowBytes: 4 * 1024 * 1024,
   cacheBytes: 64 * 1024 * 1024,
   sliceBytes: 8 * 1024 * 1024,

@@ -30,6 +30,11 @@ export function isBefore(key: Key, end: Key): boolean {
   return end === '' || key < end;
 }
 
+/** Returns the first of two ends of ranges. */
+export function earlierEnd(one: Key, other: Key): Key {
+  return one !== '' && isBefore(one, other) ? one : other;
+}
+
 export function covers(list: RangeList, key: Key): boolean {
   const next = list[indexOf(list, key)];
   return next !== undefined && next.start <= key;

@@ -1,8 +1,9 @@
 import { NOBODY, type BucketId, type Key, type Ordinal } from '../common/ids.js';
 import { recordHash } from '../common/keyed-hash.js';
 import type { StoredRecord } from '../common/operation.js';
-import type { CopyPage, CopyPosition } from '../protocol/messages.js';
+import type { CopyPage, CopyPosition, CopyRequest } from '../protocol/messages.js';
 import { DamagedBucket, damageMark, endOfPage, fingerprintIn } from '../protocol/outbox.js';
+import { isBefore } from '../records/range-lists.js';
 import { rowOf } from '../view/log-layout.js';
 import { isMoveTo } from '../view/slow-members.js';
 import { isNewTo, isUp, type LogRow, movesWait } from '../view/view.js';
@@ -16,9 +17,12 @@ import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
 const PAGES_IN_TURN = 32;
 /** After this number of failed requests in a row, each log of a pass continues by itself. */
 const MOST_FAILURES = 6;
-/** A page may grow by this factor, as far as it would still arrive within this time. */
-const GROWTH = { most: 4, withinMs: 100 } as const;
-/** Longest wait for a page, ms. Committed entries wait in memory meanwhile. */
+/**
+ * A request may grow to this multiple of a chunk, as far as its pages would still arrive within
+ * this time. All passes share that limit, 8 MiB by default. A page has at most `ofPage` chunks.
+ */
+const GROWTH = { most: 32, ofPage: 4, withinMs: 100 } as const;
+/** Longest wait for the pages of a request, ms. Committed entries wait in memory meanwhile. */
 const MOST_PATIENCE_MS = 10_000;
 /** Received bytes that are written back together. At twice as many, the passes wait. */
 const WRITE_BACK_BYTES = 4 * 1024 * 1024;
@@ -31,12 +35,18 @@ export interface Learning {
   readonly learner: CatchUpReceiver;
 }
 
-/** A request for a page that is not answered yet. */
+/** A request whose last page has not been applied yet. */
 interface Pending {
   readonly id: number;
   readonly donor: Ordinal;
   readonly sentMs: number;
   readonly positions: readonly CopyPosition[];
+  /** Number of hashes in the request. */
+  readonly hashes: number;
+  /** Pages that wait for an earlier one, by their start. */
+  readonly ahead: Map<Key, CopyPage>;
+  /** Number of pages that may still arrive. */
+  left: number;
 }
 
 /** One walk in key order over logs of one pool with the same replicas and the same cursor. */
@@ -61,7 +71,7 @@ class Pass {
   retryMs = -Infinity;
   /** Time to wait for a page, if it exceeds the usual one. */
   patienceMs = 0;
-  /** Factor for the size of the next page. */
+  /** Factor for the size of the next request. */
   growth = 1;
 
   constructor(
@@ -74,6 +84,11 @@ class Pass {
     for (const { state } of parts) for (const one of state.buckets) this.byBucket.set(one, state);
   }
 
+  /** Factor for the size of the next page. */
+  get pageGrowth(): number {
+    return Math.min(GROWTH.ofPage, this.growth);
+  }
+
   get first(): ReplicaState {
     return this.parts[0]!.state;
   }
@@ -83,11 +98,12 @@ class Pass {
  * Brings the records of this server's partial copies up to date, for a join and a return alike
  * (M1; docs/decisions/0039). The learner follows the live log, and meanwhile fetches pages in key
  * order from any in-sync replica. It sends the hashes of its own records, and gets the difference.
+ * The donor answers a request with several pages, so that both servers work at the same time.
  *
  * Invariant: each record before `ReplicaState.cursor` is as the log had it at the learner's commit
  * point or later. A page keeps that, because the donor has applied at least as much as the learner,
- * which applies nothing while it waits. An entry keeps it, because it states effects. So the copy
- * is exact once the cursor is at the end and the learner has caught up with the log.
+ * which applies nothing until the last page. An entry keeps it, because it states effects. So the
+ * copy is exact once the cursor is at the end and the learner has caught up with the log.
  *
  * A record that is damaged on the donor is stored as damaged. The cursor passes it only after
  * `Repair` has fetched it, or has asked all replicas, because these may then delete theirs (M2).
@@ -129,17 +145,38 @@ export class Backfill {
   onPage(from: Ordinal, page: CopyPage): void {
     const pass = Array.from(this.passes).find(({ pending }) => pending?.id === page.id);
     if (pass?.pending?.donor !== from || !this.continues(pass)) return;
-    const tookMs = this.host.now - pass.pending.sentMs;
-    const growth = pass.growth * Math.min(2, GROWTH.withinMs / tookMs);
-    pass.growth = Math.max(1, Math.min(GROWTH.most, growth));
-    pass.patienceMs = 4 * tookMs;
-    if (page.isRefused || !this.isTimely(pass) || !this.isWhole(pass, page)) this.fail(pass);
-    else {
-      this.apply(pass, page);
-      this.release(pass);
-      this.moveCursor(pass);
+    const { pending, first } = pass;
+    const { ahead } = pending;
+    // A repeated request is answered twice, perhaps with other bounds, so pages go by their start.
+    const isDue = page.start === first.cursor;
+    if (isDue || (page.start > first.cursor! && ahead.size + 1 < pending.left)) {
+      ahead.set(page.start, page);
+    }
+    while (pass.pending === pending && ahead.has(first.cursor!)) {
+      const next = ahead.get(first.cursor!)!;
+      ahead.delete(next.start);
+      this.take(pass, pending, next);
     }
     this.advanceAll();
+  }
+
+  /** Handles the page that begins at the cursor. */
+  private take(pass: Pass, pending: Pending, received: CopyPage): void {
+    // Earlier pages have covered the first hashes.
+    const matches = received.matches.subarray(pending.hashes - pass.own!.keys.length);
+    const page = { ...received, matches };
+    const tookMs = this.host.now - pending.sentMs;
+    pass.patienceMs = Math.max(pass.patienceMs, 4 * tookMs);
+    if (page.isRefused || !this.isTimely(pass) || !this.isWhole(pass, page)) return this.fail(pass);
+    this.apply(pass, page);
+    pending.left -= 1;
+    if (!page.hasNext || pending.left === 0 || pass.own === null || page.damaged.length > 0) {
+      const growth = pass.growth * Math.min(2, GROWTH.withinMs / tookMs);
+      pass.growth = Math.max(1, Math.min(GROWTH.most, growth));
+      pass.patienceMs = 4 * tookMs;
+      this.release(pass);
+    }
+    this.moveCursor(pass);
   }
 
   /** Begins passes for the partial copies that have none. */
@@ -211,12 +248,12 @@ export class Backfill {
       pass.own = { keys, hashes, end: endOfPage(completion, range) };
       this.advanceAll();
     });
-    const bytes = Math.round(pass.growth * host.throttle.mostChunkBytes);
+    const bytes = Math.round(pass.pageGrowth * host.throttle.mostChunkBytes);
     const limits = { records: PAGE_RECORDS, bytes, isBulk: true, passesDamage: true };
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 
-  /** Requests the next page. Returns false if there is no donor, or if entries must go first. */
+  /** Requests the next pages. Returns false if there is no donor, or if entries must go first. */
   private request(pass: Pass): boolean {
     const { host } = this;
     const states = pass.parts.map(({ state }) => state);
@@ -231,18 +268,28 @@ export class Backfill {
       return { log, founded: this.rowOf(state).founded, sequence, ballot };
     });
     const id = this.draw();
-    pass.pending = { id, donor, sentMs: host.now, positions };
-    const { throttle, view } = host;
     const { first, seed } = pass;
     const { hashes, end } = pass.own!;
-    const isLimited = this.isMove(first) && view.parameters.rebalanceRateBytes > 0;
+    const sizes = this.sizesOf(pass);
+    const left = Math.max(1, Math.floor(sizes.totalBytes / sizes.bytes));
+    const pages = { hashes: hashes.length, ahead: new Map(), left };
+    pass.pending = { id, donor, sentMs: host.now, positions, ...pages };
+    const range = { start: first.cursor!, end, buckets: [], keys: [], fingerprints: [] };
+    const request = { id, positions, ...range, ...sizes, seed, hashes };
+    host.peers.send(donor, { type: 'copyRequest', ...request });
+    return true;
+  }
+
+  private sizesOf(pass: Pass): Pick<CopyRequest, 'bytes' | 'totalBytes'> {
+    const { throttle, view } = this.host;
+    const isMove = this.isMove(pass.first);
+    const isLimited = isMove && view.parameters.rebalanceRateBytes > 0;
     const bytes = isLimited
       ? throttle.chunkBytes(view.parameters)
-      : Math.round(pass.growth * throttle.mostChunkBytes);
-    const start = first.cursor!;
-    const range = { start, end, buckets: [], keys: [], fingerprints: [] };
-    host.peers.send(donor, { type: 'copyRequest', id, positions, ...range, bytes, seed, hashes });
-    return true;
+      : Math.round(pass.pageGrowth * throttle.mostChunkBytes);
+    const shared = Math.min(pass.growth, GROWTH.most / this.passes.size) * throttle.mostChunkBytes;
+    const allowed = isMove ? throttle.requestBytes(view.parameters) : Infinity;
+    return { bytes, totalBytes: Math.round(Math.min(shared, allowed)) };
   }
 
   /** The in-sync replicas that are up. The primary comes last, because it has the most work. */
@@ -395,7 +442,7 @@ export class Backfill {
     this.passes.delete(pass);
   }
 
-  /** Ends the wait for a page. */
+  /** Ends the wait for pages. */
   private release(pass: Pass): void {
     pass.pending = null;
     for (const { state } of pass.parts) {
@@ -411,9 +458,4 @@ export class Backfill {
   private rowOf({ id }: ReplicaState): LogRow {
     return rowOf(this.host.running, id)!;
   }
-}
-
-/** `end`: '' is after all keys. */
-function isBefore(key: Key, end: Key): boolean {
-  return end === '' || key < end;
 }

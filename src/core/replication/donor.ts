@@ -27,7 +27,8 @@ const REFUSAL = { isRefused: true, end: '', records: [], matches: NO_BYTES, tota
 
 /**
  * Answers the requests of `backfill.ts` and `integrity/repair.ts`. Every in-sync replica can, in
- * any epoch, because committed records are the same on all of them. A donor keeps no state (M1).
+ * any epoch, because committed records are the same on all of them. A donor keeps no state (M1):
+ * it handles the rest of a request like a new one, while the learner stores the page before.
  */
 export class Donor {
   private reads = 0;
@@ -50,7 +51,12 @@ export class Donor {
     const [{ last: sequence } = { last: 0 }] = states;
     const answer = (page: ScanPage | null): void => {
       const body = page === null ? REFUSAL : this.differenceOf(page, request);
-      host.peers.send(from, { type: 'copyPage', id, sequence, ...body });
+      const totalBytes = request.totalBytes - Math.max(1, bytes, sizeOf(body.records));
+      // The learner must apply entries before it can repair a damaged record.
+      const mayContinue = !body.isRefused && body.damaged.length === 0 && !isRepair;
+      const hasNext = mayContinue && body.end !== end && totalBytes >= bytes;
+      host.peers.send(from, { type: 'copyPage', id, start, hasNext, sequence, ...body });
+      if (hasNext) this.onRequest(from, { ...request, start: body.end, totalBytes });
     };
     const isHeld = states.size === positions.length && (!isRepair || all.includes(repaired));
     const hasKeys = isRepair && keys.length > 0;
@@ -133,7 +139,7 @@ export class Donor {
   }
 }
 
-type Difference = Omit<CopyPage, 'type' | 'id' | 'sequence'>;
+type Difference = Omit<CopyPage, 'type' | 'id' | 'start' | 'hasNext' | 'sequence'>;
 
 /** True if the store has an intact record with this fingerprint. */
 export function hasWritten(

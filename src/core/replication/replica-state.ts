@@ -57,10 +57,12 @@ export interface DerivedState {
 const EMPTY = new Uint8Array(0);
 const END = 'end';
 const PROPOSED = 'proposed';
+const DIGESTED = 'digested';
 
 /** Returns the key of the entry in `decisions`. */
 function decisionKey(entry: Entry): string {
   if (entry.kind === EntryKind.End) return END;
+  if (entry.kind === EntryKind.Digest) return DIGESTED;
   return entry.kind === EntryKind.Propose ? PROPOSED : nameIn(entry);
 }
 
@@ -105,8 +107,8 @@ export class ReplicaState {
   /** Intent entries of unresolved transactions. */
   readonly intents = new Map<string, Entry>();
   /**
-   * Decisions that not every participant has confirmed. The End entry and the last Propose entry
-   * of the log are kept here, too.
+   * Decisions that not every participant has confirmed. The End entry, and the last Propose and
+   * Digest entries of the log are kept here, too.
    */
   readonly decisions = new Map<string, Entry>();
   /** See `ReplicaMeta`. */
@@ -186,7 +188,13 @@ export class ReplicaState {
   /** True while a transaction is not resolved by all its participants. */
   get inDoubt(): boolean {
     const { intents, decisions } = this;
-    return intents.size > 0 || decisions.size > Number(decisions.has(PROPOSED));
+    const notes = Number(decisions.has(PROPOSED)) + Number(decisions.has(DIGESTED));
+    return intents.size > 0 || decisions.size > notes;
+  }
+
+  /** The last committed digest entry. The scrub resumes there after a restart or a failover. */
+  get lastDigest(): Entry | undefined {
+    return this.decisions.get(DIGESTED);
   }
 
   /** Bucket epoch in which learners may be proposed to the view leader, or 0. */
@@ -352,12 +360,11 @@ export class ReplicaState {
       case EntryKind.Forget:
         for (const { key } of entry.transaction?.writes ?? []) this.decisions.delete(key);
         break;
-      case EntryKind.Digest:
-        break;
       case EntryKind.Begin:
         this.dedup.sweep(entry.atMs);
         this.recordResult(entry, bucket, false, 0);
         break;
+      case EntryKind.Digest:
       case EntryKind.End:
       case EntryKind.Propose:
         this.decisions.set(decisionKey(entry), entry);

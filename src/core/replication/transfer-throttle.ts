@@ -3,6 +3,8 @@ import { CommitLatency } from './commit-latency.js';
 
 /** A burst, and a chunk, may have the bytes that the rate allows in this time, s. */
 const BURST_S = 0.02;
+/** The pages of one request may have the bytes that the rate allows in this time, s. */
+const REQUEST_S = 0.05;
 /** Smallest and largest chunk of a move, as multiples of the `chunkBytes` setting. */
 const CHUNK = { least: 0.25, most: 4 } as const;
 /**
@@ -76,6 +78,11 @@ export class TransferThrottle {
     const least = Math.ceil(chunkBytes * CHUNK.least);
     const most = this.mostChunkBytes;
     return Math.round(Math.min(most, Math.max(least, this.rateOf(parameters) * BURST_S)));
+  }
+
+  /** Most bytes that one request of a move fetches, unless a single page has more. */
+  requestBytes(parameters: ViewParameters): number {
+    return this.rateOf(parameters) * REQUEST_S;
   }
 
   get mostChunkBytes(): number {

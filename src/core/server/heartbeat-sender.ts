@@ -158,6 +158,7 @@ export class HeartbeatSender {
         damaged: host.integrity.damaged.slice(0, REPORTED_DAMAGE),
         isRepairing: this.checks.integrity.isRepairing,
         unreleased: this.checks.integrity.release.unreleased,
+        ...this.checks.integrity.copyCheck.progress,
         handsOverTo: this.checks.causal.handsOverTo,
         lastCausalWrite: this.checks.causal.lastWrite,
         absorbedEpoch: this.checks.causal.absorbedEpoch,

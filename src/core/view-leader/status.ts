@@ -89,6 +89,9 @@ export interface ViewChangeStatus {
   readonly bytesPlanned: number;
   readonly bytesMoved: number;
   readonly replicasLeast: number;
+  /** `CopyCheck.progress` of the server that has the most records left to read. */
+  readonly recordsChecked: number;
+  readonly recordsToCheck: number;
   readonly elapsedMs: number;
   /** See `RebalanceProgress.stalledMs`. */
   readonly stalledMs: number;
@@ -480,6 +483,7 @@ function viewChange(account: Account, inputs: StatusInputs): ViewChangeStatus {
     bytesPlanned: counts.bytesSent + sum(({ bytesPlanned }) => bytesPlanned),
     bytesMoved,
     replicasLeast: change.replicasLeast,
+    ...slowestCheck(inputs),
     elapsedMs: change.number === 0 ? 0 : Math.round(elapsedMs),
     stalledMs: inputs.change.stalledMs(inputs.now),
     waitsFor: obstacle(account, inputs) || drainsWaitFor(view, inputs, missing),
@@ -492,6 +496,19 @@ function viewChange(account: Account, inputs: StatusInputs): ViewChangeStatus {
   const phase = missing ? (learning.some(account.canCopy) ? active : 'blocked') : rest;
   const worked = { ...status, elapsedMs: Math.max(0, status.elapsedMs - inputs.change.waitedMs) };
   return { ...status, phase, secondsLeft: missing ? secondsLeft(worked) : 0 };
+}
+
+type CheckCounts = Pick<ViewChangeStatus, 'recordsChecked' | 'recordsToCheck'>;
+
+/** A sum would fall whenever a server has finished, so the one that is furthest behind counts. */
+function slowestCheck({ reports, isLive }: StatusInputs): CheckCounts {
+  let slowest = { recordsChecked: 0, recordsToCheck: 0 };
+  for (const [server, { recordsChecked, recordsToCheck }] of reports) {
+    const isBehind =
+      recordsToCheck - recordsChecked > slowest.recordsToCheck - slowest.recordsChecked;
+    if (isBehind && isLive(server)) slowest = { recordsChecked, recordsToCheck };
+  }
+  return slowest;
 }
 
 /** `isMoving`: copies are being made, which is progress and not a wait. */

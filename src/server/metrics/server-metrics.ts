@@ -189,6 +189,11 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'Reads of a slow disk that blocked the event loop; a few each second measure its speed',
     storage.store.values.reads.blocked,
   );
+  page.gauge(
+    'kvs_scrub_snapshot_seconds_max',
+    'Longest time for which the scrub, or another check of the records, has held one snapshot',
+    storage.store.longestDigestMs / 1000,
+  );
   const { damaged = [] } = driver?.machine.integrity ?? {};
   const { differences = [] } = driver?.machine.integrity.scrub ?? {};
   page.gauge(

@@ -3,7 +3,9 @@ import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { type StoredRecord } from '../../core/common/operation.js';
 import {
   DamagedBucket,
+  type Digested,
   type DigestOptions,
+  type DigestPurpose,
   isDamageMark,
   type KeptPageRequest,
   type KeptWrite,
@@ -15,6 +17,7 @@ import {
   type Unread,
 } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
+import { isBefore } from '../../core/records/range-lists.js';
 import type { View } from '../../core/view/view.js';
 import {
   compactRows,
@@ -29,15 +32,17 @@ import {
 } from './open.js';
 import { BUCKETS, damagedKey, recordBytes, recordKey, recordVersion } from './rows.js';
 import { fingerprintOf, fingerprintOfRow } from './fingerprint.js';
-import { digestsOf, Merge, pageOf, type Source } from './scan.js';
+import { Digest } from './digest.js';
+import { Merge, pageOf, type Source } from './scan.js';
 import { SharedReads } from './shared-reads.js';
 import { inKeyOrder, Layer, recordsOf, SORTED_AT_ONCE } from './layer.js';
-import { Housekeeping, Pace, pauseInWriting, TurnQueue } from './pace.js';
+import { Housekeeping, TurnQueue } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowLoader } from './row-loader.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
 import { StoredRows } from './stored-rows.js';
+import { Tallies, type Tally } from './tally.js';
 import type { Table } from './table-check.js';
 import { ValueFiles } from './value-files.js';
 import type { BatchMark } from './batch-mark.js';
@@ -171,6 +176,10 @@ export class Engine implements StateStore {
   private readonly stored: StoredRows;
   private readonly loader: RowLoader;
   private readonly snapshots: Snapshots;
+  private readonly tallies = new Tallies();
+  /** Those that hold a snapshot, the oldest first, and `longestDigestMs` when the last one ended. */
+  private readonly digests = new Set<Digest>();
+  private endedDigestMs = 0;
   private failure: StorageError | null = null;
 
   /** What the last checkpoint has beside the records. */
@@ -364,6 +373,7 @@ export class Engine implements StateStore {
     const size = memory.size(place);
     this.loader.onWritten(bucket, key);
     this.countsOf(bucket).change(key, before, size);
+    this.tallies.onWritten(bucket, key, before, size);
     if (memory.list(place)) {
       this.active.add(bucket, place, memory.memoryOf(place), (size ?? 0) - key.length);
     }
@@ -376,6 +386,7 @@ export class Engine implements StateStore {
     this.active.clear(bucket);
     this.editions = new WeakMap();
     this.current[bucket] = new BucketCounts();
+    this.tallies.onCleared(bucket);
     this.startDrain();
   }
 
@@ -453,38 +464,60 @@ export class Engine implements StateStore {
   }
 
   /** See `Outbox.digest`. */
-  async digest(
-    buckets: readonly BucketId[],
-    { recounts = false, isAwaited = false }: DigestOptions = {},
-  ): Promise<{ readonly digests: string[]; readonly damage: DamagedBucket[] }> {
-    const live = buckets.map((bucket) => this.countsOf(bucket));
-    const expected = live.map((counts) => counts.copy());
-    const damage: DamagedBucket[] = [];
+  async digest(buckets: readonly BucketId[], options: DigestOptions): Promise<Required<Digested>> {
+    const { purpose, start } = options;
+    const pauseAfter = purpose === 'release' ? () => 0 : this.housekeeping.pauseAfter;
+    const digest = new Digest(buckets, options, this.tallies, pauseAfter);
     const snapshot = this.database.snapshot();
     const release = this.values.hold();
     const { editions, copy } = this.stateOf(buckets);
-    const request = { start: '', end: '' };
-    const pauseAfter = isAwaited ? pauseInWriting : this.housekeeping.pauseAfter;
-    const writes = await inKeyOrder([copy.writes], request.start, new Pace(pauseAfter));
-    const source = { editions, newer: { writes, isCut: false }, snapshot, isLong: true, release };
-    const merge = new Merge(this.database, this.values, source, request);
-    const reading = digestsOf(merge, buckets, damage, pauseAfter, isAwaited);
-    const all = await reading.finally(() => snapshot.close());
-    const digests = all.map(({ digest, counts }, at) => {
-      const bucket = buckets[at]!;
-      const [found, written] = [counts.total.records, expected[at]!.total.records];
-      if (found === written) return digest;
-      const what = `holds ${found} records where ${written} were written`;
-      if (!recounts) damage.push(new DamagedBucket(bucket, `bucket ${bucket} ${what}`));
-      // A bucket that was cleared meanwhile has other counts.
-      else if (this.current[bucket] === live[at]) {
-        for (const one of [live[at]!, this.stored.countsToCorrect(bucket)]) {
-          one.correct(expected[at]!, counts, digest !== '');
-        }
+    this.digests.add(digest);
+    let end: Key;
+    try {
+      const later = await inKeyOrder([copy.writes], start, digest.pace);
+      const writes = later.filter(({ key }) => isBefore(key, options.end));
+      const source = { editions, newer: { writes, isCut: false }, snapshot, isLong: true, release };
+      end = await digest.read(new Merge(this.database, this.values, source, options));
+    } finally {
+      await snapshot.close();
+      this.endedDigestMs = this.longestDigestMs;
+      this.digests.delete(digest);
+    }
+    for (const [bucket, sum] of digest.sums) {
+      sum.tally?.finish(end);
+      if (end !== '' || sum.tally === null) continue;
+      if (!this.tallies.remove(bucket, purpose, sum.tally)) continue;
+      const wrong = this.checkCounts(bucket, sum.tally, purpose);
+      sum.isIntact &&= wrong === null;
+      if (wrong !== null && purpose !== 'recount') digest.damage.push(wrong);
+    }
+    const { records, damage } = digest;
+    return { digests: buckets.map((bucket) => digest.digestOf(bucket)), end, records, damage };
+  }
+
+  /** The longest time for which a digest has held its snapshot, those under way included. */
+  get longestDigestMs(): number {
+    const [oldest] = this.digests;
+    return Math.max(this.endedDigestMs, oldest ? performance.now() - oldest.beganMs : 0);
+  }
+
+  /** Compares the number of records at the end of a pass. Returns null if it is right. */
+  private checkCounts(
+    bucket: BucketId,
+    { counts, isIntact }: Tally,
+    purpose: DigestPurpose,
+  ): DamagedBucket | null {
+    const live = this.countsOf(bucket);
+    const [found, written] = [counts.total.records, live.total.records];
+    if (found === written) return null;
+    if (purpose === 'recount') {
+      const expected = live.copy();
+      for (const one of [live, this.stored.countsToCorrect(bucket)]) {
+        one.correct(expected, counts, isIntact);
       }
-      return '';
-    });
-    return { digests, damage };
+    }
+    const what = `holds ${found} records where ${written} were written`;
+    return new DamagedBucket(bucket, `bucket ${bucket} ${what}`);
   }
 
   private merge(request: PageRequest, mostDeletes: number, more: Partial<Source>): Merge {

@@ -12,7 +12,7 @@ const MOST_HOUSEKEEPING_MS = 10;
 /** Returns the pause that follows a turn, ms. At 0 the next turn begins as soon as possible. */
 export type PauseAfter = (tookMs: number) => number;
 
-/** The pause between two turns of writing rows, or of a read that a view change waits for. */
+/** The pause between two turns of writing rows. */
 export function pauseInWriting(tookMs: number): number {
   // A slow disk, or a suspended process, must not make the pause longer.
   return Math.min(2 * TURN_MS, tookMs) * (1 / WRITING_SHARE - 1);

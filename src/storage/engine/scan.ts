@@ -1,22 +1,17 @@
 import { Buffer } from 'node:buffer';
-import { createHash } from 'node:crypto';
 
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   damageMark,
   isDamageMark,
-  MOST_DAMAGED,
   type PageRequest,
   type ScanPage,
 } from '../../core/protocol/outbox.js';
 import type { ValueFiles } from './value-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
-import { Pace, type PauseAfter } from './pace.js';
-import { BucketCounts } from './bucket-counts.js';
 import { bucketOf, damagedKey, editionOf, keyOf, linkIn, rowRange } from './rows.js';
 import { type KeyedRow, RowPages } from './row-pages.js';
 import type { RowIterator, SharedReads } from './shared-reads.js';
@@ -29,7 +24,7 @@ export interface Source {
   readonly newer: NewerRecords;
   /** Absent: the rows are read as they are when the merge is created. */
   readonly snapshot?: ReturnType<Database['snapshot']>;
-  /** True for a forward merge of a snapshot that may take minutes: see `inSteps`. */
+  /** True for a forward merge of a snapshot that may take many seconds: see `inSteps`. */
   readonly isLong?: boolean;
   /** Set if other merges may pass the same rows now. Not with a snapshot. */
   readonly shared?: SharedReads;
@@ -272,55 +267,4 @@ async function fill(
   } finally {
     await merge.close();
   }
-}
-
-/** What a digest has found in one bucket. */
-interface Digested {
-  /** '' if a record is damaged. */
-  readonly digest: string;
-  readonly counts: BucketCounts;
-}
-
-/**
- * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge. Adds
- * damaged records to `damage`.
- */
-export async function digestsOf(
-  merge: Merge,
-  buckets: readonly BucketId[],
-  damage: DamagedBucket[],
-  pauseAfter: PauseAfter,
-  isAwaited: boolean,
-): Promise<Digested[]> {
-  const sums = new Map(
-    buckets.map((bucket) => {
-      return [bucket, { hash: createHash('sha256'), counts: new BucketCounts(), isIntact: true }];
-    }),
-  );
-  const head = Buffer.alloc(16);
-  const pace = new Pace(pauseAfter);
-  try {
-    do {
-      for (let record = merge.next(); record !== null; record = merge.next()) {
-        const { key, value, version } = record;
-        const sum = sums.get(merge.bucket)!;
-        head.writeUInt32BE(key.length);
-        head.writeUInt32BE(value.length, 4);
-        head.writeDoubleBE(version, 8);
-        sum.hash.update(head).update(key, 'latin1').update(value);
-        sum.counts.change(key, null, key.length + value.length);
-        if (isDamageMark(record) || (isAwaited && isStoredAsLost(merge.bucket, record))) {
-          sum.isIntact = false;
-          if (damage.length < MOST_DAMAGED) damage.push(damagedKey(merge.bucket, key));
-        }
-        if (pace.isOver) await pace.rest();
-      }
-      if (pace.isOver) await pace.rest();
-    } while (await merge.read(ROWS_AT_ONCE));
-  } finally {
-    await merge.close();
-  }
-  return Array.from(sums.values(), ({ hash, counts, isIntact }) => {
-    return { digest: isIntact ? hash.digest('hex') : '', counts };
-  });
 }

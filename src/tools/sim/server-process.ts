@@ -28,7 +28,7 @@ import { countGroups } from '../checkers/groups.js';
 import { type PermissionChecker, ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
 import { type Settings } from './settings.js';
-import type { SimulatedStore } from './store.js';
+import { digestOf, type SimulatedStore } from './store.js';
 import type { Watch } from './watch.js';
 
 /** A tick comes up to this much before or after its time. */
@@ -403,11 +403,12 @@ export class ServerProcess implements Outbox {
     });
   }
 
-  digest(token: number, buckets: readonly BucketId[], options: DigestOptions = {}): void {
-    const { store } = this.disk;
-    const damage: DamagedBucket[] = [];
-    const digests = buckets.map((bucket) => store.digest(bucket, damage, options.isAwaited));
-    this.completes(token, () => ({ type: 'digested', token, digests, damage }));
+  digest(token: number, buckets: readonly BucketId[], options: DigestOptions): void {
+    // The time of a replica may be over before it has reached the other limits.
+    const most = this.random.chance(0.2) ? this.random.whole(1, 8) : Infinity;
+    const records = Math.min(options.records, most);
+    const found = digestOf(this.disk.store, buckets, { ...options, records });
+    this.completes(token, () => ({ type: 'digested', token, ...found }));
   }
 
   alarm(alarm: Alarm): void {

@@ -196,6 +196,7 @@ function drawAll(random: Prng): Settings {
       transfersAtOnce: random.pick([1, 4, 16]),
       chunkBytes: random.pick([1, 64, 4096]),
       digestEveryMs: random.pick([100, 1_000, 60_000]),
+      digestLimits: { records: random.fork('digests').pick([2, 16, 8192]), bytes: 4096, ms: 50 },
       bounds: random.pick([{ operations: 24 * 1024, votes: 2048, pages: 2, collected: 1 }, {}]),
       sliceBytes: random.fork('slices').chance(0.2) ? 1 : 8 * 1024 * 1024,
       deletedAtOnce: random.fork('deletes').pick([1, 2, 1024]),

@@ -3,32 +3,29 @@ import { createHash } from 'node:crypto';
 
 import { assert } from '../../core/common/assert.js';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
-import type { StoredRecord } from '../../core/common/operation.js';
+import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import { recordHash } from '../../core/common/keyed-hash.js';
 import { isStoredAsLost } from '../../core/protocol/causal-record.js';
 import {
   DamagedBucket,
   damageMark,
+  type Digested,
+  type DigestOptions,
   fingerprintIn,
   isDamageMark,
   type KeptWrite,
+  MOST_DAMAGED,
   type NeededRow,
   type PageRequest,
   type RecordCounts,
   type ScanPage,
   type StateStore,
 } from '../../core/protocol/outbox.js';
+import { earlierEnd, isBefore } from '../../core/records/range-lists.js';
 import { headOfValue } from '../../core/records/value-head.js';
 import { isUserKey, namespaceOf } from '../../core/view/namespace.js';
 import type { Prng } from '../checkers/prng.js';
 import { type ColdReads, RowCache } from './row-cache.js';
-
-/** Longer digests do not fit into a report. */
-const DIGEST_CHARACTERS = 10_000;
-
-function sha256(text: string): string {
-  return createHash('sha256').update(text, 'latin1').digest('hex');
-}
 
 const NO_BYTES = new Uint8Array(0);
 
@@ -113,6 +110,36 @@ export function pageOf(
   return { records, more: places.length > records.length, ...(damage.length > 0 && { damage }) };
 }
 
+/** Computes the answer to `Outbox.digest` from a scan. It ignores the time. */
+export function digestOf(
+  store: { scan(request: PageRequest): ScanPage },
+  buckets: readonly BucketId[],
+  options: DigestOptions,
+): Digested {
+  const request = { ...options, passesDamage: true };
+  const pages = buckets.map((bucket) => store.scan({ ...request, buckets: [bucket] }));
+  const all = pages.flatMap(({ records }) => records).toSorted((a, b) => inOrder(a.key, b.key));
+  let bytes = 0;
+  const last = all.find((record, at) => {
+    bytes += sizeOf([record]);
+    return at + 1 >= options.records || bytes >= options.bytes;
+  });
+  const end = last === undefined ? options.end : earlierEnd(`${last.key}\0`, options.end);
+  const damage: DamagedBucket[] = [];
+  const digests = buckets.map((bucket, at) => {
+    const records = pages[at]!.records.filter(({ key }) => isBefore(key, end));
+    const hurt = records.filter((one) => {
+      return isDamageMark(one) || (options.purpose === 'release' && isStoredAsLost(bucket, one));
+    });
+    for (const { key } of hurt) damage.push(new DamagedBucket(bucket, `${key} is damaged`, key));
+    const text = records.map(({ key, value, version }) => `${key}@${version}=${value.join()}`);
+    if (text.length === 0) return 'none';
+    return hurt.length > 0 ? '' : createHash('sha256').update(text.join(';')).digest('hex');
+  });
+  const records = all.filter(({ key }) => isBefore(key, end)).length;
+  return { digests, end, records, damage: damage.slice(0, MOST_DAMAGED) };
+}
+
 function copyAll(records: Records): Records {
   return new Map(Array.from(records, ([bucket, held]) => [bucket, new Map(held)]));
 }
@@ -177,19 +204,6 @@ export class SimulatedStore implements StateStore {
     const record = this.live.get(bucket)?.get(key);
     if (record === undefined) return false;
     return isDamageMark(record) || (this.damaged.size > 0 && this.damaged.has(`${bucket}/${key}`));
-  }
-
-  /** See `Outbox.digest`. Adds the damaged records to `damage`. */
-  digest(bucket: BucketId, damage: DamagedBucket[], isAwaited = false): string {
-    const records = this.records(bucket);
-    const hurt = records.filter((one) => {
-      return this.isDamaged(bucket, one.key) || (isAwaited && isStoredAsLost(bucket, one));
-    });
-    damage.push(...hurt.map(({ key }) => new DamagedBucket(bucket, `${key} is damaged`, key)));
-    if (hurt.length > 0) return '';
-    const text = records.map(({ key, value, version }) => `${key}@${version}=${value.join()}`);
-    const whole = `${text.join(';')}.`;
-    return whole.length <= DIGEST_CHARACTERS ? whole : sha256(whole);
   }
 
   /** Throws DamagedBucket. */

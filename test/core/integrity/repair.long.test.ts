@@ -337,7 +337,7 @@ describe('a copy that is no longer wanted (M2)', () => {
     cluster.pass(10_000);
     expect(lastBeat(cluster, 3)).toMatchObject({ keptForDamage: [LOG] });
     expect(held(cluster, 2)).toBe('?bcd');
-    expect(digest.mock.calls.filter((call) => call[2]?.isAwaited)).toHaveLength(1);
+    expect(digest.mock.calls.filter((call) => call[2].purpose === 'release')).toHaveLength(1);
   });
 
   test('waits for the read of a server that was to leave, and takes its place', () => {

@@ -22,6 +22,7 @@ import {
   refill,
   temporaryDirectory,
   view,
+  WHOLE,
 } from '../support.js';
 import { sweep } from '../../support/suite.js';
 import * as fc from '../../support/properties.js';
@@ -348,7 +349,7 @@ describe('the engine', () => {
     await engine.close();
     await raw(copy, (rows) => rows.del(recordKey(1, 0, 'a')));
     const again = await open(copy);
-    expect((await again.digest([1])).damage.join()).toMatch(/1 records where 2/);
+    expect((await again.digest([1], WHOLE)).damage.join()).toMatch(/1 records where 2/);
     await again.close();
   });
 
@@ -359,19 +360,19 @@ describe('the engine', () => {
       for (const name of names) engine.put(1, record(name, text, version));
     };
     write('old', 1);
-    const digest = await engine.digest([1]);
+    const digest = await engine.digest([1], WHOLE);
     const scanning = engine.scan(pageAfter(1, '', 1e6, 1e9));
     write('new', 2);
-    const digesting = engine.digest([1]);
+    const digesting = engine.digest([1], WHOLE);
     write('won', 3);
     expect((await scanning).records.map(plain)).toEqual(
       names.map((name) => plain(record(name, 'old', 1))),
     );
     // Two digests of one state are equal: what came between did not reach the first.
     write('new', 2);
-    expect(await digesting).toEqual(await engine.digest([1]));
+    expect(await digesting).toEqual(await engine.digest([1], WHOLE));
     write('old', 1);
-    expect(await engine.digest([1])).toEqual(digest);
+    expect(await engine.digest([1], WHOLE)).toEqual(digest);
     await engine.close();
   });
 
@@ -402,7 +403,7 @@ describe('the engine', () => {
     expect(plain(again.get(1, 'good') ?? record('', ''))).toBe(plain(record('good', 'value')));
     expect(() => again.get(1, 'hurt')).toThrow(DamagedBucket);
     expect(() => again.get(1, 'lost')).toThrow(DamagedBucket);
-    const { digests, damage } = await again.digest([1]);
+    const { digests, damage } = await again.digest([1], WHOLE);
     expect(digests).toEqual(['']);
     expect(damage.map((one) => one.key)).toEqual(['hurt', 'lost', undefined]);
     await expect(again.scan(pageAfter(1, 'good', 10, 1e6))).rejects.toThrow(
@@ -420,23 +421,23 @@ describe('the engine', () => {
     const records = Array.from({ length: 1000 }, (_, at) => record(`key${at}`, `value${at}`, at));
     await refill(engine, 1, records);
     for (const one of records.toReversed()) engine.put(2, one);
-    expect(await engine.digest([2])).toEqual(await engine.digest([1]));
-    const before = engine.digest([2]);
+    expect(await engine.digest([2], WHOLE)).toEqual(await engine.digest([1], WHOLE));
+    const before = engine.digest([2], WHOLE);
     engine.put(2, record('key7', 'other', 7));
-    expect(await before).toEqual(await engine.digest([1]));
-    expect(await engine.digest([2])).not.toEqual(await engine.digest([1]));
+    expect(await before).toEqual(await engine.digest([1], WHOLE));
+    expect(await engine.digest([2], WHOLE)).not.toEqual(await engine.digest([1], WHOLE));
     engine.put(2, record('key7', 'value7', 8));
-    expect(await engine.digest([2])).not.toEqual(await engine.digest([1]));
+    expect(await engine.digest([2], WHOLE)).not.toEqual(await engine.digest([1], WHOLE));
     await engine.close();
     await raw(directory, (rows) => rows.del(recordKey(1, 0, 'key500')));
     const again = await open(directory);
-    expect((await again.digest([1])).damage.join()).toMatch(/999 records where 1000/);
+    expect((await again.digest([1], WHOLE)).damage.join()).toMatch(/999 records where 1000/);
     // A repair counts the record a second time.
     again.put(1, records[500]!);
-    await again.digest([1], { recounts: true });
+    await again.digest([1], { ...WHOLE, purpose: 'recount' });
     await again.close();
     const repaired = await open(directory);
-    expect(await repaired.digest([1])).toEqual({ digests: [expect.any(String)], damage: [] });
+    expect(await repaired.digest([1], WHOLE)).toMatchObject({ records: 1000, damage: [] });
     const size = records.reduce((sum, one) => sum + one.key.length + one.value.length, 0);
     expect(repaired.countsIn(1, 0)).toEqual({ records: 1000, bytes: size });
     await repaired.close();

@@ -17,7 +17,7 @@ import { ClassicLevel } from '../../../src/storage/leveldb.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
 import { sweep } from '../../support/suite.js';
-import { bytes, keptAfter, noFatal, temporaryDirectory } from '../support.js';
+import { bytes, keptAfter, noFatal, temporaryDirectory, WHOLE } from '../support.js';
 import * as fc from '../../support/properties.js';
 
 const BUCKETS = [0, 1, 2, 300];
@@ -96,8 +96,8 @@ test('the engine and the simulated store return the same pages', async () => {
           expect({ ...engine.counts(bucket) }).toEqual(store.counts(bucket));
       }
       // A digest of a bucket does not depend on the buckets that are read with it.
-      const alone = await Promise.all(BUCKETS.map((bucket) => engine.digest([bucket])));
-      expect((await engine.digest(BUCKETS)).digests).toEqual(
+      const alone = await Promise.all(BUCKETS.map((bucket) => engine.digest([bucket], WHOLE)));
+      expect((await engine.digest(BUCKETS, WHOLE)).digests).toEqual(
         alone.flatMap(({ digests }) => digests),
       );
       await engine.close();
@@ -243,7 +243,7 @@ test('the newest writes are sorted in short turns, and a scan has those that cam
 });
 
 test.each<[string, (engine: Engine) => Promise<unknown>]>([
-  ['a digest', async (engine) => (await engine.digest(BUCKETS)).digests],
+  ['a digest', async (engine) => (await engine.digest(BUCKETS, WHOLE)).digests],
   [
     'a snapshot',
     async (engine) => {
@@ -419,7 +419,7 @@ test('bulk pages end early where the layers have many writes, and lose none of t
 
 test('a digest has no iterator open while it pauses, and reads the rows of one instant', async () => {
   const engine = await filled(await temporaryDirectory());
-  const { digests } = await engine.digest(BUCKETS);
+  const { digests } = await engine.digest(BUCKETS, WHOLE);
   const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
   const isOver = jest.spyOn(Pace.prototype, 'isOver', 'get').mockReturnValue(true);
   const lasting: unknown[] = [];
@@ -431,7 +431,7 @@ test('a digest has no iterator open while it pauses, and reads the rows of one i
       () => undefined,
     );
   });
-  const digesting = engine.digest(BUCKETS);
+  const digesting = engine.digest(BUCKETS, WHOLE);
   engine.put(bucketFor(MANY.at(-1)!), record(MANY.at(-1)!, 2));
   await engine.settled();
   expect((await digesting).digests).toEqual(digests);

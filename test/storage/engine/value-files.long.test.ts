@@ -23,7 +23,7 @@ import { LARGE_BYTES } from '../../../src/storage/engine/value-entries.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { sweep } from '../../support/suite.js';
-import { keptAfter, noFatal, refill, pageAfter, temporaryDirectory } from '../support.js';
+import { keptAfter, noFatal, refill, pageAfter, temporaryDirectory, WHOLE } from '../support.js';
 import * as fc from '../../support/properties.js';
 
 const BUCKET = 3;
@@ -111,7 +111,9 @@ describe('values in files', () => {
     expect(await all(engine)).toEqual(plain(records));
     for (const record of records) engine.put(4, record);
     await refill(engine, 5, records);
-    const digests = await Promise.all([BUCKET, 4, 5].map((bucket) => engine.digest([bucket])));
+    const digests = await Promise.all(
+      [BUCKET, 4, 5].map((bucket) => engine.digest([bucket], WHOLE)),
+    );
     expect(new Set(digests.flatMap((one) => one.digests)).size).toBe(1);
     // A replay appends what the block has already.
     engine.append(BUCKET, block(2));
@@ -370,7 +372,7 @@ describe('damage (D7)', () => {
     const engine = await open(directory);
     await remove(engine, 1, 2, 3, 4, 5);
     expect(() => engine.get(BUCKET, '0')).toThrow(DamagedBucket);
-    expect((await engine.digest([BUCKET])).damage[0]).toBeInstanceOf(DamagedBucket);
+    expect((await engine.digest([BUCKET], WHOLE)).damage[0]).toBeInstanceOf(DamagedBucket);
     await write(engine, large(0, 2));
     await engine.values.collect();
     expect(await all(engine)).toEqual(plain([large(0, 2), large(6), large(7)]));

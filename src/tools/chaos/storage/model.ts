@@ -93,17 +93,17 @@ export class Model {
     }
     return list;
   }
+}
 
-  /** Returns what `Engine.digest` must return for the bucket. */
-  digestOf(bucket: BucketId): string {
-    const hash = createHash('sha256');
-    const head = Buffer.alloc(16);
-    for (const { key, value, version } of this.listOf([bucket])) {
-      head.writeUInt32BE(key.length);
-      head.writeUInt32BE(value.length, 4);
-      head.writeDoubleBE(version, 8);
-      hash.update(head).update(key, 'latin1').update(value);
-    }
-    return hash.digest('hex');
+/** Returns what `Engine.digest` must return for these records of a bucket. */
+export function digestOf(records: readonly StoredRecord[]): string {
+  const hash = createHash('sha256');
+  const head = Buffer.alloc(16);
+  for (const { key, value, version } of records) {
+    head.writeUInt32BE(key.length);
+    head.writeUInt32BE(value.length, 4);
+    head.writeDoubleBE(version, 8);
+    hash.update(head).update(key, 'latin1').update(value);
   }
+  return hash.digest('hex');
 }

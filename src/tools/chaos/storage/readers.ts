@@ -4,12 +4,13 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { BucketId, Key } from '../../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../../core/common/operation.js';
 import { endOfPage, type ScanPage } from '../../../core/protocol/outbox.js';
+import { isBefore } from '../../../core/records/range-lists.js';
 import { headOfValue } from '../../../core/records/value-head.js';
 import { namespaceOf } from '../../../core/view/namespace.js';
 import type { Engine } from '../../../storage/engine/engine.js';
 import type { Coverage } from '../../checkers/coverage.js';
 import type { Prng } from '../../checkers/prng.js';
-import { BUCKETS, type Model, NAMESPACES } from './model.js';
+import { BUCKETS, digestOf, type Model, NAMESPACES } from './model.js';
 
 /** Each kind of read of the engine. Every method throws if an answer differs from the model. */
 export class Readers {
@@ -104,12 +105,18 @@ export class Readers {
     this.coverage.count('snapshot');
   }
 
-  /** The read of the scrub, or that before the release of a copy. */
-  async digest(buckets = this.buckets(), isAwaited = this.random.chance(0.5)): Promise<void> {
-    const wanted = buckets.map((bucket) => this.model.digestOf(bucket));
-    const { digests, damage } = await this.engine.digest(buckets, { isAwaited });
-    if (damage.length > 0) throw damage[0];
-    expect(`the digest of buckets ${buckets.join()}`, digests.join(), wanted.join());
+  /** A pass of the scrub, in parts, between which the writer continues. */
+  async digest(buckets = this.buckets(), records = this.random.pick([20, 500])): Promise<void> {
+    const limits = { purpose: 'scrub', records, bytes: Infinity, ms: Infinity } as const;
+    for (let start = '', isLast = false; !isLast;) {
+      const all = buckets.map((bucket) => this.model.listOf([bucket], start));
+      const options = { ...limits, start, end: '' };
+      const { digests, damage, end } = await this.engine.digest(buckets, options);
+      if (damage.length > 0) throw damage[0];
+      const wanted = all.map((list) => digestOf(list.filter(({ key }) => isBefore(key, end))));
+      expect(`the digest of buckets ${buckets.join()}`, digests.join(), wanted.join());
+      [start, isLast] = [end, end === ''];
+    }
     this.coverage.count('scrub');
   }
 
@@ -117,7 +124,7 @@ export class Readers {
   async all(): Promise<void> {
     for (const key of this.model.keys) this.get(key);
     this.counts();
-    await this.digest(BUCKETS, true);
+    await this.digest(BUCKETS, Infinity);
   }
 
   private buckets(): readonly BucketId[] {
