@@ -81,6 +81,8 @@ export class LeaderHarness implements LeaderOutbox {
   unreleased: (server: number) => number[] = () => [];
   /** Likewise for `Heartbeat.keptForDamage`. */
   keptForDamage: (server: number) => number[] = () => [];
+  /** See `CopyCheck.progress`. */
+  readonly checks = new Map<number, { recordsChecked: number; recordsToCheck: number }>();
   readonly handsOverTo = new Map<number, number[]>();
   /** Size of the records on each server. */
   readonly bytes = new Map<number, number>();
@@ -167,6 +169,7 @@ export class LeaderHarness implements LeaderOutbox {
       damaged: this.damaged.get(server) ?? [],
       unreleased: this.unreleased(server),
       keptForDamage: this.keptForDamage(server),
+      ...this.checks.get(server),
       handsOverTo: this.handsOverTo.get(server) ?? [],
       census: this.census.get(server) ?? [],
       begun: this.begunAt(server),

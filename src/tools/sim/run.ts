@@ -69,6 +69,7 @@ import {
 } from './clients/workload.js';
 import { causalStore, isLost } from '../../core/protocol/causal-record.js';
 import { formGroups, pairedKeys } from './clients/grouping-clients.js';
+import { PARTS } from './server-process.js';
 import { GROUP_KINDS } from '../checkers/groups.js';
 import { Contention } from './contention.js';
 import { calmTimeoutMs, isUnanswered } from './library/application.js';
@@ -294,6 +295,7 @@ class Run {
       'fault stops',
       WALL_SET_BACK,
       ...GROUP_KINDS,
+      ...Object.values(PARTS),
     );
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);

@@ -59,6 +59,14 @@ export interface ProcessSabotage {
   readonly lostLogRecords?: number;
 }
 
+/** Kinds of `Coverage` that show that long reads are divided. */
+export const PARTS = {
+  page: 'page of a copy before another one',
+  scrub: 'later step of the scrub',
+  repeated: 'repeated step of the scrub',
+  pass: 'later part of a check',
+} as const;
+
 /** The part of `World` that a server uses. */
 export interface ServerWorld {
   readonly coverage: Coverage;
@@ -268,6 +276,7 @@ export class ServerProcess implements Outbox {
     if (message.type === 'prepare') {
       this.permissions?.emitted(message.log, message.run?.entries ?? []);
     }
+    if (message.type === 'copyPage' && message.hasNext) this.world.coverage.count(PARTS.page);
     const arriving = this.shortened(this.world.codec.peer(message));
     this.world.toServer(this.node, to, message.type, (process) => {
       process.receive(this.machine.self, arriving, this.start);
@@ -407,6 +416,9 @@ export class ServerProcess implements Outbox {
     // The time of a replica may be over before it has reached the other limits.
     const most = this.random.chance(0.2) ? this.random.whole(1, 8) : Infinity;
     const records = Math.min(options.records, most);
+    const { purpose, start, end } = options;
+    if (start !== '') this.world.coverage.count(purpose === 'scrub' ? PARTS.scrub : PARTS.pass);
+    if (end !== '') this.world.coverage.count(PARTS.repeated);
     const found = digestOf(this.disk.store, buckets, { ...options, records });
     this.completes(token, () => ({ type: 'digested', token, ...found }));
   }

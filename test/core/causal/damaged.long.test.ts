@@ -357,7 +357,8 @@ test('a bucket of which rows have vanished is counted again after its repair', (
   const digest = jest.spyOn(node as Outbox, 'digest');
   node.machine.integrity.note(new DamagedBucket(causalStore(0), 'a row has vanished'));
   carts.cluster.pass(3000);
-  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalStore(0)], { recounts: true });
+  const options = expect.objectContaining({ purpose: 'recount' });
+  expect(digest).toHaveBeenCalledWith(expect.any(Number), [causalStore(0)], options);
 });
 
 /** All servers have the value 'old', and then server 3 is away. */

@@ -340,6 +340,26 @@ describe('a copy that is no longer wanted (M2)', () => {
     expect(digest.mock.calls.filter((call) => call[2].purpose === 'release')).toHaveLength(1);
   });
 
+  test('waits for all parts of the read, whose progress the heartbeats report', () => {
+    const cluster = withDamage();
+    const node = cluster.node(2);
+    const parts: (() => void)[] = [];
+    const digest = node.digest.bind(node);
+    node.digest = (token, buckets, options) => {
+      parts.push(() => digest(token, buckets, { ...options, records: 3 }));
+    };
+    cluster.adopt(viewOf(2, rowOf(1, ALL, [1, 2]), ALL));
+    for (const recordsChecked of [0, 3]) {
+      cluster.pass(1000);
+      expect(lastBeat(cluster, 2)).toMatchObject({ recordsChecked, recordsToCheck: 4 });
+      expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [LOG] });
+      parts.shift()!();
+    }
+    cluster.pass(1000);
+    expect(lastBeat(cluster, 2)).toMatchObject({ recordsChecked: 0, recordsToCheck: 0 });
+    expect(lastBeat(cluster, 3)).toMatchObject({ unreleased: [] });
+  });
+
   test('waits for the read of a server that was to leave, and takes its place', () => {
     const cluster = withDamage('a', '', 'a');
     cluster.lost = ({ message }) => message.type === 'releaseRequest';

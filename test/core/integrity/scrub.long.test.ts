@@ -1,4 +1,4 @@
-import { describe, expect, jest, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { type DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -12,9 +12,9 @@ import {
   type View,
 } from '../../../src/core/view/view.js';
 import type { BucketId } from '../../../src/core/common/ids.js';
-import { isCausalStore } from '../../../src/core/protocol/causal-record.js';
-import type { RecordCounts } from '../../../src/core/protocol/outbox.js';
-import { Cluster, text } from '../cluster.js';
+import { causalStore, isCausalStore } from '../../../src/core/protocol/causal-record.js';
+import type { DigestOptions, RecordCounts } from '../../../src/core/protocol/outbox.js';
+import { Cluster, Node, text } from '../cluster.js';
 import { LOG, rowOf, viewOf } from '../views.js';
 
 /** Three servers that hold one bucket, with some keys. */
@@ -47,17 +47,16 @@ describe('comparison of replicas', () => {
     for (const server of [1, 2, 3]) expect(cluster.node(server).alarms).toEqual([]);
   });
 
-  test('is rarer while the primary computes a digest, and at most 16 pile up on a replica', () => {
+  test('waits 100 s for a replica, on which at most 16 digests pile up', () => {
     const cluster = three();
-    const [primary, secondary] = [1, 2].map((server) => {
-      return jest.spyOn(cluster.node(server), 'digest').mockImplementation(() => undefined);
-    });
+    const secondary = jest.spyOn(cluster.node(2), 'digest').mockImplementation(() => undefined);
     passInUse(cluster, 120_000);
-    expect(primary).toHaveBeenCalledTimes(2);
-    const tokens = primary!.mock.calls.map(([token]) => token);
-    primary!.mockRestore();
-    for (const token of tokens) cluster.node(1).digest(token, [0]);
-    passInUse(cluster, 200_000);
+    expect(secondary).toHaveBeenCalledTimes(2);
+    const log = { buckets: [0], blurredUpTo: 0, isPartial: false };
+    const { lastDigest } = cluster.node(2).machine.held().get(LOG)!.state;
+    for (let at = 0; at < 20; at += 1) {
+      cluster.node(2).machine.integrity.onDigestEntry(log, lastDigest!);
+    }
     expect(secondary).toHaveBeenCalledTimes(16);
   });
 
@@ -94,19 +93,120 @@ describe('comparison of replicas', () => {
 
   test('passes over a learner that knows sooner than its primary that it is in sync', () => {
     const cluster = three();
-    cluster.node(3).store.remove(0, 'b');
     const { machine, alarms } = cluster.node(1);
-    while (alarms.length === 0) cluster.pass(100);
-    const report: DigestReport = {
-      type: 'digestReport',
-      bucket: 0,
-      sequence: alarms[0]!.sequence,
-      digest: 'newer records',
-    };
-    machine.peer(4, report, cluster.now, cluster.node(1));
-    expect(alarms.map(({ server }) => server)).toEqual([3]);
-    machine.peer(2, report, cluster.now, cluster.node(1));
-    expect(alarms.map(({ server }) => server)).toEqual([3, 2]);
+    const held: DigestReport[] = [];
+    cluster.lost = ({ message }) => message.type === 'digestReport' && held.push(message) > 0;
+    while (held.length < 2) cluster.pass(100);
+    const newer = { ...held[0]!, digest: 'newer' };
+    machine.peer(4, newer, cluster.now, cluster.node(1));
+    machine.peer(3, held[0]!, cluster.now, cluster.node(1));
+    machine.peer(2, newer, cluster.now, cluster.node(1));
+    expect(alarms.map(({ server }) => server)).toEqual([2]);
+  });
+});
+
+describe('a walk over more records than one step reads', () => {
+  const KEYS = Array.from('abcdefghij');
+  type Step = DigestOptions & { server: number; isCausal: boolean };
+
+  afterEach(() => void jest.restoreAllMocks());
+
+  /** Servers with ten keys, of which each reads as many in a step as `records` has for it. */
+  function walking(...records: number[]): { cluster: Cluster; steps: Step[] } {
+    const servers = records.map((_, at) => at + 1);
+    const cluster = new Cluster(servers);
+    cluster.adopt(viewOf(1, rowOf(1, servers), servers));
+    cluster.pass(200);
+    for (const key of KEYS) cluster.run(1, cluster.set(key, key));
+    cluster.pass(300);
+    const steps: Step[] = [];
+    const { digest } = Node.prototype;
+    jest.spyOn(Node.prototype, 'digest').mockImplementation(function (this: Node, ...call) {
+      const [token, buckets, options] = call;
+      steps.push({ ...options, server: this.ordinal, isCausal: isCausalStore(buckets[0]!) });
+      digest.call(this, token, buckets, { ...options, records: records[this.ordinal - 1]! });
+    });
+    return { cluster, steps };
+  }
+
+  function rangesOf(steps: readonly Step[], server: number): string[] {
+    const own = steps.filter((one) => one.server === server && one.purpose === 'scrub');
+    return own.map(({ start, end }) => `${start}-${end}`.replaceAll('\0', '+'));
+  }
+
+  test('reads each record once, and no step may take more than half a minute (D7)', () => {
+    const { cluster, steps } = walking(3, 3, 3);
+    cluster.pass(19_000);
+    expect(rangesOf(steps, 3)).toEqual(['-', 'c+-', 'f+-', 'i+-']);
+    expect(steps.filter(({ ms, bytes }) => ms > 30_000 || bytes > 2 ** 26)).toEqual([]);
+    expect(cluster.node(1).alarms).toEqual([]);
+  });
+
+  test('repeats a step up to the end of a slow replica, and raises no false alarm (D7)', () => {
+    const { cluster, steps } = walking(8, 8, 4);
+    cluster.pass(19_000);
+    expect(rangesOf(steps, 3)).toEqual(['-', '-d+', 'd+-', 'd+-h+', 'h+-']);
+    expect(steps.filter(({ ms }) => ms > 30_000)).toEqual([]);
+    expect(cluster.node(1).alarms).toEqual([]);
+  });
+
+  test.each(KEYS)('finds that a replica lacks key %s, with one alarm until it is back', (key) => {
+    const { cluster } = walking(3, 2, 3);
+    const kinds = () => cluster.node(1).alarms.map(({ kind, server }) => `${kind} ${server}`);
+    cluster.node(3).store.remove(0, key);
+    passInUse(cluster, 40_000);
+    expect(kinds()).toEqual(['differs 3']);
+    cluster.run(1, cluster.set(key, 'again'));
+    passInUse(cluster, 25_000);
+    expect(kinds()).toEqual(['differs 3', 'agrees 3']);
+  });
+
+  test('finds and repairs damage in the last step on a slow secondary (D7)', () => {
+    const { cluster } = walking(8, 8, 3);
+    cluster.node(3).store.damaged.add('j');
+    cluster.pass(25_000);
+    expect(cluster.node(3).alarms.map(({ kind }) => kind)).toEqual(['damaged', 'repaired']);
+  });
+
+  test('continues with the causal records, which it does not compare', () => {
+    const { cluster, steps } = walking(3, 3);
+    const record = (key: string) => ({ key, value: new Uint8Array(1), version: 1 });
+    for (const server of [1, 2]) {
+      const keys = server === 1 ? 'uvwx' : 'wxyz';
+      for (const key of keys) cluster.node(server).store.put(causalStore(0), record(key));
+    }
+    cluster.pass(19_000);
+    const causal = steps.filter(({ isCausal }) => isCausal);
+    expect(rangesOf(causal, 2)).toEqual(['-', 'w+-', 'z+-']);
+    expect(cluster.node(1).alarms).toEqual([]);
+  });
+
+  test('resumes at its last step on the next primary (D7)', () => {
+    const { cluster, steps } = walking(3, 3, 3);
+    cluster.lost = ({ message }) => message.type === 'digestReport' && message.end > 'g';
+    cluster.pass(19_000);
+    expect(rangesOf(steps.splice(0), 3)).toEqual(['-', 'c+-', 'f+-']);
+    cluster.lost = () => false;
+    cluster.adopt(viewOf(2, rowOf(2, [2, 3]), [1, 2, 3]));
+    cluster.pass(10_000);
+    expect(rangesOf(steps, 3).slice(0, 3)).toEqual(['f+-', 'i+-', '-']);
+  });
+
+  test('reaches the last key of an only copy whose server restarts after every step (D7)', () => {
+    const { cluster, steps } = walking(3);
+    for (let life = 2; cluster.node(1).alarms.length === 0 && life < 7; life += 1) {
+      cluster.restart(1, life);
+      const view = viewOf(life, rowOf(life, [1]), [1]);
+      const members = new Map([[1, { ...view.members.get(1)!, incarnation: life }]]);
+      cluster.adopt({ ...view, members });
+      const node = cluster.node(1);
+      node.store.damaged.add('j');
+      // The process repeats one step, and begins the next one.
+      node.digest = jest.fn<Node['digest']>().mockImplementationOnce(node.digest.bind(node));
+      cluster.pass(12_000);
+    }
+    expect(rangesOf(steps, 1)).toEqual(['-', 'c+-', 'f+-', 'i+-']);
+    expect(cluster.node(1).alarms.map(({ kind }) => kind)).toEqual(['damaged', 'lost']);
   });
 });
 
@@ -127,9 +227,9 @@ function checked(size: RecordCounts, change = (view: View) => view, incarnation 
   const digested: Group[] = [];
   node.store.counts = (bucket) => (isCausalStore(bucket) ? { records: 0, bytes: 0 } : size);
   const digest = node.digest.bind(node);
-  node.digest = (token, group) => {
+  node.digest = (token, group, options) => {
     digested.push(group);
-    digest(token, group);
+    digest(token, group, options);
   };
   passInUse(cluster, 1_000_000);
   return digested;

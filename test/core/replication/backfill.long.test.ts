@@ -1,7 +1,7 @@
 // A copy keeps its progress (M1), and no copy is deleted before its successors are in sync (M2).
 import { describe, expect, jest, test } from '@jest/globals';
 
-import type { CopyPage } from '../../../src/core/protocol/messages.js';
+import type { CopyPage, CopyRequest } from '../../../src/core/protocol/messages.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
 import { type LogRow, type Member, MemberState } from '../../../src/core/view/view.js';
 import { Cluster, Node, threeServers } from '../cluster.js';
@@ -71,6 +71,79 @@ function halfway(): Move {
   move.adopt(rowOf(2, [1, 2, 3], TARGET));
   return move;
 }
+
+describe('the pages of one request', () => {
+  /** A move whose pages have 50 records. Those of the first long request are kept back. */
+  function streaming(rebalanceRateBytes = 2 ** 30) {
+    const move = new Move();
+    const { cluster } = move;
+    for (const server of [1, 2, 3]) {
+      const { store } = cluster.node(server);
+      const scan = store.scan.bind(store);
+      store.scan = (request) => scan(request.isBulk ? { ...request, records: 50 } : request);
+    }
+    const { lost } = cluster;
+    const kept: Cluster['packets'] = [];
+    const requests: CopyRequest[] = [];
+    cluster.lost = (packet) => {
+      const { message } = packet;
+      if (message.type === 'copyRequest') requests.push(message);
+      const long = requests.find(({ totalBytes, bytes }) => totalBytes >= 4 * bytes);
+      const isKept = message.type === 'copyPage' && message.id === long?.id;
+      return isKept ? kept.push(packet) > 0 : lost(packet);
+    };
+    const view = viewOf(2, rowOf(2, [1, 2, 3], TARGET), [1, 2, 3, 4]);
+    cluster.adopt({ ...view, parameters: { ...view.parameters, rebalanceRateBytes } });
+    while (kept.length === 0 && !move.isProposed(4)) cluster.pass(20);
+    const deliver = (pages: Cluster['packets']): void => {
+      const node = cluster.node(4);
+      for (const { from, message } of pages) node.machine.peer(from, message, cluster.now, node);
+    };
+    const { state } = cluster.node(4).machine.held().get(LOG)!;
+    return { move, kept, requests, deliver, state };
+  }
+  const pageIn = (packet?: Cluster['packets'][0]) => packet!.message as CopyPage;
+
+  test('leave without waiting for the learner, and are at most 8 MiB', () => {
+    const { move, kept, requests } = streaming();
+    expect(kept.map((one) => pageIn(one).hasNext)).toEqual([true, true, true, false]);
+    move.cluster.pass(5000);
+    expect(Math.max(...requests.map(({ totalBytes }) => totalBytes))).toBe(8 * 2 ** 20);
+  });
+
+  test('are applied in key order, however they arrive', () => {
+    const { kept, deliver, state } = streaming();
+    deliver([kept[3]!, kept[1]!, kept[1]!, kept[0]!, kept[0]!]);
+    expect(state.cursor).toBe(pageIn(kept[1]).end);
+    deliver([kept[2]!]);
+    expect(state.cursor).toBe(pageIn(kept[3]).end);
+  });
+
+  test('leave no gap if one is lost', () => {
+    const { move, kept, deliver } = streaming();
+    deliver(kept.toSpliced(1, 1));
+    move.cluster.pass(5000);
+    expect(move.isProposed(4)).toBe(true);
+    expect(move.recordsOn(4)).toEqual(move.recordsOn(1));
+  });
+
+  test('overwrite no write that commits between them (D2)', () => {
+    const { move, kept, deliver } = streaming();
+    const { cluster } = move;
+    deliver(kept.slice(0, 1));
+    cluster.run(1, cluster.set(pageIn(kept[3]).records[0]!.key, 'newer'));
+    cluster.run(1, cluster.set('k0', 'commits the former write on the learner'));
+    cluster.pass(100);
+    deliver(kept.slice(1));
+    cluster.pass(5000);
+    expect(move.recordsOn(4)).toEqual(move.recordsOn(1));
+  });
+
+  test('are a single one at a low rate', () => {
+    const { requests } = streaming(100_000);
+    expect(requests.length).toBeGreaterThanOrEqual(RECORDS / 50);
+  });
+});
 
 describe('a copy that has begun', () => {
   test.each<[string, (move: Move) => void]>([

@@ -373,6 +373,14 @@ describe('the status of a move', () => {
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 
+  test('shows the check before a release on the server that has the most records left', () => {
+    const harness = founded(3);
+    harness.checks.set(1, { recordsChecked: 900, recordsToCheck: 1000 });
+    harness.checks.set(2, { recordsChecked: 200, recordsToCheck: 800 });
+    harness.pass(500);
+    expect(harness.leader.status(harness.now).viewChange).toMatchObject(harness.checks.get(2)!);
+  });
+
   test('is idle while a copy stays for lost keys, and warns; a drain waits for it (M1, M2)', () => {
     const harness = founded(4);
     const status = () => harness.leader.status(harness.now);

@@ -347,3 +347,35 @@ test('a backup lacks only the damaged records of the only copy, and names them',
     expect(value).toEqual(name === 'large' ? large : Buffer.from('small'));
   }
 });
+
+test('the scrub of an only copy finds damage that no read meets, in every step', async () => {
+  const cluster = await startCluster(1);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await client.admin.namespaces.create('one', { kind: 'ordered' });
+  // More than one step of the scrub reads, in one bucket.
+  const filler = Array.from({ length: 9000 }, (_, at) => `filler ${at}`);
+  await Promise.all(filler.map((key) => client.namespace('one').set(key, '')));
+  await client.namespace('one').set('last', 'small');
+  const { bucket } = await client.admin.locate('last', { namespace: 'one' });
+  const { number } = await internals(client.namespace('one')).space();
+  const large = randomBytes(3000);
+  await Promise.all([client.set('large', large), client.set('vanished', 'small')]);
+  const server = cluster.servers[0]!;
+  const { listen } = server;
+  expect(await server.stop()).toBe(0);
+  await withRows(server.directory, async (rows) => {
+    await rows.put(rowOf(rows, keyIn(number, 'last'), bucket), Buffer.from('damaged'));
+    await rows.del(rowOf(rows, 'vanished'));
+  });
+  flipBitIn(server.directory, large);
+  server.spawn(['--listen', listen, '--scrub-interval', '100ms']);
+  await server.ready();
+
+  const buckets = [bucket, ...['large', 'vanished'].map((key) => bucketInPool(key, PARAMETERS))];
+  const { warnings } = await cluster.waitForStatus('the three warnings', 60_000, (status) =>
+    buckets.every((one) => status.warnings.join().includes(`records of bucket ${one} on server`)),
+  );
+  expect(warnings.join()).toMatch('it has the only in-sync copy');
+  const page = await (await fetch(`http://${server.http}/metrics`)).text();
+  expect(Number(/^kvs_scrub_snapshot_seconds_max (.*)$/m.exec(page)?.[1])).toBeGreaterThan(0);
+});

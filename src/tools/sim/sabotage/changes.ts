@@ -67,6 +67,17 @@ export const CHANGES: readonly Sabotage[] = [
       ),
   },
   {
+    name: 'page-skips-ahead',
+    breaks: 'V4: a learner accepts a page although the one before it is missing',
+    longMove: true,
+    install: () =>
+      wrap(Backfill.prototype, 'onPage', (original, self, [from, page]) => {
+        const pass = Array.from(self['passes']).find(({ pending }) => pending?.id === page.id);
+        const cursor = pass?.first.cursor ?? page.start;
+        original(from, page.start > cursor ? { ...page, start: cursor } : page);
+      }),
+  },
+  {
     name: 'donor-deletes-early',
     breaks: 'V4: a replica that is to leave drops the bucket before the hand-over',
     install: () =>

@@ -4,6 +4,7 @@ import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js'
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
 import { CopyRelease } from '../../../core/integrity/copy-release.js';
 import { Repair } from '../../../core/integrity/repair.js';
+import { Scrub } from '../../../core/integrity/scrub.js';
 import { RowCache } from '../row-cache.js';
 import { SimulatedStore } from '../store.js';
 import { changeView, damageRecord } from '../faults/faults.js';
@@ -79,6 +80,15 @@ export const STORAGE: readonly Sabotage[] = [
         for (const { asked } of self['works'].values()) {
           for (const server of self['host'].view.members.keys()) asked.add(server);
         }
+      }),
+  },
+  {
+    name: 'compare-unequal-ranges',
+    breaks: 'D7: the scrub compares the digests of replicas that have stopped at different keys',
+    settings: stormy(({ server }) => ({ server: { ...server, digestEveryMs: 100 } })),
+    install: () =>
+      wrap(Scrub.prototype, 'onReport', (original, _, [from, report]) => {
+        original(from, { ...report, end: '' });
       }),
   },
   {
