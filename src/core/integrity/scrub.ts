@@ -343,7 +343,7 @@ function unionOf(one: KeyRange, other = one): KeyRange {
   return { start, end: earlierEnd(one.end, other.end) === one.end ? other.end : one.end };
 }
 
-/** Returns the range without its first keys, as far as `equal` has them; undefined if it has all. */
+/** Returns the range without the first keys that `equal` has; undefined if none is left. */
 function restOf(range: KeyRange, equal: KeyRange): KeyRange | undefined {
   if (equal.start > range.start || !isBefore(range.start, equal.end)) return range;
   if (earlierEnd(range.end, equal.end) === range.end) return undefined;

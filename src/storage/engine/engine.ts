@@ -177,8 +177,9 @@ export class Engine implements StateStore {
   private readonly loader: RowLoader;
   private readonly snapshots: Snapshots;
   private readonly tallies = new Tallies();
-  /** Those that hold a snapshot, the oldest first, and `longestDigestMs` when the last one ended. */
+  /** Those that hold a snapshot, the oldest first. */
   private readonly digests = new Set<Digest>();
+  /** `longestDigestMs` when the last digest ended. */
   private endedDigestMs = 0;
   private failure: StorageError | null = null;
 

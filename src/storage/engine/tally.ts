@@ -11,7 +11,7 @@ type Change = Parameters<BucketCounts['change']>;
  * Counts the records of a bucket during a pass that reads each part of the keys at another instant.
  *
  * Invariant: between two parts, `counts` has the records that are before `passed` now, as far as
- * their rows exist. So after the last part it equals the bucket's counts, unless rows have vanished.
+ * their rows exist. So it ends with the bucket's counts, unless rows have vanished.
  */
 export class Tally {
   readonly counts = new BucketCounts();
