@@ -19,9 +19,10 @@ const PAGES_IN_TURN = 32;
 const MOST_FAILURES = 6;
 /**
  * A request may grow to this multiple of a chunk, as far as its pages would still arrive within
- * this time. All passes share that limit, 8 MiB by default. A page has at most `ofPage` chunks.
+ * this time. All passes share that limit, 8 MiB by default. It is divided into `pages`, as far
+ * as these then have from one to `ofPage` chunks.
  */
-const GROWTH = { most: 32, ofPage: 4, withinMs: 100 } as const;
+const GROWTH = { most: 32, pages: 4, ofPage: 4, withinMs: 100 } as const;
 /** Longest wait for the pages of a request, ms. Committed entries wait in memory meanwhile. */
 const MOST_PATIENCE_MS = 10_000;
 /** Received bytes that are written back together. At twice as many, the passes wait. */
@@ -86,7 +87,7 @@ class Pass {
 
   /** Factor for the size of the next page. */
   get pageGrowth(): number {
-    return Math.min(GROWTH.ofPage, this.growth);
+    return Math.max(1, Math.min(GROWTH.ofPage, this.growth / GROWTH.pages));
   }
 
   get first(): ReplicaState {
