@@ -376,6 +376,6 @@ test('the scrub of an only copy finds damage that no read meets, in every step',
     buckets.every((one) => status.warnings.join().includes(`records of bucket ${one} on server`)),
   );
   expect(warnings.join()).toMatch('it has the only in-sync copy');
-  const page = await (await fetch(`http://${listen}/metrics`)).text();
+  const page = await (await fetch(`http://${server.ports!.http}/metrics`)).text();
   expect(Number(/^kvs_scrub_snapshot_seconds_max (.*)$/m.exec(page)?.[1])).toBeGreaterThan(0);
 });
